@@ -5,8 +5,8 @@ use std::time::Duration;
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, UpdateRequested};
-use esdb_rollout_core::update::state::End;
+use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested, UpdateRequested};
+use esdb_rollout_core::update::state::{End, fold};
 use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use esdb_rollout_sim::world::World;
@@ -104,4 +104,33 @@ async fn the_next_type_is_held_where_there_is_none_of_the_first() {
     assert!(matches!(state.end, Some(End::Completed(_))) && !shown.contains("InstanceStartFailed"), "{shown}");
     assert!(state.types.values().all(|t| t.as_str() == "m6i.2xlarge"), "{shown}");
     worker.abort();
+}
+
+/// A person stops an instance in order to resize it, and the update pauses for that stop before the type is changed.
+#[tokio::test(start_paused = true)]
+async fn the_way_back_of_a_node_that_was_resized_by_hand_is_the_type_that_it_has_now() {
+    const BY_HAND: &str = "m6i.2xlarge";
+    for fallback_types in [None, Some(vec![BY_HAND.into()])] {
+        let rig = Rig::new(quick_world(404));
+        ask(&rig, UpdateRequested { fallback_types, dwell_seconds: Some(20.0), ..request(NEW) }).await;
+        let (worker, _stop) = rig.spawn(0);
+        rig.until("NodeUpdated", 1).await;
+        let n = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
+        let id = rig.world.with(|w| w.instance_of(n).clone());
+        rig.fleet.stop(&id).await.unwrap();
+        rig.until("UpdatePaused", 1).await;
+        rig.fleet.modify_type(&id, &BY_HAND.into()).await.unwrap();
+        rig.fleet.start(&id).await.unwrap();
+        for resume in [2, 3] {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            rig.append(ResumeRequested::default().into(), resume).await;
+        }
+        rig.until("InstanceStopRequested", 2).await;
+        let history = rig.history().await;
+        let hand = fold(&history).in_hand.unwrap();
+        assert_eq!((hand.instance, hand.return_types), (id, vec![NEW.into(), BY_HAND.into()]), "{}", lines(&history));
+        let (history, state) = rig.ended(LIMIT).await;
+        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        worker.abort();
+    }
 }

@@ -42,9 +42,11 @@ pub(super) fn is_off(state: InstanceState) -> bool {
     )
 }
 
-/// Whether a node's instance ran when it was planned, or when this update was done with it.
-pub(super) fn ran_when_last_known(state: &State, member: &PlannedMember) -> bool {
-    state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running)
+/// Whether somebody stopped an instance that ran when it was planned, or when this update was done with it, and people have not been told. What is gone for
+/// good ends the update: nobody is asked about it.
+pub(super) fn is_stopped_untold(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
+    let ran = state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running);
+    ran && is_off(seen.instance.state) && !seen.is_gone() && !state.foreign_nodes.contains(&member.node)
 }
 
 /// EC2 names no person.
@@ -88,17 +90,16 @@ impl<'a> Situation<'a> {
     /// before our own last change.
     pub(super) fn changed_between_nodes(&self) -> Option<Event> {
         let (state, request) = (self.state, self.state.request.as_ref()?);
-        self.scene.plan.members.iter().filter(|m| !state.foreign_nodes.contains(&m.node)).find_map(|m| {
+        self.scene.plan.members.iter().find_map(|m| {
             let seen = self.observed.instances.get(&m.instance)?;
             let settled = state.last_seen.is_some_and(|last| seen.at.since(last) >= SETTLE_AFTER)
                 && seen.at.since(seen.state_since) >= SETTLE_AFTER;
             let (found, had) = (&seen.instance.instance_type, state.types.get(&m.node).unwrap_or(&m.old_type));
-            let mut ours = [&m.old_type, &m.new_type].into_iter().chain(request.fallback_types.iter().flatten());
-            // What is gone for good ends the update: nobody is asked about it.
-            let was_stopped = ran_when_last_known(state, m) && is_off(seen.instance.state) && !seen.is_gone();
+            let tried = request.fallback_types.iter().flatten().filter(|_| state.order.contains(&m.node));
+            let mut ours = [&m.old_type, &m.new_type].into_iter().chain(tried);
             let (what, found, expected, observed) = if found != had && (settled || !ours.any(|t| t == found)) {
                 (FOREIGN_TYPE, found.to_string(), had.to_string(), self.type_evidence(seen))
-            } else if settled && was_stopped {
+            } else if settled && is_stopped_untold(state, m, seen) {
                 (FOREIGN_STOP, attributed(&seen.instance), "running".into(), self.ec2_evidence(seen))
             } else {
                 return None;

@@ -12,7 +12,7 @@ use super::super::safety::{self, Scene};
 use super::super::state::State;
 use super::super::strategy::{NodeChange, Strategy};
 use super::end::failure_end;
-use super::foreign::{is_off, ran_when_last_known};
+use super::foreign::is_stopped_untold;
 use super::obstacles::{Obstacle, UNEXPECTED_MEMBER};
 use super::{Next, Situation, number, record};
 use crate::domain::agreement::{Agreement, in_words};
@@ -91,8 +91,7 @@ impl Situation<'_> {
             return self.wait("nothingLeft", "no node is left", vec![]);
         };
         let (node, is) = (&next.member.node, next.seen.instance.state);
-        let ran = ran_when_last_known(state, next.member) && !state.foreign_nodes.contains(node);
-        if is_off(is) && !next.seen.is_gone() && ran {
+        if is_stopped_untold(state, next.member, next.seen) {
             return self.wait("foreignStopSettling", format!("EC2 says that {node} is {is}"), vec![]);
         }
         let has = state.types.get(node).unwrap_or(&next.member.old_type);

@@ -884,6 +884,9 @@ fn between() -> Vec<(String, Situation)> {
             if facts.is_empty() {
                 events.pop();
             }
+            if what.ends_with("which somebody changed, to go on") {
+                situation.scene.has = "a.strange";
+            }
             (what.to_owned(), situation)
         })
         .collect();
