@@ -1103,11 +1103,11 @@ impl Judge {
         }
         // The return ticket.
         let stop = history.iter().rev().find(|e| e.kind == "InstanceStopRequested");
-        // Whoever finds an instance that is stopped by its tag alone cannot know who stopped it.
+        // Whoever finds an instance that is stopped by its tag alone cannot know who stopped it, nor that EC2 refused to remove that tag.
         let mut of_tag = history.iter().rev().filter(|e| matches!(e.kind.as_str(), "TagRequested" | "Untagged"));
         let last = of_tag.find(|e| e.text("node") == node);
         let is_found = matches!(call, Call::StartInstance { .. })
-            && last.is_some_and(|e| e.kind == "TagRequested" && !e.removes());
+            && last.is_some_and(|e| e.kind == "TagRequested" && !e.removes() || !e.text("code").is_empty());
         let for_it = is_found || stop.is_some_and(|e| e.text("node") == node);
         let returns = match call {
             Call::StartInstance { .. } => true,
@@ -1142,7 +1142,10 @@ impl Judge {
     fn judge_service(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
         let now = w.now();
         let takes = matches!(call, Call::StopInstance { .. } | Call::Resign { .. });
+        // A worker that does not hear the only node has nobody to ask whether it serves (docs/faults.md).
+        let can_know = self.nodes.len() > 1 || self.knowable == KNOWABLE_AT_BEST;
         if let Call::RebootInstance { .. } = call
+            && can_know
             && let Some(since) = self.nodes[n].answers_since.filter(|since| now.saturating_sub(*since) >= self.knowable)
         {
             let answered = now.saturating_sub(since).as_secs_f64();
