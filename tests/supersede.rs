@@ -323,7 +323,8 @@ async fn the_store_dies_in_between_and_comes_back() {
     rig.until("InstanceStopped", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
-    for pause in [0, 100, 2_000, 15_000] {
+    // All before the first stop of the next one: a node that is down meanwhile comes back as it was.
+    for pause in [0, 100, 2_000, 1_000] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
         store.world.with(|w| (0..2).for_each(|n| w.freeze(n)));
         tokio::time::sleep(Duration::from_secs(40)).await;

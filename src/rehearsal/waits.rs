@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::domain::catch_up::SPAN_NEEDED;
 use crate::sim::model::WorldConfig;
-use crate::update::limits::{ACT_WINDOW, EC2_CALL_TIMEOUT, FENCE_APART};
+use crate::update::limits::FENCE_APART;
 
 /// An election after a resignation: 0.9 s in the median of the recordings (0.2 to 2.6 s).
 const ELECTION: Duration = Duration::from_millis(900);
@@ -18,10 +18,6 @@ const PRIORITY_GATE: Duration = Duration::from_secs(2);
 
 /// EC2 has to say twice, this far apart, that the tag stands, before each stop; and before the first one that there is no other's.
 const FENCE_GATE: Duration = FENCE_APART;
-
-/// The tag is not removed sooner than this after it was asked for: a call that writes it may be under way for as long. A node that is away
-/// and catches up for longer has it behind it.
-const TAG_SETTLED: Duration = ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT);
 
 /// What an update has to wait for, and how a run compares with that.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -46,9 +42,7 @@ impl Waits {
         let resignations = u32::from(config.voters > 1);
         let unavoidable = (away + fetch) * nodes + ELECTION;
         // A node has caught up after three refreshes within the limit that span this.
-        let tagged_for = FENCE_APART + away + fetch + SPAN_NEEDED;
-        let untag_gate = TAG_SETTLED.saturating_sub(tagged_for);
-        let gates = (FENCE_GATE + SPAN_NEEDED + untag_gate) * nodes + FENCE_GATE + PRIORITY_GATE * resignations;
+        let gates = (FENCE_GATE + SPAN_NEEDED) * nodes + FENCE_GATE + PRIORITY_GATE * resignations;
         let ratio = wall.as_secs_f64() / (unavoidable + gates).as_secs_f64();
         Waits {
             unavoidable_seconds: tenths(unavoidable),
@@ -84,11 +78,11 @@ mod tests {
         };
         let config = world_config(&wishes, vec![]).unwrap();
         let waits = Waits::of(&config, Duration::from_secs(60));
-        // 4 × (4.5 + 2.5 + 1.0 + 8 MB at 20 MB/s) + 0.9, and 4 × (1 + 2 + (15 − (1 + 8 + 0.4 + 2))) + 1 + 2.
-        assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (34.5, 29.4));
-        assert_eq!(waits.ratio, 0.94);
+        // 4 × (4.5 + 2.5 + 1.0 + 8 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
+        assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (34.5, 15.0));
+        assert_eq!(waits.ratio, 1.21);
 
-        // At EC2's real pace no tag is waited for: 4 × (45 + 25 + 10 + 80 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
+        // At EC2's real pace: 4 × (45 + 25 + 10 + 80 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
         let real = world_config(&Wishes { speed: 1.0, ..wishes }, vec![]).unwrap();
         let waits = Waits::of(&real, Duration::from_secs(60));
         assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (336.9, 15.0));

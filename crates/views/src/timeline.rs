@@ -9,7 +9,7 @@ use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::words::count;
 use crate::update::event::*;
 use crate::update::react::change_in_words;
-use crate::update::state::{Body, NOT_BEGUN, PUT_OFF, Recorded, node_of};
+use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, PUT_OFF, Recorded, node_of};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,7 +192,11 @@ pub fn essence(event: &Event) -> String {
         Event::InstanceRebootRequested(e) => e.instance.to_string(),
         Event::InstanceRebooted(e) => join([
             e.instance.to_string(),
-            told(&e.code, |code| format!("refused: {}", in_ec2s_words(code, &e.observed))),
+            told(&e.code, |code| match code.as_str() {
+                NODE_ANSWERS => "not rebooted: the node answers again".to_owned(),
+                NOT_RUNNING => "not rebooted: the instance does not run".to_owned(),
+                code => format!("refused: {}", in_ec2s_words(code, &e.observed)),
+            }),
         ]),
         Event::TaskStarted(e) => tried(e.attempt, format!("{} on {}", e.task, e.instance)),
         Event::TaskEnded(e) => join([e.task.clone(), how_it_ended(e)]),

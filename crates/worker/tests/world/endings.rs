@@ -769,6 +769,34 @@ async fn a_reboot_that_was_throttled_is_asked_for_again() {
     );
 }
 
+/// EC2 is busy each time that the reboot is asked for, and meanwhile somebody else sees to the node.
+#[tokio::test(start_paused = true)]
+async fn a_reboot_that_is_not_needed_any_more_is_not_announced_again() {
+    for by_hand in ["stopped", "rebooted, and heard by the other nodes first"] {
+        let mut config = quick_world(65);
+        config.faults.push(Fault::StaysSilent { node: 3, for_: None });
+        let mut rig = Rig::new(config);
+        *Between::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 10];
+        let told = nodes(&mut rig, Told::Takes);
+        let mends = async {
+            rig.until("InstanceRebootRequested", 6).await;
+            let (id, address) = rig.world.with(|w| (w.instance_of(3).clone(), w.address(3).clone()));
+            rig.world.with(|w| w.cease_faults());
+            if by_hand == "stopped" {
+                rig.world.with(|w| w.stop_instances(&[id])).unwrap();
+            } else {
+                *told.walled_off.lock().unwrap() = Some(address);
+                rig.world.with(|w| w.reboot_instance(&id)).unwrap();
+                tokio::time::sleep(seconds(60)).await;
+                *told.walled_off.lock().unwrap() = None;
+            }
+        };
+        let found = play_unwatched(&rig, asks(json!({ "onSilentNode": "reboot", "nodes": ["esdb-4"] })), mends).await;
+        let asked = outline(&found.0).matches("InstanceRebootRequested").count();
+        assert_eq!((ended_as(&found).as_str(), asked), ("completed", 6), "{by_hand}\n{}", lines(&found.0));
+    }
+}
+
 /// Nothing was done to it, so that nobody waits for what comes of it.
 #[tokio::test(start_paused = true)]
 async fn a_reboot_that_is_refused_is_made_with_new_credentials_or_calls_a_person_at_once() {

@@ -393,6 +393,17 @@ async fn whoever_cancels_after_the_tag_leaves_none_behind() {
     }
 }
 
+/// A turn of a few seconds, as with a short command.
+#[tokio::test(start_paused = true)]
+async fn the_tag_is_removed_at_once_unless_it_was_asked_for_twice() {
+    for (fates, waits) in [(&[][..], false), (&[Fate::LostUnheard], true)] {
+        let rig = fated(&Rig::new(quick_world(26)), fates, &[]);
+        let (history, _) = rig.run(request("m6i.xlarge"), LIMIT).await;
+        let waited = of_type(&history, "Untagged")[0].at.duration_since(of_type(&history, "CaughtUp")[0].at);
+        assert_eq!(waited.as_secs() >= 1, waits, "{fates:?}\n{}", lines(&history));
+    }
+}
+
 /// Plays an update without a fence up to a fact, by a worker as it was before there was one, and goes on with one that has it.
 async fn goes_on_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, State) {
     let rig = Rig::new(quick_world(27));

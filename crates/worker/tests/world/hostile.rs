@@ -360,7 +360,7 @@ async fn forged_facts_park_that_update_with_every_node_running_and_the_others_go
     let forgeries: [(&str, &str, &[&str]); 3] = [
         ("UpdatePlanned", "UpdateCompleted", &["selected"]),
         ("InstanceStopRequested", "NodeUpdated", &["caught up"]),
-        ("CaughtUp", "NoSuchFact", &["caught up"]),
+        ("TagRequested", "NoSuchFact", &["tagging"]),
     ];
     for (number, (when, fact, left)) in forgeries.into_iter().enumerate() {
         let (one, other, worker) = two_clusters(41 + number as u64);
@@ -408,7 +408,7 @@ async fn forged_facts_park_that_update_with_every_node_running_and_the_others_go
         match &state.end {
             Some(End::Completed(_)) => assert_eq!(left, ["selected"], "{fact}"),
             Some(End::Rejected(r)) => {
-                assert!(left == ["caught up"] && r.reasons[0].code == "fence", "{fact}: {r:?}")
+                assert!(left != ["selected"] && r.reasons[0].code == "fence", "{fact}: {r:?}")
             }
             end => panic!("{fact}: {end:?}"),
         }

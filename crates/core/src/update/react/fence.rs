@@ -239,11 +239,18 @@ impl Hand<'_> {
         if let Some(next) = self.quiet() {
             return Some(next);
         }
-        if self.now.since(fence.asked_seen) < ACT_WINDOW + EC2_CALL_TIMEOUT {
-            // A call that is under way would write it after it was removed.
+        // A call that is under way would write it after it was removed. None is, where one was announced and EC2 shows what that one writes.
+        let shown = self.seen().and_then(|seen| seen.instance.fence());
+        let has_arrived = self.hand.tags == 1 && shown == Some(&fence.value);
+        if !has_arrived && self.tag_is_recent() {
             return Some(self.wait("tagUnresolved", "a call that tags the instance may still be under way", vec![]));
         }
         Some(self.request_untag(before))
+    }
+
+    /// Whether the tag was asked for so lately that its call may be under way, or EC2 may describe the instance as it was before.
+    fn tag_is_recent(&self) -> bool {
+        self.hand.fence.as_ref().is_some_and(|fence| self.now.since(fence.asked_seen) < ACT_WINDOW + EC2_CALL_TIMEOUT)
     }
 
     /// Removes the tag that EC2 shows. It may not show one yet that was written a moment ago: then the one that was asked for last.
@@ -263,7 +270,7 @@ impl Hand<'_> {
         // Of another worker's call nobody knows.
         let is_gone = match self.accepted() {
             true => seen.fence_times > 0,
-            false => self.may_have_called() && self.said_twice(seen),
+            false => self.may_have_called() && self.said_twice(seen) && !self.tag_is_recent(),
         };
         is_gone.then(|| self.untagged(None))
     }

@@ -8,7 +8,7 @@ use super::super::limits::{PERSON_AFTER, START_RETRY_MAX};
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{
-    INSTANCE_NOT_THE_NODES, NODE_NOT_REACHED, NOT_RUNNING, OUTCOME_UNKNOWN, State, Step, TURNED_BACK,
+    INSTANCE_NOT_THE_NODES, NODE_ANSWERS, NODE_NOT_REACHED, NOT_RUNNING, OUTCOME_UNKNOWN, State, Step, TURNED_BACK,
 };
 use super::call::IntentStatus;
 use super::{Hand, Next, number, record};
@@ -93,7 +93,7 @@ impl Hand<'_> {
         let reboots = policy == Some(OnSilentNode::Reboot) && !self.hand.rebooted && runs;
         if reboots || self.is_to_be_brought_back(seen) {
             let waits = self.own_machine(&self.hand.node).or_else(|| self.perhaps_only_unheard(since));
-            let restart = || if reboots { self.request_reboot(seen, 1) } else { self.stop_to_bring_back(seen) };
+            let restart = || if reboots { self.request_reboot(seen) } else { self.stop_to_bring_back(seen) };
             return waits.unwrap_or_else(restart);
         }
         let tried = match (&self.hand.stop_refused, &self.hand.reboot_refused) {
@@ -137,9 +137,9 @@ impl Hand<'_> {
         (watched < self.observed.policy.first_answer_timeout).then(|| self.wait("nodeBooting", BOOTING, numbers()))
     }
 
-    fn request_reboot(&self, seen: &InstanceSeen, attempt: u32) -> Next {
+    fn request_reboot(&self, seen: &InstanceSeen) -> Next {
         let ((node, _, instance), instance_type) = (self.about(), seen.instance.instance_type.clone());
-        let observed = self.ec2_evidence(seen);
+        let (attempt, observed) = (self.hand.next_attempt(Step::Rebooting), self.ec2_evidence(seen));
         record(InstanceRebootRequested { node, attempt, instance, instance_type, observed })
     }
 
@@ -149,32 +149,28 @@ impl Hand<'_> {
         others.peek().is_none() || others.any(|n| self.scene.answers(n))
     }
 
-    /// A reboot is made once, and whether it came to pass is told by the node.
+    /// A reboot is made once, and whether it came to pass is told by the node. One that was not made yet is called off where it is of no use any more.
     pub(super) fn reboot_seen(&self) -> Option<Next> {
         let Some(seen) = self.seen() else { return Some(self.no_description()) };
-        let answers = self.own().is_some_and(|own| Some(own.process) != self.hand.process_before);
-        match self.intent() {
-            IntentStatus::MayCall if seen.instance.state != InstanceState::Running => {
-                Some(self.rebooted(Some(NOT_RUNNING)))
-            }
-            IntentStatus::Called => Some(self.rebooted(None)),
-            IntentStatus::Refused { code, .. } if answers => Some(self.rebooted(Some(code))),
-            IntentStatus::Unresolved { settled: true } if !self.never_called() => {
-                Some(self.rebooted(Some(OUTCOME_UNKNOWN)))
-            }
-            IntentStatus::MayCall | IntentStatus::Refused { .. } | IntentStatus::Unresolved { .. } => None,
-        }
+        let code = match self.intent() {
+            IntentStatus::Called => None,
+            IntentStatus::Unresolved { settled } if self.may_have_called() => Some(settled.then_some(OUTCOME_UNKNOWN)?),
+            _ if seen.instance.state != InstanceState::Running => Some(NOT_RUNNING),
+            _ if self.own().is_some() => Some(NODE_ANSWERS),
+            IntentStatus::MayCall | IntentStatus::Refused { .. } | IntentStatus::Unresolved { .. } => return None,
+        };
+        Some(self.rebooted(code))
     }
 
     pub(super) fn reboot_unknown(&self) -> Next {
         self.wait("rebootUnresolved", "it is not known yet whether EC2 got the call to reboot it", vec![])
     }
 
+    /// What had to hold before the first try has to hold before each.
     pub(super) fn reboot_again(&self) -> Next {
-        match self.seen() {
-            Some(seen) => self.request_reboot(seen, self.hand.attempt.saturating_add(1)),
-            None => self.no_description(),
-        }
+        let Some(seen) = self.seen() else { return self.no_description() };
+        let silent = self.observed.watch.silent_for(&self.hand.node, self.now);
+        self.perhaps_only_unheard(silent).unwrap_or_else(|| self.request_reboot(seen))
     }
 
     /// What came of the reboot, with EC2's code where it was not made.

@@ -18,6 +18,8 @@ pub const OTHER_TERMINATED: &str = "otherInstanceTerminated";
 pub const OUTCOME_UNKNOWN: &str = "outcomeUnknown";
 /// Code of a reboot that was not made, since its instance did not run.
 pub const NOT_RUNNING: &str = "instanceNotRunning";
+/// Code of a reboot that was not made, since its node answered again.
+pub const NODE_ANSWERS: &str = "nodeAnswers";
 /// Code of a node that came back without its data.
 pub const DATA_LOST: &str = "dataLost";
 /// `what` of a `ForeignChangeSeen` that says a stop we asked for did not and will not happen.

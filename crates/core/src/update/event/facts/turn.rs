@@ -247,7 +247,7 @@ instance_facts! {
     struct InstanceRebooted {
         /// What EC2 said.
         ec2: Ec2Word,
-        /// EC2's code, where it refused, or did not answer: a reboot is made once.
+        /// EC2's code, where it refused, or did not answer: a reboot is made once. `nodeAnswers` or `instanceNotRunning`, where it was called off.
         code?: String,
     }
     /// Intent: have EC2 reserve a place for an instance type, so that a node can be started with it.

@@ -2,8 +2,8 @@
 
 use super::super::super::event::*;
 use super::super::{
-    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, InHand, NOT_BEGUN, NOT_RESTARTED, NOT_RUNNING,
-    OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
+    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, InHand, NODE_ANSWERS, NOT_BEGUN, NOT_RESTARTED,
+    NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
 };
 use crate::domain::ec2::{lacks_capacity, may_pass};
 use crate::domain::ids::{InstanceId, InstanceType};
@@ -92,7 +92,7 @@ impl InHand {
     }
 
     pub(super) fn reboot(&mut self, e: &InstanceRebooted, recorded: &Recorded) {
-        let refused = |code: &&str| !(may_pass(code) || [OUTCOME_UNKNOWN, NOT_RUNNING].contains(code));
+        let refused = |code: &&str| !(may_pass(code) || [OUTCOME_UNKNOWN, NOT_RUNNING, NODE_ANSWERS].contains(code));
         self.reboot_refused = e.code.as_deref().filter(refused).map(excerpt);
         self.reach(Step::Started, recorded);
     }
