@@ -16,7 +16,6 @@ mod reach;
 mod reading;
 mod record;
 mod reservations;
-mod scavenge;
 mod sights;
 mod task;
 mod ticket;

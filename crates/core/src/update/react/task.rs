@@ -1,4 +1,4 @@
-//! A task is done to the node in place of its stop. How it goes is said by the worker that does it (`driver/task.rs`).
+//! A task is done to the node in place of its stop. How it goes is said by the worker that does it (`driver/task/`).
 
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};

@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use uuid::Uuid;
 
-use crate::commands::Done;
+use super::upkeep::Upkeep;
+use crate::commands::{Done, Running};
 use crate::domain::ids::Address;
 use crate::domain::scavenge::{Scavenge, Scavenged};
 use crate::domain::time::lasting;
+use crate::driver::Driver;
 use crate::ports::{ClusterAdmin, NodeError};
+use crate::update::event::{NodeResult, PlannedMember};
 use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::update::state::{NOT_BEGUN, PUT_OFF};
 
@@ -25,18 +29,38 @@ const TOLD_WITHIN_LOOKS: usize = 6;
 /// One that was told to stop ends within this, or has not heard it. A node that went down meanwhile is known by then.
 const STOPS_WITHIN: Duration = Duration::from_secs(120);
 
+/// A scavenge may take a night, or the next day as well.
+const SCAVENGES_WITHIN: Duration = Duration::from_secs(36 * 3600);
+
+impl Upkeep for Scavenge {
+    fn begin(&self, driver: &Driver, member: &PlannedMember, _: Uuid, put_off: oneshot::Receiver<()>) -> Running {
+        let order = Order {
+            node: member.address.clone(),
+            how: *self,
+            sync_only: driver.state.results.values().any(|done| done.result == NodeResult::Updated),
+            limit: driver.node_limit().unwrap_or(SCAVENGES_WITHIN),
+        };
+        let admin = driver.handle.admin.clone();
+        Running::begin(async move { scavenge(&*admin, order, put_off).await })
+    }
+
+    fn leaves_the_node_serving(&self) -> bool {
+        true
+    }
+}
+
 /// What is to be done.
-pub(super) struct Order {
-    pub node: Address,
-    pub how: Scavenge,
+struct Order {
+    node: Address,
+    how: Scavenge,
     /// Another node of this update went before, and this one goes no further.
-    pub sync_only: bool,
+    sync_only: bool,
     /// It is stopped after this.
-    pub limit: Duration,
+    limit: Duration,
 }
 
 /// Begins it, and follows it to its end. It is stopped where `put_off` says so.
-pub(super) async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Receiver<()>) -> Done {
+async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Receiver<()>) -> Done {
     let node = &order.node;
     let id = match begun(admin, &order).await {
         Ok(id) => id,

@@ -3,38 +3,39 @@
 //! What decides knows only that the node is to go out of service. Where it says so by the intent to stop it, this writes down that the task begins, and then
 //! begins it, once, within seconds. If the worker dies, another one begins it again, with the same id, when the first run cannot live any more.
 
+mod command;
+mod reboot;
+mod scavenge;
+mod upkeep;
+
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use self::upkeep::Upkeep;
 use super::Driver;
-use super::scavenge::{Order, scavenge};
 use crate::commands::{Done, Running};
-use crate::domain::ids::{NodeName, Revision};
+use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
-use crate::perform::perform;
-use crate::update::action::{Action, Again, Call, CallOutcome, Warrant};
+use crate::update::action::{Action, Call, Warrant};
 use crate::update::audit::audit;
 use crate::update::event::{
-    Event, Evidence, InstanceStopRequested, NodeFailed, NodeResult, NodeUpdated, Reason, TaskEnded, TaskStarted,
-    UpdateRejected,
+    Event, Evidence, InstanceStopRequested, NodeFailed, NodeUpdated, TaskEnded, TaskStarted, UpdateRejected,
 };
-use crate::update::limits::{ACT_WINDOW, EC2_CALL_TIMEOUT, SETTLE_AFTER};
+use crate::update::limits::ACT_WINDOW;
 use crate::update::react::{Next, Waiting, is_put_off};
 use crate::update::state::{Body, InHand, NOT_BEGUN, PUT_OFF, Recorded, Step, TASK_RUNS};
-use crate::update::task::{Run, Task, run_id};
+use crate::update::task::{Task, run_id};
 
-/// What ends a command that takes too long needs a moment for it.
-const ENDED_WITHIN: Duration = Duration::from_secs(20);
-
-/// A restart that a command has asked for shows within this. It may have found that none was needed.
-const RESTARTS_WITHIN: Duration = Duration::from_secs(60);
-
-/// EC2 forces a reboot where the system has not shut down after some minutes.
-const REBOOTS_WITHIN: Duration = Duration::from_secs(600);
-
-/// A scavenge may take a night, or the next day as well.
-const SCAVENGES_WITHIN: Duration = Duration::from_secs(36 * 3600);
+/// The kinds of task: a file each, and a row here. `None`: the node is stopped and started.
+fn kind_of(task: &Task) -> Option<&dyn Upkeep> {
+    match task {
+        Task::Reboot => Some(&reboot::Reboot),
+        Task::Command(run) => Some(run),
+        Task::Scavenge(how) => Some(how),
+        _ => None,
+    }
+}
 
 /// Rest before what was refused for now is asked for again.
 const REFUSED_REST: Duration = Duration::from_secs(10);
@@ -79,37 +80,38 @@ impl Work {
 
     /// Whether the node in hand serves while its task is done, and goes on with it by itself if this worker is gone.
     pub fn leaves_the_node_serving(&self) -> bool {
-        matches!(self.task, Some(Task::Scavenge(_)))
+        self.task.as_ref().and_then(kind_of).is_some_and(Upkeep::leaves_the_node_serving)
     }
 }
 
 impl Driver {
     /// What is to be done now: `next`, with the task where that would stop a node.
     pub(super) async fn with_its_task(&mut self, next: Next) -> Next {
-        let Some(task) = self.work.task.clone().filter(Task::replaces_the_stop) else { return next };
+        let Some(task) = self.work.task.clone() else { return next };
+        let Some(kind) = kind_of(&task) else { return next };
         match next {
-            Next::Record(facts) => self.in_place_of_a_stop(&task, facts),
-            Next::Wait(waiting) if waiting.code == TASK_RUNS => self.at_work(&task, waiting).await,
+            Next::Record(facts) => self.in_place_of_a_stop(&task, kind, facts),
+            Next::Wait(waiting) if waiting.code == TASK_RUNS => self.at_work(&task, kind, waiting).await,
             Next::Wait(_) | Next::Act(_) | Next::Done(_) => next,
         }
     }
 
-    fn in_place_of_a_stop(&self, task: &Task, mut facts: Vec<Event>) -> Next {
+    fn in_place_of_a_stop(&self, task: &Task, kind: &dyn Upkeep, mut facts: Vec<Event>) -> Next {
         for fact in &mut facts {
             if let Event::UpdateAccepted(_) = fact
-                && let Task::Command(run) = task
-                && let Err(reason) = self.shared.commands.terms(&self.cluster, run)
+                && let Err(reason) = kind.lives_for(self)
             {
                 return Next::Record(vec![UpdateRejected { reasons: vec![reason] }.into()]);
             }
             let Some(hand) = &self.state.in_hand else { continue };
+            let missed = || kind.missed_effect(self.sights.watch.node(&hand.node)?.last_own()?);
             // One that had its task done, and does not come back, is stopped and started as any other.
             if let Event::InstanceStopRequested(stop) = fact
                 && hand.started_type.is_none()
             {
                 *fact = self.announced(task, hand, stop).into();
             } else if let Event::NodeUpdated(done) = fact
-                && let Some(why) = self.work.failed.clone().or_else(|| self.another_version(task, &done.node))
+                && let Some(why) = self.work.failed.clone().or_else(missed)
             {
                 *fact = self.not_done(task, &why, done).into();
             }
@@ -130,16 +132,6 @@ impl Driver {
         }
     }
 
-    /// That the server is none of the version which it was to have by now.
-    fn another_version(&self, task: &Task, node: &NodeName) -> Option<String> {
-        let Task::Command(Run { expect_version: Some(expected), .. }) = task else { return None };
-        let told =
-            self.sights.watch.node(node)?.last_own()?.version.as_deref().unwrap_or("a version that it does not tell");
-        let mut parts = told.split(['.', '-']);
-        let is_expected = expected.split('.').all(|part| parts.next() == Some(part));
-        (!is_expected).then(|| format!("it runs {told}, and {expected} was expected"))
-    }
-
     /// The node is back, and what was to be done to it failed.
     fn not_done(&self, task: &Task, why: &str, done: &NodeUpdated) -> NodeFailed {
         let (name, node, id) = (task.name(), &done.node, self.update);
@@ -156,7 +148,7 @@ impl Driver {
     }
 
     /// The task of the node in hand is announced: begins it, or says how it goes.
-    async fn at_work(&mut self, task: &Task, waiting: Waiting) -> Next {
+    async fn at_work(&mut self, task: &Task, kind: &dyn Upkeep, waiting: Waiting) -> Next {
         let now = self.now();
         let Some(hand) = self.state.in_hand.clone() else { return Next::Wait(waiting) };
         let Some(open) = hand.intent.as_ref().map(|intent| intent.revision) else { return Next::Wait(waiting) };
@@ -170,10 +162,10 @@ impl Driver {
                 }
                 return so_far(waiting, format!("{name} runs on {node}"));
             };
-            return self.ended(task, &hand, at, done, waiting);
+            return self.ended(task, kind, &hand, at, done, waiting);
         }
         let Some(own) = self.intent.own().filter(|own| own.revision == open) else {
-            return self.begun_by_another(task, &hand, waiting);
+            return self.begun_by_another(task, kind, &hand, waiting);
         };
         if now.since(own.first_sent) > ACT_WINDOW {
             // Something spoke against it, or the store was too slow.
@@ -187,42 +179,13 @@ impl Driver {
             tracing::warn!(task = name, violations = found, "not begun: it would break a rule");
             return so_far(waiting, format!("not begun yet: {found}"));
         }
+        let Some(member) = self.state.member(node) else { return Next::Wait(waiting) };
         let (put_off, is_put_off) = oneshot::channel();
-        let Some(run) = self.begin_task(task, &hand, is_put_off) else { return Next::Wait(waiting) };
+        let run = kind.begin(self, member, run_id(self.update, &hand), is_put_off);
         tracing::info!(task = name, %node, "begins");
         self.intent.note_call(now);
         self.work.begun = Some(Begun { intent: open, run, put_off: Some(put_off) });
         so_far(waiting, format!("{name} begins on {node}"))
-    }
-
-    fn begin_task(&self, task: &Task, hand: &InHand, put_off: oneshot::Receiver<()>) -> Option<Running> {
-        let member = self.state.member(&hand.node)?;
-        let (admin, fleet) = (self.handle.admin.clone(), self.handle.fleet.clone());
-        Some(match task {
-            Task::Command(run) => self.begin_command(run_id(self.update, hand), run.clone(), member),
-            Task::Scavenge(how) => {
-                let order = Order {
-                    node: member.address.clone(),
-                    how: *how,
-                    sync_only: self.state.results.values().any(|done| done.result == NodeResult::Updated),
-                    limit: self.node_limit().unwrap_or(SCAVENGES_WITHIN),
-                };
-                Running::begin(async move { scavenge(&*admin, order, put_off).await })
-            }
-            _ => {
-                let call = Call::RebootInstance { instance: hand.instance.clone() };
-                Running::begin(async move {
-                    match perform(&call, &*admin, &*fleet).await {
-                        CallOutcome::Refused { code, message, again: Again::Never } => {
-                            Done::new(Some(code), vec![message])
-                        }
-                        CallOutcome::Refused { code, .. } => Done::new(Some(NOT_BEGUN.into()), vec![code]),
-                        // Whether it was made, the node will tell.
-                        CallOutcome::Accepted { .. } | CallOutcome::Unknown { .. } => Done::default(),
-                    }
-                })
-            }
-        })
     }
 
     /// How long a node may take, as the request says.
@@ -231,21 +194,8 @@ impl Driver {
         Duration::try_from_secs_f64(seconds).ok()
     }
 
-    /// For how long a run may live that somebody else began, and within what time a restart shows, where one follows.
-    fn lasts(&self, task: &Task) -> Result<(Duration, Option<Duration>), Reason> {
-        let called = EC2_CALL_TIMEOUT + SETTLE_AFTER;
-        Ok(match task {
-            Task::Command(run) => {
-                let terms = self.shared.commands.terms(&self.cluster, run)?;
-                (terms.limit + ENDED_WITHIN, terms.restarts.then_some(RESTARTS_WITHIN))
-            }
-            Task::Scavenge(_) => (called, None),
-            _ => (called, Some(REBOOTS_WITHIN)),
-        })
-    }
-
     /// The run is over: the node is looked at before that is written down.
-    fn ended(&self, task: &Task, hand: &InHand, at: Moment, done: Done, waiting: Waiting) -> Next {
+    fn ended(&self, task: &Task, kind: &dyn Upkeep, hand: &InHand, at: Moment, done: Done, waiting: Waiting) -> Next {
         let (name, node, rested) = (task.name(), &hand.node, self.now().since(at));
         if done.failed.as_deref() == Some(NOT_BEGUN) && rested < REFUSED_REST {
             let said = done.said.join(" ");
@@ -253,13 +203,10 @@ impl Driver {
         }
         let own = self.sights.watch.node(node).and_then(|track| track.own(self.now()));
         let is_old = own.is_some_and(|own| Some(own.process) == hand.process_before);
-        let restarts_within = self.lasts(task).ok().and_then(|(_, within)| within);
-        let is_reboot = matches!(task, Task::Reboot);
-        if is_old && !(is_reboot && done.failed.is_some()) && restarts_within.is_some_and(|within| rested < within) {
+        if is_old && rested < kind.restarts_within(self, &done) {
             return so_far(waiting, format!("{name} has ended, and {node} is to restart"));
         }
-        let is_lost = is_old && is_reboot;
-        let lost = || is_lost.then(|| format!("EC2 took the call, and {node} did not restart"));
+        let lost = || kind.missed_restart(node).filter(|_| is_old);
         self.over(task, hand, done.failed.or_else(lost), !is_old, done.said)
     }
 
@@ -278,9 +225,9 @@ impl Driver {
     }
 
     /// Another process announced it, and nobody knows whether it was begun: it is begun again once that run cannot live any more.
-    fn begun_by_another(&self, task: &Task, hand: &InHand, waiting: Waiting) -> Next {
-        let limit = match self.lasts(task) {
-            Ok((limit, _)) => limit,
+    fn begun_by_another(&self, task: &Task, kind: &dyn Upkeep, hand: &InHand, waiting: Waiting) -> Next {
+        let limit = match kind.lives_for(self) {
+            Ok(limit) => limit,
             Err(reason) => {
                 let (detail, delay) = (format!("{}; {}", reason.found, reason.remedy), true);
                 return Next::Wait(Waiting { code: "commandUnknown", detail, delay, for_another: true, ..waiting });
