@@ -329,23 +329,23 @@ pub fn parse(file: &Path, text: &str) -> Result<Config, ConfigError> {
 }
 
 /// The configuration, and what has a type beside it.
-struct Whole {
+struct WholeConfig {
     config: Config,
     notify: notify::Notify,
-    commands: BTreeMap<String, commands::Command>,
+    commands: BTreeMap<String, commands::ConfiguredCommand>,
     hooks: BTreeMap<ClusterName, commands::Hooks>,
     places: capacity::Places,
 }
 
 /// Reads a file that was read before, for what stands beside the configuration.
-fn read_file(file: &Path) -> Result<Whole, ConfigError> {
+fn read_file(file: &Path) -> Result<WholeConfig, ConfigError> {
     let bytes = std::fs::read(file)
         .map_err(|e| ConfigError::no_file(file, "a file that can be read", e.to_string(), "look who may read it"))?;
     let text = text::decode(bytes).map_err(|found| ConfigError::no_file(file, "text", found, text::REMEDY))?;
     read_whole(file, &text)
 }
 
-fn read_whole(file: &Path, text: &str) -> Result<Whole, ConfigError> {
+fn read_whole(file: &Path, text: &str) -> Result<WholeConfig, ConfigError> {
     let table: Table = text.parse().map_err(|e: toml::de::Error| {
         let line = e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         ConfigError::one(Problem {
@@ -356,7 +356,7 @@ fn read_whole(file: &Path, text: &str) -> Result<Whole, ConfigError> {
             remedy: "correct that line".into(),
         })
     })?;
-    let mut reader = Reader { file: file.to_owned(), problems: Vec::new() };
+    let mut reader = ConfigReader { file: file.to_owned(), problems: Vec::new() };
     let mut root = reader.section(String::new(), table);
     let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
     let section = root.table(&mut reader, "clusters");
@@ -368,13 +368,19 @@ fn read_whole(file: &Path, text: &str) -> Result<Whole, ConfigError> {
     root.end(&mut reader);
     one_node_an_instance(&mut reader, &clusters);
     if reader.problems.is_empty() {
-        Ok(Whole { config: Config { file: Some(file.to_owned()), store, clusters }, notify, commands, hooks, places })
+        Ok(WholeConfig {
+            config: Config { file: Some(file.to_owned()), store, clusters },
+            notify,
+            commands,
+            hooks,
+            places,
+        })
     } else {
         Err(ConfigError { problems: reader.problems })
     }
 }
 
-fn store(reader: &mut Reader, mut section: Section) -> Option<Store> {
+fn store(reader: &mut ConfigReader, mut section: Section) -> Option<Store> {
     let connection =
         section.required(reader, "connection", "a connection string, such as esdb://10.0.1.11:2113,10.0.1.12:2113");
     let ca_file = section.path(reader, "ca_file");
@@ -388,7 +394,7 @@ fn store(reader: &mut Reader, mut section: Section) -> Option<Store> {
 }
 
 fn clusters(
-    reader: &mut Reader,
+    reader: &mut ConfigReader,
     section: Option<Section>,
 ) -> (BTreeMap<ClusterName, Cluster>, BTreeMap<ClusterName, commands::Hooks>, capacity::Places) {
     let (mut clusters, mut hooks, mut places) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -413,7 +419,7 @@ fn seconds(value: &Value) -> Option<f64> {
     value.as_float().or_else(|| value.as_integer().map(|n| n as f64))
 }
 
-fn cluster(reader: &mut Reader, mut section: Section) -> Cluster {
+fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
     let seeds = seeds(reader, &mut section);
     let voters = section.take(reader, "voters", "a whole number from 1", |v| {
         v.as_integer().and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0)
@@ -461,7 +467,7 @@ fn cluster(reader: &mut Reader, mut section: Section) -> Cluster {
 }
 
 /// A list, or one text as the server's own settings have it.
-fn seeds(reader: &mut Reader, section: &mut Section) -> Vec<address::Written> {
+fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Written> {
     let example = "a list of host:port, such as [\"10.0.1.11:2113\"]";
     if !section.table.contains_key("seeds") {
         section.known.push("seeds");
@@ -487,7 +493,7 @@ fn seeds(reader: &mut Reader, section: &mut Section) -> Vec<address::Written> {
     seeds
 }
 
-fn aws(reader: &mut Reader, mut section: Section) -> Aws {
+fn aws(reader: &mut ConfigReader, mut section: Section) -> Aws {
     let aws = Aws {
         region: section.string(reader, "region"),
         profile: section.string(reader, "profile"),
@@ -498,7 +504,7 @@ fn aws(reader: &mut Reader, mut section: Section) -> Aws {
     aws
 }
 
-fn node(reader: &mut Reader, mut section: Section) -> Option<Node> {
+fn node(reader: &mut ConfigReader, mut section: Section) -> Option<Node> {
     let expected = "an instance id, such as i-0abc";
     let instance = section.required(reader, "instance_id", expected).map(|id| id.to_lowercase());
     if let Some(id) = instance.as_ref().filter(|id| !id.starts_with("i-")) {
@@ -517,7 +523,7 @@ fn node(reader: &mut Reader, mut section: Section) -> Option<Node> {
 }
 
 /// No instance may belong to two nodes, of whatever clusters.
-fn one_node_an_instance(reader: &mut Reader, clusters: &BTreeMap<ClusterName, Cluster>) {
+fn one_node_an_instance(reader: &mut ConfigReader, clusters: &BTreeMap<ClusterName, Cluster>) {
     let mut owners: BTreeMap<&InstanceId, String> = BTreeMap::new();
     for (cluster, c) in clusters {
         for (name, node) in &c.nodes {
@@ -533,12 +539,12 @@ fn one_node_an_instance(reader: &mut Reader, clusters: &BTreeMap<ClusterName, Cl
 }
 
 /// Collects mistakes.
-struct Reader {
+struct ConfigReader {
     file: PathBuf,
     problems: Vec<Problem>,
 }
 
-impl Reader {
+impl ConfigReader {
     fn section(&self, path: String, table: Table) -> Section {
         Section { path, table, known: Vec::new() }
     }
@@ -568,7 +574,7 @@ impl Section {
 
     fn take<T>(
         &mut self,
-        reader: &mut Reader,
+        reader: &mut ConfigReader,
         key: &'static str,
         expected: &str,
         read: impl Fn(&Value) -> Option<T>,
@@ -588,11 +594,11 @@ impl Section {
         read
     }
 
-    fn string(&mut self, reader: &mut Reader, key: &'static str) -> Option<String> {
+    fn string(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<String> {
         self.take(reader, key, "a text in quotes", written)
     }
 
-    fn required(&mut self, reader: &mut Reader, key: &'static str, expected: &str) -> Option<String> {
+    fn required(&mut self, reader: &mut ConfigReader, key: &'static str, expected: &str) -> Option<String> {
         if !self.table.contains_key(key) {
             self.known.push(key);
             self.missing(reader, key, expected);
@@ -601,29 +607,29 @@ impl Section {
         self.take(reader, key, expected, written)
     }
 
-    fn missing(&self, reader: &mut Reader, key: &str, expected: &str) {
+    fn missing(&self, reader: &mut ConfigReader, key: &str, expected: &str) {
         reader.problem(&self.key(key), expected, "nothing", "add it");
     }
 
-    fn strings(&mut self, reader: &mut Reader, key: &'static str) -> Option<Vec<String>> {
+    fn strings(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Vec<String>> {
         self.take(reader, key, "a list of texts in quotes", |v| match v {
             Value::String(text) => text.split(',').map(|part| written(&part.into())).collect(),
             list => list.as_array()?.iter().map(written).collect(),
         })
     }
 
-    fn path(&mut self, reader: &mut Reader, key: &'static str) -> Option<PathBuf> {
+    fn path(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<PathBuf> {
         let text = self.take(reader, key, "the path of a file, in quotes", written)?;
         Some(reader.file.parent().unwrap_or(Path::new("")).join(text))
     }
 
-    fn table(&mut self, reader: &mut Reader, key: &'static str) -> Option<Section> {
+    fn table(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Section> {
         let table = self.take(reader, key, "a section", |v| v.as_table().cloned())?;
         Some(reader.section(self.key(key), table))
     }
 
     /// All its keys as sections.
-    fn tables(self, reader: &mut Reader) -> Vec<(String, Section)> {
+    fn tables(self, reader: &mut ConfigReader) -> Vec<(String, Section)> {
         let mut tables = Vec::new();
         for (key, value) in &self.table {
             match value.as_table() {
@@ -639,7 +645,7 @@ impl Section {
         tables
     }
 
-    fn end(self, reader: &mut Reader) {
+    fn end(self, reader: &mut ConfigReader) {
         let expected = format!("one of {}", self.known.join(", "));
         for key in self.table.keys() {
             reader.problem(&self.key(key), &expected, "a key that is not known", "correct or remove it");

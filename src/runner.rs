@@ -11,14 +11,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::config::commands::{Command, Hooks};
+use crate::config::commands::{ConfiguredCommand, Hooks};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 use crate::ports::EventLog;
 use crate::update::event::Reason;
 use crate::update::task::Run;
 use crate::views::plain;
-use crate::worker::{AroundNode, Commands, Done, Job, Terms, unknown_command};
+use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 
 /// A command that is told to end has so long for it. The scripts of the package cancel their work on the node meanwhile.
 const ENDS_WITHIN: &str = "10";
@@ -41,7 +41,7 @@ const REST_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Configured {
     /// By name.
-    pub commands: BTreeMap<String, Command>,
+    pub commands: BTreeMap<String, ConfiguredCommand>,
     /// What is run around the nodes of each cluster.
     pub hooks: BTreeMap<ClusterName, Hooks>,
     /// How many places of one type may be reserved for each cluster.
@@ -55,7 +55,7 @@ fn refused(found: String, wanted: String, remedy: &str) -> Reason {
 }
 
 impl Configured {
-    fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&Command, Reason> {
+    fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {
         let Some(command) = self.commands.get(&run.command) else {
             return Err(unknown_command(run, &self.commands.keys().map(String::as_str).collect::<Vec<_>>()));
         };
@@ -113,14 +113,14 @@ impl Commands for Configured {
         self.clients.get(cluster).cloned()
     }
 
-    async fn run(&self, job: Job) -> Done {
+    async fn run(&self, job: Job) -> RunResult {
         match self.find(&job.cluster, &job.run) {
             // The configuration names that address itself, and no request may.
             Err(_) if self.hooks.get(&job.cluster).is_some_and(|hooks| hooks.asks(&job.run.command)) => {
                 ask(&job.run.command).await
             }
             Ok(command) => run(command, &job).await,
-            Err(reason) => Done::new(Some(reason.to_string()), vec![]),
+            Err(reason) => RunResult::new(Some(reason.to_string()), vec![]),
         }
     }
 }
@@ -153,7 +153,7 @@ async fn keep(mut output: impl AsyncRead + Unpin, kept: Arc<Mutex<Vec<u8>>>) {
     }
 }
 
-fn why(status: ExitStatus, command: &Command) -> Option<String> {
+fn why(status: ExitStatus, command: &ConfiguredCommand) -> Option<String> {
     match status.code() {
         Some(0) => None,
         Some(124 | 137) => Some(format!("it had not ended after {} s", command.timeout.as_secs())),
@@ -163,7 +163,7 @@ fn why(status: ExitStatus, command: &Command) -> Option<String> {
     }
 }
 
-async fn run(command: &Command, job: &Job) -> Done {
+async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
     let limit = command.timeout.as_secs().max(1).to_string();
     let mut program = tokio::process::Command::new("timeout");
     program.args(["-k", ENDS_WITHIN, &limit]).args(&command.line);
@@ -171,7 +171,7 @@ async fn run(command: &Command, job: &Job) -> Done {
     program.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = match program.spawn() {
         Ok(child) => child,
-        Err(error) => return Done::new(Some(format!("`timeout`, which runs it, cannot be run: {error}")), vec![]),
+        Err(error) => return RunResult::new(Some(format!("`timeout`, which runs it, cannot be run: {error}")), vec![]),
     };
     let [said, complained] = [(); 2].map(|()| Arc::new(Mutex::new(Vec::new())));
     let outputs = (child.stdout.take(), child.stderr.take());
@@ -186,35 +186,35 @@ async fn run(command: &Command, job: &Job) -> Done {
     }
     let failed = ended.map_or_else(|error| Some(error.to_string()), |status| why(status, command));
     if !command.keep_output {
-        return Done::new(failed, vec![]);
+        return RunResult::new(failed, vec![]);
     }
     let text = [said, complained]
         .map(|kept| String::from_utf8_lossy(&kept.lock().unwrap_or_else(PoisonError::into_inner)).into_owned());
     let lines = text.iter().flat_map(|text| text.lines()).map(|line| plain(line.trim_end()));
     let lines: Vec<String> =
         lines.filter(|line| !line.is_empty()).map(|line| line.chars().take(LINE).collect()).collect();
-    Done::new(failed, lines[lines.len().saturating_sub(LINES)..].to_vec())
+    RunResult::new(failed, lines[lines.len().saturating_sub(LINES)..].to_vec())
 }
 
 /// Asks an address. Any answer but a 2xx is a no.
 #[cfg(feature = "store")]
-async fn ask(address: &str) -> Done {
+async fn ask(address: &str) -> RunResult {
     let client = reqwest::Client::builder().timeout(ANSWERS_WITHIN).build();
     let answer = match client {
         Ok(client) => client.get(address).send().await,
         Err(error) => Err(error),
     };
     match answer {
-        Ok(answer) if answer.status().is_success() => Done::default(),
-        Ok(answer) => Done::new(Some(format!("it answered {}", answer.status())), vec![]),
+        Ok(answer) if answer.status().is_success() => RunResult::default(),
+        Ok(answer) => RunResult::new(Some(format!("it answered {}", answer.status())), vec![]),
         // An address may have a secret.
-        Err(error) => Done::new(Some(format!("it does not answer: {}", error.without_url())), vec![]),
+        Err(error) => RunResult::new(Some(format!("it does not answer: {}", error.without_url())), vec![]),
     }
 }
 
 #[cfg(not(feature = "store"))]
-async fn ask(_: &str) -> Done {
-    Done::new(Some("this program was built without a client for HTTP".into()), vec![])
+async fn ask(_: &str) -> RunResult {
+    RunResult::new(Some("this program was built without a client for HTTP".into()), vec![])
 }
 
 #[cfg(test)]
@@ -227,7 +227,7 @@ mod tests {
     use crate::update::event::Role;
 
     fn configured(script: &str, seconds: u64) -> Configured {
-        let command = Command {
+        let command = ConfiguredCommand {
             line: ["sh", "-c", script].map(str::to_owned).to_vec(),
             clusters: [ClusterName::from("prod")].into(),
             restarts: false,
@@ -245,7 +245,7 @@ mod tests {
         run
     }
 
-    async fn done(script: &str, seconds: u64) -> Done {
+    async fn done(script: &str, seconds: u64) -> RunResult {
         let (run, update) = (run(&[("version", "24.10.14")]), UpdateId(Uuid::from_u128(8)));
         let job =
             Job::new(Uuid::from_u128(7), run, update, "prod".into(), "esdb-1".into(), "i-1".into(), Role::Follower);

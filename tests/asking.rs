@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::named::Named;
+use esdb_rollout::cli::named::ShortId;
 use esdb_rollout::cli::waiting_requests::{refused, unattended};
 use esdb_rollout::cli::{Cli, Command, init, start};
 use esdb_rollout::config::{Config, parse};
@@ -58,19 +58,19 @@ async fn who_asks_while_another_update_is_active_is_told_and_finds_it_again() {
     assert!(refused(&*rig.log, &*rig.clock, &["test".into()], 5).await.unwrap().is_empty());
 
     // One runs, so that nobody needs its id; and an id may be cut short, as long as it is one's only.
-    let find = async |named: Named| named.find(&config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string());
-    assert_eq!(find(Named::TheOnly).await, Ok(rig.update));
+    let find = async |named: ShortId| named.find(&config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string());
+    assert_eq!(find(ShortId::TheOnly).await, Ok(rig.update));
     for update in [rig.update, found.update] {
-        assert_eq!(find(Named::Begins(update.to_string()[..20].to_owned())).await, Ok(update));
+        assert_eq!(find(ShortId::Begins(update.to_string()[..20].to_owned())).await, Ok(update));
     }
     worker.abort();
     let other = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     other.append(UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") }.into(), 3).await;
-    for named in [Named::Begins(rig.update.to_string()[..8].to_owned()), Named::TheOnly] {
+    for named in [ShortId::Begins(rig.update.to_string()[..8].to_owned()), ShortId::TheOnly] {
         let said = find(named).await.unwrap_err();
         assert!([&rig, &other].iter().all(|rig| said.contains(&rig.update.to_string())), "{said}");
     }
-    assert!(find(Named::Begins("none".to_owned())).await.unwrap_err().contains("begins with none"));
+    assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("begins with none"));
 }
 
 #[tokio::test(start_paused = true)]

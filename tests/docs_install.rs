@@ -9,7 +9,7 @@ use std::path::Path;
 use esdb_rollout::config::{ConfigError, parse};
 use esdb_rollout::domain::capacity::RESERVED_PLACES;
 use esdb_rollout::domain::ids::{ClusterName, NodeName};
-use esdb_rollout::domain::inspection::Verb;
+use esdb_rollout::domain::inspection::IamAction;
 use esdb_rollout::domain::instance::FENCE_TAG;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::lease::{HEARTBEAT_EVERY, LEASE};
@@ -237,7 +237,7 @@ fn its_policy_allows_the_calls_that_are_made_and_no_other() {
         made.extend(calls(&source));
         named.extend(named_in_errors(&source));
     }
-    named.extend(Verb::ALL.map(|verb| verb.action().to_owned()));
+    named.extend(IamAction::ALL.map(|verb| verb.action().to_owned()));
     assert_eq!(made, named, "a call is made, or named in its error, in a way that this test does not see");
     let mut each = BTreeSet::new();
     for page in [DOC, CAPACITY] {

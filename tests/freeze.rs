@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout::cli::command::Asked;
+use esdb_rollout::cli::command::ByAndWhy;
 use esdb_rollout::cli::freeze::{FreezeArgs, ThawArgs, freeze, thaw};
 use esdb_rollout::config::{Config, parse};
 use esdb_rollout::exit::Exit;
@@ -21,8 +21,8 @@ fn config() -> Config {
     parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
-fn ann(why: &str) -> Asked {
-    Asked { by: Some("ann".into()), why: Some(why.into()) }
+fn ann(why: &str) -> ByAndWhy {
+    ByAndWhy { by: Some("ann".into()), why: Some(why.into()) }
 }
 
 async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {

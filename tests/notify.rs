@@ -13,7 +13,7 @@ use esdb_rollout::domain::ids::WorkerName;
 use esdb_rollout::domain::inspection::ScheduledEvent;
 use esdb_rollout::lease::LEASE;
 use esdb_rollout::notify::{
-    Addressee, Incident, Message, NotTaken, Notifier, Outcome, Receiver, ask_workers, look_out_for_aws,
+    Addressee, Incident, Message, NotTaken, Notifier, Receiver, TrialOutcome, ask_workers, look_out_for_aws,
 };
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
@@ -535,8 +535,10 @@ async fn every_worker_that_runs_sends_a_test() {
     assert_eq!(mailbox.moments(), [""; 0], "nobody waits for the first test any more");
     let ((workers, outcomes), took) = ask(91).await;
     assert!(workers.len() == 2 && took < Duration::from_secs(5), "{workers:?}, {took:?}");
-    let by: Vec<_> =
-        outcomes.iter().map(|Outcome { receiver, taken, worker, .. }| (&**receiver, *taken, worker.clone())).collect();
+    let by: Vec<_> = outcomes
+        .iter()
+        .map(|TrialOutcome { receiver, taken, worker, .. }| (&**receiver, *taken, worker.clone()))
+        .collect();
     assert_eq!(by, [("a", true, Some("w1".into())), ("a", true, Some("w2".into()))]);
     assert!(
         mailbox.messages().iter().all(|message| message.test) && mailbox.senders().len() == 2,

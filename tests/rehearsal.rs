@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use esdb_rollout::exit::Exit;
-use esdb_rollout::rehearsal::{Beside, Options, Progress, Report, VERSION, Verdict, Wishes, run, run_with};
+use esdb_rollout::rehearsal::{
+    Beside, Options, RehearsalProgress, RehearsalVerdict, Report, VERSION, Wishes, run, run_with,
+};
 use esdb_rollout::update::event::{NodeResult, Role};
 use esdb_rollout::update::probing::Probing;
 use esdb_rollout::update::strategy::Strategy;
@@ -42,20 +44,20 @@ async fn a_whole_update_costs_one_election_and_no_write() {
     let mut ready = 0;
     let mut read = 0;
     let report = run(&options(1, &[]), &mut |progress| match progress {
-        Progress::Ready(stage) => {
+        RehearsalProgress::Ready(stage) => {
             ready += 1;
             assert_eq!(stage.addresses.len(), 4);
             assert!(stage.config_file("worker").contains("tls = false"));
         }
-        Progress::Looked(look) => {
+        RehearsalProgress::Looked(look) => {
             assert!(look.history.len() >= read, "a history only grows");
             read = look.history.len();
         }
-        Progress::WorkerKilled => panic!("nobody asked for that"),
+        RehearsalProgress::WorkerKilled => panic!("nobody asked for that"),
     })
     .await
     .unwrap();
-    assert_eq!((report.verdict, report.exit), (Verdict::Completed, Exit::Completed), "{}", report.text());
+    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Completed, Exit::Completed), "{}", report.text());
     assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (1, 0, 0), "{}", report.text());
     assert!(report.writes.acknowledged > 100, "{}", report.text());
     assert_eq!((ready, read as u64), (1, report.events));
@@ -71,7 +73,7 @@ async fn a_whole_update_costs_one_election_and_no_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
     let report = run(&options(2, &["start-unsupported"]), &mut |_| ()).await.unwrap();
-    assert_eq!((report.verdict, report.exit), (Verdict::Failed, Exit::Failed), "{}", report.text());
+    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Failed, Exit::Failed), "{}", report.text());
     assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (0, 0, 0), "{}", report.text());
     assert_eq!(report.nodes.len(), 1, "the first failure is the last node: {}", report.text());
     assert_eq!(report.nodes[0].to_type.as_ref().map(|t| t.as_str()), Some("m6i.large"));
@@ -82,7 +84,7 @@ async fn writes_that_stop_while_every_node_is_healthy_hold_the_update() {
     let mut probed = Beside::default();
     probed.task = Some(Task::Probed(Probing::new(Some(Duration::from_secs(5)))));
     let report = run_with(&options(4, &["store-stalls"]), &probed, &mut |_| ()).await.unwrap();
-    assert_eq!((report.verdict, report.exit), (Verdict::Parked, Exit::Waiting), "{}", report.text());
+    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Parked, Exit::Waiting), "{}", report.text());
     assert!(report.writes.longest_gap_ms > 5000 && report.writes.lost == 0, "{}", report.text());
     // The replica, and the voter at whose stop writes stopped: no other was touched.
     assert_eq!(

@@ -18,7 +18,7 @@ use esdb_rollout::ec2::{AwsConfig, Ec2Fleet};
 use esdb_rollout::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, StoreConfig};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{AppendError, ClusterAdmin, EventLog, Expected, Fleet, NewEvent, NodeError, ReadError};
-use esdb_rollout::rehearsal::{Folder, Options, Progress, Secrets, VERSION, Verdict, Wishes, run};
+use esdb_rollout::rehearsal::{Folder, Options, RehearsalProgress, RehearsalVerdict, Secrets, VERSION, Wishes, run};
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::sim::wire::Hardening;
 use esdb_rollout::update::limits::FIRST_ANSWER_TIMEOUT;
@@ -119,11 +119,11 @@ async fn certificates_that_are_renewed_while_a_node_is_down_are_no_fault() {
     Lines::capture();
     let mut renewal = None;
     let report = run(&options(12), &mut |progress| match progress {
-        Progress::Ready(stage) => {
+        RehearsalProgress::Ready(stage) => {
             let secrets = stage.secrets().expect("a secure stage");
             renewal = Some((secrets.renewal(), secrets.ca_file()));
         }
-        Progress::Looked(look) => {
+        RehearsalProgress::Looked(look) => {
             if look.state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service())
                 && let Some((renewal, ca_file)) = renewal.take()
             {
@@ -131,12 +131,12 @@ async fn certificates_that_are_renewed_while_a_node_is_down_are_no_fault() {
                 std::fs::write(&ca_file, both).expect("the CA file is replaced");
             }
         }
-        Progress::WorkerKilled => panic!("nobody asked for that"),
+        RehearsalProgress::WorkerKilled => panic!("nobody asked for that"),
     })
     .await
     .unwrap();
     assert!(renewal.is_none(), "they were renewed");
-    assert_eq!((report.verdict, report.writes.lost), (Verdict::Completed, 0), "{}", report.text());
+    assert_eq!((report.verdict, report.writes.lost), (RehearsalVerdict::Completed, 0), "{}", report.text());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,7 +144,7 @@ async fn a_whole_update_over_tls_by_a_user_of_few_rights() {
     let lines = Lines::capture();
     let (mut known, mut folder, mut history) = (Vec::new(), PathBuf::new(), String::new());
     let report = run(&options(11), &mut |progress| match progress {
-        Progress::Ready(stage) => {
+        RehearsalProgress::Ready(stage) => {
             let secrets = stage.secrets().expect("a secure stage");
             known = logins(secrets);
             folder = secrets.folder().to_owned();
@@ -154,12 +154,12 @@ async fn a_whole_update_over_tls_by_a_user_of_few_rights() {
             let file = std::fs::read_to_string(secrets.credentials_file("worker")).expect("the worker's credentials");
             assert_eq!(file.trim_end(), format!("worker:{}", secrets.credentials("worker").expect("a login").password));
         }
-        Progress::Looked(look) => history = format!("{:?}", look.history),
-        Progress::WorkerKilled => panic!("nobody asked for that"),
+        RehearsalProgress::Looked(look) => history = format!("{:?}", look.history),
+        RehearsalProgress::WorkerKilled => panic!("nobody asked for that"),
     })
     .await
     .unwrap();
-    assert_eq!((report.verdict, report.exit), (Verdict::Completed, Exit::Completed), "{}", report.text());
+    assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Completed, Exit::Completed), "{}", report.text());
     assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (1, 0, 0), "{}", report.text());
     assert!(report.writes.acknowledged > 100, "{}", report.text());
     assert_eq!(report.remarks, Vec::<String>::new());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout::cli::command::{AgainArgs, Asked, RollbackArgs, retry, rollback, rollback_when};
+use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback, rollback_when};
 use esdb_rollout::domain::catch_up::DataKept;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
@@ -87,7 +87,7 @@ async fn whoever_asks_for_a_rollback_is_told_whether_it_is_under_way_or_refused(
         if cancelled {
             rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
         }
-        let asked = AgainArgs { id: rig.update, asked: Asked { by: Some("ann".into()), why: None } };
+        let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
         let told = rollback(asked, &*rig.log, &*rig.clock).await;
         let so_far = rig.history().await;
         let shown = lines(&so_far);
@@ -176,7 +176,7 @@ async fn whoever_cancels_the_way_back_after_a_failure_leaves_what_was_done_as_do
     let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
     assert_eq!((end.code.as_str(), end.not_running.len()), ("Client.InternalError", 0), "{shown}");
     assert!(results(&state).iter().all(|(_, r)| *r != NodeResult::Failed), "{shown}");
-    let asked = AgainArgs { id: rig.update, asked: Asked { by: None, why: None } };
+    let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: None, why: None } };
     rollback(asked, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{shown}"));
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
@@ -388,7 +388,7 @@ async fn of_an_update_that_has_ended_a_new_one_is_asked_for() {
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Failed(_))), "{}", lines(&history));
 
-    let again = |update| AgainArgs { id: update, asked: Asked { by: Some("ann".into()), why: None } };
+    let again = |update| AgainArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     retry(again(rig.update), &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
     let (history, state) = retried.ended(LIMIT).await;
@@ -420,7 +420,7 @@ async fn whoever_retries_a_restart_restarts_what_is_left() {
     rig.until("NodeUpdated", 2).await;
     rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
     rig.ended(LIMIT).await;
-    let again = AgainArgs { id: rig.update, asked: Asked { by: Some("ann".into()), why: None } };
+    let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     retry(again, &*rig.log, &*rig.clock).await.unwrap();
     let retried = Rig { update: admitted(&rig, 2).await, ..rig.share() };
     let (history, state) = retried.ended(LIMIT).await;
@@ -473,7 +473,7 @@ async fn what_could_not_be_brought_back_is_by_the_next_rollback() {
     let left = types(&rig).iter().filter(|t| *t == TARGET).count();
     assert!(left > 0 && results(&state).iter().any(|(_, r)| *r == NodeResult::Failed), "{}", lines(&history));
     rig.world.with(|w| w.cease_faults());
-    let again = AgainArgs { id: rig.update, asked: Asked { by: Some("ann".into()), why: None } };
+    let again = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     rollback(again, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{}", lines(&history)));
     let back = Rig { update: admitted(&rig, 2).await, ..rig.share() };
     let (history, _) = back.ended(LIMIT).await;
@@ -616,7 +616,7 @@ async fn a_rollback_begins_at_once_or_in_the_window_as_it_is_asked_for() {
         tokio::time::sleep(Duration::from_secs(1800)).await;
         let mut added = RollbackArgs::default();
         added.in_window = in_window;
-        let asked = AgainArgs { id: rig.update, asked: Asked { by: Some("ann".into()), why: None } };
+        let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
         rollback_when(asked, added, &*rig.log, &*rig.clock).await.unwrap();
         let (history, state) = rig.ended(LIMIT).await;
         let shown = lines(&history);
@@ -745,7 +745,7 @@ async fn nodes_get_types_of_their_own_and_a_rollback_gives_each_back_what_it_had
     assert_eq!(types(&rig), [OLD; 4], "{}", lines(&history));
 
     let (worker, stop) = all.spawn(3);
-    let asked = AgainArgs { id: all.update, asked: Asked { by: Some("ann".into()), why: None } };
+    let asked = AgainArgs { id: all.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
     rollback_when(asked, RollbackArgs::default(), &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
     let (history, state) = back.ended(LIMIT).await;

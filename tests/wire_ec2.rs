@@ -9,7 +9,7 @@ use aws_sdk_ec2::error::ProvideErrorMetadata;
 use aws_sdk_ec2::types::{
     ArchitectureType, AttributeValue, Filter, InstanceStateName, InstanceType, LocationType, Tag,
 };
-use esdb_rollout::domain::capacity::{Place, tag_of};
+use esdb_rollout::domain::capacity::{WantedPlace, tag_of};
 use esdb_rollout::domain::ids::{Revision, UpdateId};
 use esdb_rollout::ec2::{AwsConfig, Ec2Fleet};
 use esdb_rollout::ports::{CallClass, Fleet};
@@ -220,7 +220,7 @@ async fn a_place_is_reserved_once_and_running_instances_take_it() {
     let update = UpdateId(Uuid::from_u128(7));
     let until = "2100-01-01T00:00:00Z".parse().expect("a time");
     let place_of =
-        |t: &str, revision| Place::new(instance.clone(), t.into(), until, tag_of(update, Revision(revision)));
+        |t: &str, revision| WantedPlace::new(instance.clone(), t.into(), until, tag_of(update, Revision(revision)));
     let free = async || {
         let there = fleet.reserved(update).await.expect("an answer");
         there.iter().map(|r| r.is_free).collect::<Vec<_>>()

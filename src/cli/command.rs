@@ -25,6 +25,10 @@ use crate::views::plan::not_yet;
 use crate::views::why::held_by_a_person;
 use crate::worker::FailuresReviewed;
 
+// As it was released.
+#[doc(hidden)]
+pub use self::ByAndWhy as Asked;
+
 /// For so long the worker's answer is awaited. A worker answers when it next looks, a second at most, unless the store is away.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
@@ -33,7 +37,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Who asks, and why.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Asked {
+pub struct ByAndWhy {
     /// Who asks
     #[arg(long, value_name = "WHO", env = "USER", hide_env_values = true)]
     pub by: Option<String>,
@@ -55,7 +59,7 @@ pub struct PauseArgs {
     pub id: UpdateId,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Options of `cancel`.
@@ -75,7 +79,7 @@ pub struct CancelArgs {
     pub id: UpdateId,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Options of `resume`.
@@ -98,7 +102,7 @@ pub struct ResumeArgs {
     pub after_failures: bool,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Options of `approve`.
@@ -120,18 +124,18 @@ pub struct ApproveArgs {
     pub answers: Option<u64>,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Pauses an update.
 pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let Asked { by, why } = args.asked;
+    let ByAndWhy { by, why } = args.asked;
     send(args.id, PauseRequested { by, why }.into(), log, clock).await
 }
 
 /// Lets an update go on, or new ones begin.
 pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let Asked { by, why } = args.asked;
+    let ByAndWhy { by, why } = args.asked;
     let Some(id) = args.id else {
         store::review_failures(log, clock, &FailuresReviewed { by, why }).await?;
         note("workers begin new updates again");
@@ -142,7 +146,7 @@ pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
 
 /// Cancels an update.
 pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let Asked { by, why } = args.asked;
+    let ByAndWhy { by, why } = args.asked;
     let revision =
         store::command(log, clock, args.id, &CancelRequested { superseded_by: None, by, why }.into()).await?;
     print(&revision.to_string())?;
@@ -196,7 +200,7 @@ pub struct AgainArgs {
     pub id: UpdateId,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Options of `rollback` that are newer than [`AgainArgs`].
@@ -211,7 +215,7 @@ pub struct RollbackArgs {
 /// Tries again what an update waits at; of one that has ended, asks for the same in a new one.
 pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let followed = Followed::read(log, clock, args.id).await?;
-    let Asked { by, why } = args.asked;
+    let ByAndWhy { by, why } = args.asked;
     let state = &followed.state;
     if state.end.is_some() {
         let task = store::task(log, args.id).await?;
@@ -247,7 +251,7 @@ pub async fn rollback_when(
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let followed = Followed::read(log, clock, args.id).await?;
-    let (id, state, Asked { by, why }) = (args.id, &followed.state, args.asked);
+    let (id, state, ByAndWhy { by, why }) = (args.id, &followed.state, args.asked);
     if added.in_window {
         return ask_anew(id, way_back_in_window(state, id, by, why)?, None, log, clock).await;
     }
@@ -408,7 +412,7 @@ pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -
             return Err(Failure::refused(text));
         }
     };
-    let Asked { by, why } = args.asked;
+    let ByAndWhy { by, why } = args.asked;
     send(args.id, ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into(), log, clock).await
 }
 

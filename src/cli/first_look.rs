@@ -16,14 +16,14 @@ built without the AWS client: EC2 is simulated within this process; `cargo run -
 pub struct FirstLook {
     /// What to do.
     #[command(subcommand)]
-    verb: Verb,
+    verb: FirstLookVerb,
     /// Newer options.
     #[arg(skip)]
-    added: rehearse::Added,
+    added: rehearse::RehearsalExtras,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum FirstLookVerb {
     /// Rehearse an update on a simulated cluster and EC2
     Rehearse(rehearse::RehearseArgs),
 }
@@ -34,7 +34,7 @@ impl FirstLook {
         let mut command = today::finished(Self::command().mut_subcommand("rehearse", rehearse::with_tasks));
         let line = command.get_matches_mut();
         match Self::from_arg_matches(&line) {
-            Ok(look) => Self { added: rehearse::Added::read(&line), ..look },
+            Ok(look) => Self { added: rehearse::RehearsalExtras::read(&line), ..look },
             Err(error) => error.format(&mut command).exit(),
         }
     }
@@ -44,7 +44,7 @@ impl FirstLook {
     /// # Errors
     /// As of a rehearsal.
     pub async fn run(self) -> Result<Exit, Failure> {
-        let Self { verb: Verb::Rehearse(args), added } = self;
+        let Self { verb: FirstLookVerb::Rehearse(args), added } = self;
         note(LEFT_OUT);
         log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
         rehearse::run_with(&args, &added).await

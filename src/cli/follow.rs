@@ -54,18 +54,18 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
     let mut followed = Followed::read(log, clock, how.update).await?;
-    let mut display = Display::new(how);
+    let mut display = UpdateDisplay::new(how);
     let mut shown = 0;
     let mut unheard = Unheard { since: began, told: false };
     let mut away = Away::default();
-    let mut turn = Turn::default();
-    let mut ears = Ears::default();
+    let mut turn = AwaitedTurn::default();
+    let mut ears = HolderListener::default();
     let exit = loop {
         for recorded in followed.history.iter().skip(shown) {
             display.event(&Line::of(recorded))?;
         }
         shown = followed.history.len();
-        let held_back = turn.look(log, clock, &followed).await;
+        let held_back = turn.held_back(log, clock, &followed).await;
         if let Some(why) = held_back.as_ref().filter(|why| turn.is_news(why)) {
             display.note(&plain(&why.line()));
         }
@@ -118,7 +118,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     };
     display.finish();
     let mut heard = ears.listen(log, clock, &followed).await;
-    heard.held_back = turn.look(log, clock, &followed).await;
+    heard.held_back = turn.held_back(log, clock, &followed).await;
     show_account(&followed.account(&heard, clock), how.output)?;
     if exit == Exit::Interrupted {
         note(&format!("the update goes on without you; to follow it again: esdb-rollout watch {}", how.update));
@@ -153,14 +153,14 @@ pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
 
 /// Listens to the worker that holds the update.
 #[derive(Default)]
-struct Ears {
+struct HolderListener {
     pulse: Option<Pulse>,
     looked: Option<Moment>,
     /// The trouble that was heard and told last, by its code.
     told: Option<String>,
 }
 
-impl Ears {
+impl HolderListener {
     /// What is heard of it.
     async fn listen(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Followed) -> Heard {
         let now = clock.now();
@@ -217,7 +217,7 @@ impl Unheard {
 
 /// What a request waits for that supersedes another update.
 #[derive(Default)]
-struct Turn {
+struct AwaitedTurn {
     seen: Option<Why>,
     /// Whether the last look was in vain.
     is_unknown: bool,
@@ -225,8 +225,8 @@ struct Turn {
     told: Vec<String>,
 }
 
-impl Turn {
-    async fn look(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Followed) -> Option<Why> {
+impl AwaitedTurn {
+    async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Followed) -> Option<Why> {
         let looked = awaited_turn(log, clock, followed.update, &followed.state).await;
         self.is_unknown = looked.is_err();
         match looked {
@@ -268,7 +268,7 @@ impl Away {
         self.since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn lost(&mut self, error: ReadError, asked: Moment, now: Moment, display: &Display) -> Result<(), Failure> {
+    fn lost(&mut self, error: ReadError, asked: Moment, now: Moment, display: &UpdateDisplay) -> Result<(), Failure> {
         if let ReadError::Denied { .. } | ReadError::Refused { .. } = error {
             return Err(Failure::from(error));
         }
@@ -288,7 +288,7 @@ impl Away {
 }
 
 /// Where the events and the state of the nodes are shown meanwhile.
-enum Display {
+enum UpdateDisplay {
     /// One line for the whole, one for what it waits for, and one a node, kept up to date.
     Live { area: MultiProgress, whole: ProgressBar, waiting: ProgressBar, nodes: BTreeMap<NodeName, ProgressBar> },
     /// One line an event.
@@ -300,7 +300,7 @@ fn bar(template: &str) -> ProgressBar {
     ProgressBar::new_spinner().with_style(style)
 }
 
-impl Display {
+impl UpdateDisplay {
     fn new(how: Follow) -> Self {
         let people = std::io::stderr().is_terminal() && std::io::stdout().is_terminal();
         if people && how.output == Output::Table {

@@ -3,7 +3,7 @@
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::cli::command::Asked;
+use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::request::moment;
 use crate::cli::{cluster_or_only, note, store};
@@ -32,7 +32,7 @@ pub struct FreezeArgs {
     pub until: Timestamp,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Options of `thaw`.
@@ -43,7 +43,7 @@ pub struct ThawArgs {
     pub cluster: Option<String>,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
 }
 
 /// Freezes a cluster.

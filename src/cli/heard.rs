@@ -60,7 +60,7 @@ pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> 
 /// An update, with all that one who asks once hears of it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Told {
+pub struct HeardUpdate {
     /// The update.
     pub followed: Followed,
     /// What was heard beside its history.
@@ -69,7 +69,7 @@ pub struct Told {
     pub is_led: bool,
 }
 
-impl Told {
+impl HeardUpdate {
     /// How it is told of.
     pub fn account(&self, clock: &dyn Clock) -> Account {
         self.followed.account(&self.heard, clock)
@@ -91,7 +91,12 @@ impl Told {
 }
 
 /// Asks the store's leader; and its nodes, where it has had none for longer than an election takes.
-pub async fn told(log: &dyn EventLog, clock: &dyn Clock, config: &Config, update: UpdateId) -> Result<Told, Failure> {
+pub async fn told(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    update: UpdateId,
+) -> Result<HeardUpdate, Failure> {
     let began = clock.now();
     loop {
         let failure = match told_by_leader(log, clock, config, update).await {
@@ -103,7 +108,7 @@ pub async fn told(log: &dyn EventLog, clock: &dyn Clock, config: &Config, update
             return Err(failure);
         };
         if heard.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
-            return Ok(Told { followed: Followed { update, history, state }, heard, is_led: false });
+            return Ok(HeardUpdate { followed: Followed { update, history, state }, heard, is_led: false });
         }
     }
 }
@@ -113,7 +118,7 @@ async fn told_by_leader(
     clock: &dyn Clock,
     config: &Config,
     update: UpdateId,
-) -> Result<Told, Failure> {
+) -> Result<HeardUpdate, Failure> {
     let followed = Followed::read(log, clock, update).await?;
     let mut held = held_back(log, clock, config, &followed).await?;
     if held.is_none() {
@@ -124,7 +129,7 @@ async fn told_by_leader(
     }
     let mut heard = of_worker(log, clock, &followed.state).await;
     heard.held_back = held;
-    Ok(Told { followed, heard, is_led: true })
+    Ok(HeardUpdate { followed, heard, is_led: true })
 }
 
 /// Notes what AWS will do to the machines of clusters, and what moves a node away before.

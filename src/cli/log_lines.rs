@@ -59,17 +59,17 @@ const PRIORITY_OF_ERRORS: &str = "<3>";
 struct Journal;
 
 /// A line of one priority.
-struct Line(&'static str);
+struct JournalLine(&'static str);
 
 impl<'a> MakeWriter<'a> for Journal {
-    type Writer = Line;
+    type Writer = JournalLine;
 
-    fn make_writer(&'a self) -> Line {
-        Line("<6>")
+    fn make_writer(&'a self) -> JournalLine {
+        JournalLine("<6>")
     }
 
-    fn make_writer_for(&'a self, of: &Metadata<'_>) -> Line {
-        Line(match *of.level() {
+    fn make_writer_for(&'a self, of: &Metadata<'_>) -> JournalLine {
+        JournalLine(match *of.level() {
             Level::ERROR => PRIORITY_OF_ERRORS,
             Level::WARN => "<4>",
             Level::INFO => "<6>",
@@ -78,7 +78,7 @@ impl<'a> MakeWriter<'a> for Journal {
     }
 }
 
-impl Write for Line {
+impl Write for JournalLine {
     /// A line comes whole.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         io::stderr().lock().write_all(&[self.0.as_bytes(), line].concat())?;

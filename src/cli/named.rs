@@ -27,7 +27,7 @@ const SIGNS_MIN: usize = 4;
 /// What a command line has in the place of a whole id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Named {
+pub enum ShortId {
     /// How the id begins.
     Begins(String),
     /// Nothing: the only update that is under way.
@@ -66,7 +66,7 @@ pub(super) fn options(verb: clap::Command) -> clap::Command {
 }
 
 /// What the arguments of a subcommand have in the place of a whole id.
-pub(super) fn read(line: &ArgMatches) -> Option<Named> {
+pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
     let (name, options) = line.subcommand()?;
     let id = match name {
         "start" | "plan" => "supersede",
@@ -76,15 +76,15 @@ pub(super) fn read(line: &ArgMatches) -> Option<Named> {
         _ => return None,
     };
     match options.value_source(id)? {
-        ValueSource::DefaultValue => Some(Named::TheOnly),
-        _ => beginning(&options.get_raw(id)?.next()?.to_string_lossy()).map(Named::Begins),
+        ValueSource::DefaultValue => Some(ShortId::TheOnly),
+        _ => beginning(&options.get_raw(id)?.next()?.to_string_lossy()).map(ShortId::Begins),
     }
 }
 
 /// A status without a name is of the only cluster that is configured; of several, it is of the only update under way.
-pub fn of_several_clusters(command: &Command, config: &Config) -> Option<Named> {
+pub fn of_several_clusters(command: &Command, config: &Config) -> Option<ShortId> {
     let Command::Status(args) = command else { return None };
-    (args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1).then_some(Named::TheOnly)
+    (args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1).then_some(ShortId::TheOnly)
 }
 
 /// The command with the update that was found for it.
@@ -105,7 +105,7 @@ pub fn about(update: UpdateId, mut command: Command) -> Command {
     command
 }
 
-impl Named {
+impl ShortId {
     /// Finds out which update is meant.
     ///
     /// # Errors
@@ -116,19 +116,19 @@ impl Named {
         for cluster in &clusters {
             let admissions = admissions(log, cluster).await?;
             match self {
-                Named::Begins(_) => asked.extend(admissions.ever),
-                Named::TheOnly => asked.extend(admissions.active),
+                ShortId::Begins(_) => asked.extend(admissions.ever),
+                ShortId::TheOnly => asked.extend(admissions.active),
             }
         }
         let mut found = Vec::new();
         match self {
-            Named::Begins(beginning) => {
+            ShortId::Begins(beginning) => {
                 asked.extend(lately_asked(log).await?);
                 for update in asked.into_iter().filter(|update| update.to_string().starts_with(beginning)) {
                     found.push(Followed::read(log, clock, update).await?);
                 }
             }
-            Named::TheOnly => {
+            ShortId::TheOnly => {
                 for update in asked {
                     found.push(Followed::read(log, clock, update).await?);
                 }
@@ -147,13 +147,13 @@ impl Named {
         }
         let told: Vec<String> = found.iter().map(|followed| line(followed, clock)).collect();
         Err(match (self, told.is_empty()) {
-            (Named::Begins(beginning), true) => {
+            (ShortId::Begins(beginning), true) => {
                 Failure::usage(format!("no update's id begins with {beginning}; `esdb-rollout list` shows the updates"))
             }
-            (Named::TheOnly, true) if clusters.is_empty() => {
+            (ShortId::TheOnly, true) if clusters.is_empty() => {
                 Failure::usage("no update is named, and no cluster is configured; name the update by its id")
             }
-            (Named::TheOnly, true) => {
+            (ShortId::TheOnly, true) => {
                 Failure::usage("no update is under way; name one by its id, which `esdb-rollout list` shows")
             }
             (_, false) => Failure::usage(format!(
@@ -178,19 +178,19 @@ mod tests {
 
     const ID: &str = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
 
-    fn named(line: &[&str]) -> Result<Option<Named>, String> {
+    fn named(line: &[&str]) -> Result<Option<ShortId>, String> {
         let line = ["esdb-rollout"].iter().chain(line);
         Today::try_parse_from(line).map(|today| today.added.update).map_err(|error| error.to_string())
     }
 
     #[test]
     fn an_id_may_be_cut_short_or_left_out() {
-        let begins = |text: &str| Ok(Some(Named::Begins(text.to_owned())));
+        let begins = |text: &str| Ok(Some(ShortId::Begins(text.to_owned())));
         assert_eq!(named(&["pause", ID]), Ok(None));
         assert_eq!(named(&["pause", "6f1c2a34"]), begins("6f1c2a34"));
         assert_eq!(named(&["watch", "clusterUpdate-6F1C2A34-5b"]), begins("6f1c2a34-5b"));
         assert_eq!(named(&["start", "--target-type", "t", "--supersede", "6f1c2a34"]), begins("6f1c2a34"));
-        assert_eq!(named(&["rollback", "--why", "slow"]), Ok(Some(Named::TheOnly)));
+        assert_eq!(named(&["rollback", "--why", "slow"]), Ok(Some(ShortId::TheOnly)));
         assert_eq!(named(&["resume", "--after-failures"]), Ok(None));
         assert_eq!(named(&["status"]), Ok(None), "the last one will do");
         assert!(named(&["status", "6f1c2a34", "--cluster", "prod"]).is_err());

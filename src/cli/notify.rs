@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::config::notify::Notify;
 use crate::domain::ids::{ClusterName, WorkerName};
 use crate::exit::Exit;
-use crate::notify::{HEARTBEAT, Outcome, addressees, try_out};
+use crate::notify::{HEARTBEAT, TrialOutcome, addressees, try_out};
 use crate::ports::Clock;
 use crate::views::columns;
 
@@ -101,7 +101,7 @@ pub async fn run(args: &NotifyArgs, config: &Config, clock: &dyn Clock) -> Resul
 }
 
 /// The workers that answered, and what came of each message.
-type Answered = (BTreeSet<WorkerName>, Vec<Outcome>);
+type Answered = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
 /// Lets the workers that run send the message.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -137,13 +137,13 @@ fn why_here(asked: &Result<Answered, String>, left: &[&str]) -> String {
     }
 }
 
-fn show(outcomes: &[Outcome], output: Output) -> Result<(), Failure> {
+fn show(outcomes: &[TrialOutcome], output: Output) -> Result<(), Failure> {
     if output == Output::Json {
         let lines: Result<Vec<String>, _> = outcomes.iter().map(serde_json::to_string).collect();
         return print(&lines.map_err(Failure::other)?.join("\n"));
     }
     let mut rows = vec![["RECEIVER", "TAKEN", "SENT BY", "ANSWER"].map(String::from).to_vec()];
-    for Outcome { receiver, taken, answer, worker, .. } in outcomes {
+    for TrialOutcome { receiver, taken, answer, worker, .. } in outcomes {
         let by = worker.as_ref().map_or("this command".to_owned(), ToString::to_string);
         rows.push(vec![receiver.clone(), if *taken { "yes" } else { "NO" }.to_owned(), by, answer.clone()]);
     }

@@ -126,7 +126,7 @@ pub async fn run_among(
     log: &dyn EventLog,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    let shown = Shown { verbose: added.verbose, typed, task: None };
+    let shown = PlanContext { verbose: added.verbose, typed, task: None };
     show(args, shown, wish, (cluster, neighbours), log, clock).await
 }
 
@@ -139,7 +139,7 @@ struct Printed<'a> {
 }
 
 /// What else bears on how a plan is shown.
-pub(crate) struct Shown<'a> {
+pub(crate) struct PlanContext<'a> {
     pub verbose: bool,
     /// The command line.
     pub typed: &'a [String],
@@ -149,7 +149,7 @@ pub(crate) struct Shown<'a> {
 
 pub(crate) async fn show(
     args: &PlanArgs,
-    Shown { verbose, typed, task }: Shown<'_>,
+    PlanContext { verbose, typed, task }: PlanContext<'_>,
     wish: Wish,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,

@@ -15,7 +15,7 @@ use crate::cli::{Output, duration, fresh_id, note, print, store};
 use crate::config::default_worker_name;
 use crate::domain::ids::ClusterName;
 use crate::domain::words::count;
-use crate::domain::writes::Writes;
+use crate::domain::writes::ProbedWrites;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::views::plain;
@@ -61,7 +61,7 @@ struct Reporter {
     cluster: ClusterName,
     name: String,
     probe: Arc<Probe>,
-    untold: Writes,
+    untold: ProbedWrites,
     /// Whether the last report was taken.
     is_heard: bool,
 }
@@ -80,7 +80,7 @@ impl Reporter {
             self.untold.add(&self.probe.news());
             let report = ProbeReport::new(&self.name, self.untold.clone(), ends);
             match store::write_down(&*self.store, &*self.clock, &stream, PROBE_REPORTED, &report).await {
-                Ok(()) => (self.untold, self.is_heard) = (Writes::default(), true),
+                Ok(()) => (self.untold, self.is_heard) = (ProbedWrites::default(), true),
                 Err(error) => self.says_no(&error.to_string()),
             }
             if ends {
@@ -97,7 +97,7 @@ impl Reporter {
 }
 
 /// What was seen, in a line.
-fn line(seen: &Writes) -> String {
+fn line(seen: &ProbedWrites) -> String {
     let calls = count(usize::try_from(seen.errors).unwrap_or(usize::MAX), "failed call");
     format!("{seen}; {} acknowledged, {calls}", seen.acknowledged)
 }
@@ -116,7 +116,7 @@ pub async fn run(
     let name = args.name.clone().unwrap_or_else(|| default_worker_name().0);
     let probe = Arc::new(Probe::start(client, clock.clone(), &name, fresh_id()));
     let (stop, stopped) = watch::channel(false);
-    let (untold, is_heard) = (Writes::default(), true);
+    let (untold, is_heard) = (ProbedWrites::default(), true);
     let reporter = Reporter { store, clock: clock.clone(), cluster, name, probe: probe.clone(), untold, is_heard };
     let telling = tokio::spawn(reporter.run(stopped));
     let live = std::io::stderr().is_terminal().then(|| {

@@ -18,8 +18,8 @@ use crate::esdb::{EventStoreLog, HttpAdmin};
 use crate::exit::{self, Exit};
 use crate::ports::{ClusterAdmin, SystemClock};
 use crate::rehearsal::{
-    Aside, Asides, Beside, Folder, Look, Options, Progress, RehearsalError, START_TYPE, Stage, StageError, UPGRADE,
-    VERSION, WORKER, Wishes, first_answer_timeout,
+    Aside, Asides, Beside, Folder, Look, Options, RehearsalError, RehearsalProgress, START_TYPE, Stage, StageError,
+    UPGRADE, VERSION, WORKER, Wishes, first_answer_timeout,
 };
 use crate::serve::{self, Sights};
 use crate::sim::model::Fault;
@@ -106,13 +106,13 @@ impl From<StrategyName> for Strategy {
 /// What is new of `rehearse`: the strategies that are no [`Strategy`], and what happens beside them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Added {
+pub struct RehearsalExtras {
     task: Option<Task>,
     hooks: bool,
     freeze: Option<Duration>,
 }
 
-impl Added {
+impl RehearsalExtras {
     pub(crate) fn read(line: &ArgMatches) -> Self {
         let task = strategy_of(line, "rehearse").map(|name| match name {
             Task::SCAVENGE => Task::Scavenge(Scavenge::default()),
@@ -225,11 +225,11 @@ pub(super) fn fresh_seed() -> u64 {
 
 /// Rehearses an update, and prints what came of it.
 pub async fn run(args: &RehearseArgs) -> Result<Exit, Failure> {
-    run_with(args, &Added::default()).await
+    run_with(args, &RehearsalExtras::default()).await
 }
 
 /// The same, perhaps with something else that is done to each node.
-pub async fn run_with(args: &RehearseArgs, added: &Added) -> Result<Exit, Failure> {
+pub async fn run_with(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print(&faults())?;
         return Ok(Exit::Completed);
@@ -262,8 +262,8 @@ pub async fn run_with(args: &RehearseArgs, added: &Added) -> Result<Exit, Failur
         time_limit: args.timeout,
     };
     let beside = Beside { task: added.task.clone(), hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
-    let mut display = Display::new(args.output, beside.asides.clone());
-    let mut shown = |progress: Progress<'_>| display.show(progress, &options);
+    let mut display = RehearsalDisplay::new(args.output, beside.asides.clone());
+    let mut shown = |progress: RehearsalProgress<'_>| display.show(progress, &options);
     let report = crate::rehearsal::run_with(&options, &beside, &mut shown).await;
     display.finish();
     let report = report.map_err(failure)?;
@@ -282,7 +282,7 @@ fn failure(error: RehearsalError) -> Failure {
 }
 
 /// What is shown meanwhile: the history on stdout where people read it, and on a terminal a line for each node, kept up to date.
-struct Display {
+struct RehearsalDisplay {
     /// Whether the history is printed.
     lines: bool,
     shown: usize,
@@ -304,7 +304,7 @@ fn bar(template: &str) -> ProgressBar {
     ProgressBar::new_spinner().with_style(style)
 }
 
-impl Display {
+impl RehearsalDisplay {
     fn new(output: Output, asides: Asides) -> Self {
         let live = std::io::stderr().is_terminal().then(|| {
             let area = MultiProgress::new();
@@ -316,26 +316,26 @@ impl Display {
         Self { lines: output == Output::Table, shown: 0, asides, live, broken: None }
     }
 
-    fn show(&mut self, progress: Progress<'_>, options: &Options) {
+    fn show(&mut self, progress: RehearsalProgress<'_>, options: &Options) {
         match progress {
-            Progress::Ready(stage) => {
+            RehearsalProgress::Ready(stage) => {
                 self.say(&opening(stage, options));
                 match page(stage) {
                     Ok(link) => self.say(&format!("watch it in a browser, and steer it there: {link}")),
                     Err(error) => self.say(&format!("there is no page to watch it on: {error}")),
                 }
             }
-            Progress::Looked(look) => {
+            RehearsalProgress::Looked(look) => {
                 for recorded in look.history.iter().skip(self.shown) {
                     self.asides_until(recorded.at);
                     self.line(&Line::of(recorded).to_string());
                 }
                 self.shown = look.history.len();
                 if let Some(live) = &mut self.live {
-                    live.look(&look);
+                    live.show_nodes(&look);
                 }
             }
-            Progress::WorkerKilled => self.say("the worker was killed, and another one was started"),
+            RehearsalProgress::WorkerKilled => self.say("the worker was killed, and another one was started"),
         }
     }
 
@@ -384,7 +384,7 @@ impl Display {
 }
 
 impl Live {
-    fn look(&mut self, look: &Look<'_>) {
+    fn show_nodes(&mut self, look: &Look<'_>) {
         let progress = views::progress::Progress::of(look.update, look.state, look.history, look.at);
         self.whole.set_message(progress.headline());
         let gap = look.writes.longest_gap.as_millis();

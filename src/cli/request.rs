@@ -9,7 +9,7 @@ use clap::{Args, builder::TypedValueParser};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cli::command::Asked;
+use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::{cluster_or_only, update_id};
 use crate::codec::read_meant;
@@ -93,7 +93,7 @@ pub struct RequestArgs {
     pub waive_until: Option<jiff::Timestamp>,
     /// Who and why.
     #[command(flatten)]
-    pub asked: Asked,
+    pub asked: ByAndWhy,
     /// Read the request from this JSON file, or from stdin (-)
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,

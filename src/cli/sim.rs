@@ -20,6 +20,10 @@ use crate::rehearsal::{
 };
 use crate::sim::wire::Hardening;
 
+// As it was released.
+#[doc(hidden)]
+pub use self::AddedSimArgs as AddedArgs;
+
 /// So long before AWS announces it.
 const NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -85,13 +89,13 @@ pub struct SimArgs {
 
 /// Options that came after [`SimArgs`] was released: programs that build one go on compiling.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub struct AddedArgs {
+pub struct AddedSimArgs {
     /// Harden the nodes: they name their members to users alone, and have no admin page
     #[arg(long, requires = "tls")]
     pub hardened: bool,
 }
 
-/// Options that came after [`AddedArgs`].
+/// Options that came after [`AddedSimArgs`].
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct AwsArgs {
@@ -129,16 +133,16 @@ With TLS and users, a worker of few rights:
 
 /// Serves a simulated cluster until it is told to stop.
 pub async fn run(args: &SimArgs) -> Result<Exit, Failure> {
-    run_with(args, AddedArgs::default()).await
+    run_with(args, AddedSimArgs::default()).await
 }
 
 /// The same with the options that came later.
-pub async fn run_with(args: &SimArgs, added: AddedArgs) -> Result<Exit, Failure> {
+pub async fn run_with(args: &SimArgs, added: AddedSimArgs) -> Result<Exit, Failure> {
     run_where(args, added, AwsArgs::default()).await
 }
 
 /// The same, where AWS has announced something.
-pub(super) async fn run_where(args: &SimArgs, added: AddedArgs, aws: AwsArgs) -> Result<Exit, Failure> {
+pub(super) async fn run_where(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print(&faults())?;
         return Ok(Exit::Completed);

@@ -14,7 +14,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::named::{self, Named};
+use crate::cli::named::{self, ShortId};
 use crate::cli::{AFTER_HELP, Cli, Command, Global, command, freeze, plan, start};
 #[cfg(feature = "store")]
 use crate::cli::{notify, probe, rehearse, report};
@@ -36,7 +36,7 @@ pub struct Today {
 /// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
 #[derive(Debug, Parser)]
 #[command(name = "esdb-rollout", version, max_term_width = 120, after_help = AFTER_HELP)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     global: Global,
     #[command(subcommand)]
@@ -69,7 +69,7 @@ pub enum Verb {
 #[derive(Debug, Default)]
 pub struct Added {
     /// Of all that are about one update: what stands in the place of its whole id.
-    pub update: Option<Named>,
+    pub update: Option<ShortId>,
     /// Of `plan`.
     pub plan: plan::AddedArgs,
     /// Of `plan`: what would be done to each node in place of a stop and a start.
@@ -78,7 +78,7 @@ pub struct Added {
     pub start: start::TaskArgs,
     /// Of `rehearse`.
     #[cfg(feature = "store")]
-    pub rehearse: rehearse::Added,
+    pub rehearse: rehearse::RehearsalExtras,
     /// Of `rollback`.
     pub rollback: command::RollbackArgs,
     /// Of `worker`.
@@ -86,7 +86,7 @@ pub struct Added {
     pub worker: serve::ServeArgs,
     /// Of `sim`.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
-    pub sim: sim::AddedArgs,
+    pub sim: sim::AddedSimArgs,
     /// Of `sim`: what AWS announces.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub aws: sim::AwsArgs,
@@ -105,7 +105,7 @@ impl Added {
             #[cfg(all(feature = "esdb", feature = "ec2"))]
             "worker" => with::<serve::ServeArgs>(verb),
             #[cfg(all(feature = "esdb", feature = "ec2"))]
-            "sim" => with::<sim::AwsArgs>(with::<sim::AddedArgs>(verb)),
+            "sim" => with::<sim::AwsArgs>(with::<sim::AddedSimArgs>(verb)),
             _ => verb,
         }
     }
@@ -117,7 +117,7 @@ impl Added {
             planned: tasks(line, "plan")?,
             start: tasks(line, "start")?,
             #[cfg(feature = "store")]
-            rehearse: rehearse::Added::read(line),
+            rehearse: rehearse::RehearsalExtras::read(line),
             rollback: given(line, "rollback")?,
             #[cfg(all(feature = "esdb", feature = "ec2"))]
             worker: given(line, "worker")?,
@@ -149,7 +149,7 @@ fn tasks(line: &ArgMatches, verb: &str) -> Result<start::TaskArgs, clap::Error> 
 impl Today {
     /// The command line as clap knows it.
     pub fn command() -> clap::Command {
-        finished(Line::command().mut_subcommands(Added::options))
+        finished(CommandLine::command().mut_subcommands(Added::options))
     }
 
     /// Reads the arguments of this process. Help and mistakes are printed, and end it.
@@ -166,21 +166,21 @@ impl Today {
         let matches = command.try_get_matches_from_mut(line).map_err(with_the_verb_that_was_meant)?;
         let read = || {
             nothing_is_empty(&command, &matches)?;
-            Ok(Self { added: Added::read(&matches)?, ..Self::from(Line::from_arg_matches(&matches)?) })
+            Ok(Self { added: Added::read(&matches)?, ..Self::from(CommandLine::from_arg_matches(&matches)?) })
         };
         read().map_err(|error: clap::Error| error.format(&mut command))
     }
 }
 
-impl From<Line> for Today {
-    fn from(Line { global, verb }: Line) -> Self {
+impl From<CommandLine> for Today {
+    fn from(CommandLine { global, verb }: CommandLine) -> Self {
         Self { global, verb, added: Added::default() }
     }
 }
 
 impl From<Cli> for Today {
     fn from(Cli { global, command }: Cli) -> Self {
-        Self::from(Line { global, verb: Verb::Released(command) })
+        Self::from(CommandLine { global, verb: Verb::Released(command) })
     }
 }
 
@@ -272,7 +272,7 @@ const OTHER_WORDS: &[(&[&str], &str)] = &[
 fn with_the_verb_that_was_meant(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let typed = typed.trim().to_lowercase();
-    let is_known = Line::command().find_subcommand(&typed).is_some();
+    let is_known = CommandLine::command().find_subcommand(&typed).is_some();
     let told =
         OTHER_WORDS.iter().find(|(words, _)| words.contains(&typed.as_str())).map(|(_, told)| (*told).to_owned());
     if let Some(told) = is_known.then(|| format!("write `{typed}`")).or(told) {

@@ -135,7 +135,7 @@ pub async fn run_today(today: Today) -> Result<Exit, Failure> {
             let cluster = handle(cluster, fleet.running_on(own))?;
             let neighbours = neighbours(&config, &wish.request.cluster);
             let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-            let shown = plan::Shown { verbose: added.plan.verbose, typed: &typed, task };
+            let shown = plan::PlanContext { verbose: added.plan.verbose, typed: &typed, task };
             plan::show(&args, shown, wish, (&cluster, &neighbours), &log, Arc::new(clock)).await
         }
         Command::Start(args) => start::run_with(args, added.start, &config, &log, &clock).await,

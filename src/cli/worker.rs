@@ -111,7 +111,7 @@ pub async fn run_with(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Comma
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
     let (stop, stopped) = watch::channel(Stop::No);
-    let hands = Hands {
+    let hands = HeldUpdates {
         worker: worker.writer.worker.clone(),
         clusters: worker.clusters.keys().cloned().collect(),
         log: worker.log.clone(),
@@ -175,14 +175,14 @@ const SAID_WITHIN: Duration = Duration::from_secs(10);
 
 /// Where a worker that ends looks for nodes that are out of service.
 #[derive(Clone)]
-struct Hands {
+struct HeldUpdates {
     worker: WorkerName,
     clusters: Vec<ClusterName>,
     log: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
 }
 
-impl Hands {
+impl HeldUpdates {
     /// Says which node it brings back first.
     async fn say_what_it_waits_for(self) {
         for (cluster, holder, hand) in self.out_of_service().await {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{ConfigError, Reader, Section, read_file};
+use super::{ConfigError, ConfigReader, Section, read_file};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 
@@ -19,7 +19,7 @@ pub fn load(file: Option<&Path>) -> Result<Places, ConfigError> {
 }
 
 /// Takes it out of a cluster's section.
-pub(super) fn places(reader: &mut Reader, cluster: &mut Section) -> u32 {
+pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
     let most = cluster.take(reader, "max_reserved_places", "a whole number from 1", |value| {
         value.as_integer().and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0)
     });

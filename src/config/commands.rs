@@ -8,7 +8,7 @@ use regex_lite::Regex;
 use toml::Value;
 
 use super::notify::is_address;
-use super::{ConfigError, Reader, Section, read_file, seconds, written};
+use super::{ConfigError, ConfigReader, Section, read_file, seconds, written};
 use crate::domain::ids::ClusterName;
 
 /// Where programs are looked for, unless the command's environment says otherwise. The vendor's installer puts `aws` into the first.
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(1800);
 /// A command.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Command {
+pub struct ConfiguredCommand {
     /// The program, then its arguments.
     pub line: Vec<String>,
     /// Clusters for which it may be run; empty: all.
@@ -38,14 +38,17 @@ pub struct Command {
 }
 
 /// The commands by name, and what is run around the nodes of each cluster.
-pub type Commands = (BTreeMap<String, Command>, BTreeMap<ClusterName, Hooks>);
+pub type CommandsConfig = (BTreeMap<String, ConfiguredCommand>, BTreeMap<ClusterName, Hooks>);
 
 /// Reads them from the file that a configuration was read from; there are none without a file.
 ///
 /// # Errors
 /// A file that cannot be read any more, and every mistake in it.
-pub fn load(file: Option<&Path>) -> Result<Commands, ConfigError> {
-    file.map_or_else(|| Ok(Commands::default()), |file| read_file(file).map(|whole| (whole.commands, whole.hooks)))
+pub fn load(file: Option<&Path>) -> Result<CommandsConfig, ConfigError> {
+    file.map_or_else(
+        || Ok(CommandsConfig::default()),
+        |file| read_file(file).map(|whole| (whole.commands, whole.hooks)),
+    )
 }
 
 fn texts(value: &Value) -> Option<BTreeMap<String, String>> {
@@ -53,10 +56,10 @@ fn texts(value: &Value) -> Option<BTreeMap<String, String>> {
 }
 
 pub(super) fn read(
-    reader: &mut Reader,
+    reader: &mut ConfigReader,
     root: &mut Section,
     clusters: &BTreeSet<ClusterName>,
-) -> BTreeMap<String, Command> {
+) -> BTreeMap<String, ConfiguredCommand> {
     let sections = root.table(reader, "commands").map(|section| section.tables(reader)).unwrap_or_default();
     let mut commands = BTreeMap::new();
     for (name, section) in sections {
@@ -88,7 +91,7 @@ impl Hooks {
 }
 
 /// Takes them out of a cluster's section.
-pub(super) fn hooks(reader: &mut Reader, cluster: &mut Section) -> Hooks {
+pub(super) fn hooks(reader: &mut ConfigReader, cluster: &mut Section) -> Hooks {
     let Some(mut section) = cluster.table(reader, "hooks") else { return Hooks::default() };
     let [before_node, after_node, while_out] =
         ["before_node", "after_node", "while_out"].map(|key| section.string(reader, key));
@@ -99,15 +102,15 @@ pub(super) fn hooks(reader: &mut Reader, cluster: &mut Section) -> Hooks {
 
 /// Each must be a command that needs no arguments.
 pub(super) fn check_hooks(
-    reader: &mut Reader,
+    reader: &mut ConfigReader,
     hooks: &BTreeMap<ClusterName, Hooks>,
-    commands: &BTreeMap<String, Command>,
+    commands: &BTreeMap<String, ConfiguredCommand>,
 ) {
     for (cluster, hooks) in hooks {
         let Hooks { before_node, after_node, while_out } = hooks;
         for (key, name) in [("before_node", before_node), ("after_node", after_node), ("while_out", while_out)] {
             let Some(name) = name.as_ref().filter(|name| !hooks.asks(name)) else { continue };
-            let may_run = |command: &Command| {
+            let may_run = |command: &ConfiguredCommand| {
                 command.arguments.is_empty() && (command.clusters.is_empty() || command.clusters.contains(cluster))
             };
             if !commands.get(name).is_some_and(may_run) {
@@ -126,7 +129,11 @@ pub(super) fn check_hooks(
     }
 }
 
-fn command(reader: &mut Reader, mut section: Section, known: &BTreeSet<ClusterName>) -> Option<Command> {
+fn command(
+    reader: &mut ConfigReader,
+    mut section: Section,
+    known: &BTreeSet<ClusterName>,
+) -> Option<ConfiguredCommand> {
     let example = "the program and its arguments, such as [\"/etc/esdb-rollout/upgrade.sh\"]";
     if !section.table.contains_key("command") {
         section.missing(reader, "command", example);
@@ -169,7 +176,7 @@ fn command(reader: &mut Reader, mut section: Section, known: &BTreeSet<ClusterNa
     let keep_output = section.take(reader, "keep_output", "true or false", Value::as_bool).unwrap_or(true);
     section.end(reader);
     let timeout = timeout.unwrap_or(TIMEOUT);
-    Some(Command { line: line?, clusters, restarts: restarts?, arguments, environment, timeout, keep_output })
+    Some(ConfiguredCommand { line: line?, clusters, restarts: restarts?, arguments, environment, timeout, keep_output })
 }
 
 #[cfg(test)]

@@ -4,8 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, Reader, Section, read_file};
+use super::{ConfigError, ConfigReader, Section, read_file};
 use crate::domain::ids::ClusterName;
+
+// As it was released.
+#[doc(hidden)]
+pub use self::ReceiverConfig as Receiver;
 
 /// What of an update people are told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,7 +90,7 @@ impl fmt::Debug for Way {
 /// One receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Receiver {
+pub struct ReceiverConfig {
     /// Tells it from the others, also in the store, where it is kept what it was told.
     pub name: String,
     /// How it is reached.
@@ -102,7 +106,7 @@ pub struct Receiver {
 #[non_exhaustive]
 pub struct Notify {
     /// Who is told.
-    pub receivers: Vec<Receiver>,
+    pub receivers: Vec<ReceiverConfig>,
     /// The address that is called every minute.
     pub heartbeat: Option<String>,
 }
@@ -142,17 +146,17 @@ pub(crate) fn is_address(text: &str) -> bool {
     scheme && !host(text).is_empty() && !text.contains(char::is_whitespace)
 }
 
-fn address(reader: &mut Reader, section: &mut Section, key: &'static str) -> Option<String> {
+fn address(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<String> {
     section.take(reader, key, AN_ADDRESS, |v| v.as_str().filter(|t| is_address(t)).map(str::to_owned))
 }
 
 /// Takes both sections out of the file's top.
-pub(super) fn read(reader: &mut Reader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Notify {
+pub(super) fn read(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Notify {
     let expected = "sections [[notify]], with two brackets on each side";
     let tables = root.take(reader, "notify", expected, |v| {
         v.as_array()?.iter().map(|each| each.as_table().cloned()).collect::<Option<Vec<_>>>()
     });
-    let mut receivers: Vec<Receiver> = Vec::new();
+    let mut receivers: Vec<ReceiverConfig> = Vec::new();
     for (n, table) in tables.into_iter().flatten().enumerate() {
         let section = reader.section(format!("notify[{}]", n + 1), table);
         let key = section.key("name");
@@ -174,7 +178,11 @@ pub(super) fn read(reader: &mut Reader, root: &mut Section, clusters: &BTreeSet<
     Notify { receivers, heartbeat }
 }
 
-fn receiver(reader: &mut Reader, mut section: Section, clusters: &BTreeSet<ClusterName>) -> Option<Receiver> {
+fn receiver(
+    reader: &mut ConfigReader,
+    mut section: Section,
+    clusters: &BTreeSet<ClusterName>,
+) -> Option<ReceiverConfig> {
     let name = section.take(reader, "name", "a name of letters, digits, dots, - and _", |v| {
         v.as_str().filter(|name| is_name(name)).map(str::to_owned)
     });
@@ -191,7 +199,7 @@ fn receiver(reader: &mut Reader, mut section: Section, clusters: &BTreeSet<Clust
     let way = way(reader, &mut section);
     section.end(reader);
     let way = way?;
-    Some(Receiver {
+    Some(ReceiverConfig {
         name: name.unwrap_or_else(|| name_of(&way)),
         way,
         clusters: of.into_iter().map(ClusterName).collect(),
@@ -217,7 +225,7 @@ fn name_of(way: &Way) -> String {
     name.chars().map(|c| if c.is_alphanumeric() || "-_.".contains(c) { c } else { '-' }).collect()
 }
 
-fn occasions(reader: &mut Reader, section: &mut Section) -> BTreeSet<Occasion> {
+fn occasions(reader: &mut ConfigReader, section: &mut Section) -> BTreeSet<Occasion> {
     let names = Occasion::ALL.map(Occasion::name).join(", ");
     let known = |text: &str| Occasion::ALL.into_iter().find(|o| o.name() == text);
     let on = section.take(reader, "on", &format!("a list of some of {names}"), |v| {
@@ -230,7 +238,7 @@ fn occasions(reader: &mut Reader, section: &mut Section) -> BTreeSet<Occasion> {
 /// The keys that say how a receiver is reached: each has one of them.
 const WAYS: [&str; 5] = ["command", "webhook", "slack_url_file", "teams_url_file", "pagerduty_key_file"];
 
-fn way(reader: &mut Reader, section: &mut Section) -> Option<Way> {
+fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
     let given: Vec<&str> = WAYS.into_iter().filter(|key| section.table.contains_key(*key)).collect();
     let command = section.take(reader, "command", "a list of texts: the program, then its arguments", |v| {
         let line: Option<Vec<String>> = v.as_array()?.iter().map(|t| t.as_str().map(str::to_owned)).collect();

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::desk::Desk;
-use super::ears::Ears;
-use super::eyes::{Seen, View};
+use super::ears::HeartbeatListener;
+use super::eyes::{UpdateSeen, UpdatesSeen};
 use super::message::Message;
 use super::receiver::{NotTaken, Receiver};
 use super::standing::{Process, Standing};
@@ -61,11 +61,11 @@ pub(super) struct Courier {
     pub log: Arc<dyn EventLog>,
     pub clock: Arc<dyn Clock>,
     pub desk: Desk,
-    pub view: watch::Receiver<View>,
+    pub view: watch::Receiver<UpdatesSeen>,
 }
 
 /// What is due, and how far it is.
-struct Task {
+struct DueMessage {
     update: UpdateId,
     due: Due,
     /// Why a person is needed: another reason is another call.
@@ -76,10 +76,10 @@ struct Task {
     /// Since when the store does not take that this process is about to send.
     untaken: Option<Moment>,
     claimed: bool,
-    ears: Option<Ears>,
+    ears: Option<HeartbeatListener>,
 }
 
-impl Task {
+impl DueMessage {
     fn new(standing: &Standing, due: Due, now: Moment) -> Self {
         let (update, key) = (standing.update, Self::key(standing, due));
         Self { update, due, key, since: now, tries: 0, next_try: now, untaken: None, claimed: false, ears: None }
@@ -97,9 +97,9 @@ impl Task {
 impl Courier {
     /// Tells for as long as the cluster is followed, and what is left to tell then.
     pub async fn run(mut self) {
-        let mut task: Option<Task> = None;
+        let mut task: Option<DueMessage> = None;
         // An update that is not the active one any more, as its stream has it.
-        let mut past: Option<Arc<Seen>> = None;
+        let mut past: Option<Arc<UpdateSeen>> = None;
         let mut holder: Option<Process> = None;
         loop {
             let view = self.view.borrow_and_update().clone();
@@ -117,12 +117,12 @@ impl Courier {
                     let mut going = match task.take() {
                         Some(task) if task.is(&seen.standing, due) => task,
                         // A person has been waited for since then, whatever for.
-                        Some(Task { update, due: before, since, untaken, ears, .. })
+                        Some(DueMessage { update, due: before, since, untaken, ears, .. })
                             if (update, before) == (seen.standing.update, due) =>
                         {
-                            Task { since, untaken, ears, ..Task::new(&seen.standing, due, now) }
+                            DueMessage { since, untaken, ears, ..DueMessage::new(&seen.standing, due, now) }
                         }
-                        Some(_) | None => Task::new(&seen.standing, due, now),
+                        Some(_) | None => DueMessage::new(&seen.standing, due, now),
                     };
                     if self.go_on(&mut going, &seen.standing).await {
                         continue;
@@ -144,12 +144,12 @@ impl Courier {
         }
     }
 
-    fn due(&self, seen: &Seen) -> Option<Due> {
+    fn due(&self, seen: &UpdateSeen) -> Option<Due> {
         self.desk.told.as_ref()?.due(&seen.standing, self.clock.now().since(seen.since))
     }
 
     /// The update that comes next for this receiver: the one it was told of last, until its end, then the one after that.
-    async fn place(&mut self, view: &View, past: &mut Option<Arc<Seen>>) -> Option<Arc<Seen>> {
+    async fn place(&mut self, view: &UpdatesSeen, past: &mut Option<Arc<UpdateSeen>>) -> Option<Arc<UpdateSeen>> {
         let admitted = view.admitted.as_ref()?;
         self.desk.catch_up().await;
         if self.desk.told.is_none() && !self.begin(admitted, view.active_id).await {
@@ -178,7 +178,7 @@ impl Courier {
                 };
             }
             let is_last = admitted.last() == Some(&update);
-            let is_news = |seen: &Seen| {
+            let is_news = |seen: &UpdateSeen| {
                 let age = seen.standing.ended.map(|at| self.clock.wall().duration_since(at).as_secs_f64());
                 let calls = is_last && seen.standing.calls_at_its_end().is_some();
                 age.is_some_and(|age| calls || age < NEWS_FOR.as_secs_f64())
@@ -210,16 +210,16 @@ impl Courier {
         true
     }
 
-    async fn read_past(&self, update: UpdateId) -> Result<Seen, ReadError> {
+    async fn read_past(&self, update: UpdateId) -> Result<UpdateSeen, ReadError> {
         let now = self.clock.now();
         let history = read_update(&*self.log, update, Revision(0), now).await?;
         let (state, nothing) = (fold(&history), Heard::default());
         let standing = Standing::of(update, &self.cluster, &state, &history, &nothing, self.clock.wall());
-        Ok(Seen { standing, since: now })
+        Ok(UpdateSeen { standing, since: now })
     }
 
     /// Brings a message on its way, as far as it goes now. Says whether it is done with.
-    async fn go_on(&mut self, task: &mut Task, standing: &Standing) -> bool {
+    async fn go_on(&mut self, task: &mut DueMessage, standing: &Standing) -> bool {
         let due = task.due;
         let calls = due == Due::Ended && standing.calls_at_its_end().is_some();
         if !(self.on.contains(&due.occasion()) || calls && self.on.contains(&Occasion::NeedsPerson)) {
@@ -230,7 +230,7 @@ impl Courier {
             return false;
         }
         if task.tries > 0 && !self.is_still_ours(standing.update).await {
-            *task = Task::new(standing, due, task.since);
+            *task = DueMessage::new(standing, due, task.since);
             return false;
         }
         if !task.claimed && !self.claim(task, standing).await {
@@ -294,7 +294,7 @@ impl Courier {
     }
 
     /// Says in the store that this process is about to send, if it is to. Says whether it may.
-    async fn claim(&mut self, task: &mut Task, standing: &Standing) -> bool {
+    async fn claim(&mut self, task: &mut DueMessage, standing: &Standing) -> bool {
         let waited = self.clock.now().since(task.since);
         let is_to_send = self.is_to_send(task, standing).await;
         let has_begun = self.desk.told.as_ref().is_some_and(|told| told.sending.is_some());
@@ -329,7 +329,7 @@ impl Courier {
     }
 
     /// Whether this process is the one to send: it holds the update, or has begun to send, or whoever does is silent.
-    async fn is_to_send(&mut self, task: &mut Task, standing: &Standing) -> bool {
+    async fn is_to_send(&mut self, task: &mut DueMessage, standing: &Standing) -> bool {
         let begun = self.desk.told.as_ref().and_then(|told| told.sending.as_ref());
         let begun = begun.map(|sending| Process { worker: sending.worker.clone(), incarnation: sending.incarnation });
         let Some(other) = begun.or_else(|| standing.holder.clone()) else { return true };
@@ -338,7 +338,7 @@ impl Courier {
             return true;
         }
         if task.ears.as_ref().is_none_or(|ears| !ears.are_to(&other)) {
-            task.ears = Some(Ears::to(&other, self.clock.now()));
+            task.ears = Some(HeartbeatListener::to(&other, self.clock.now()));
         }
         match &mut task.ears {
             Some(ears) => ears.silent_for(&*self.log, &*self.clock, HEARTBEAT_EVERY).await >= LEASE,

@@ -9,7 +9,7 @@ use crate::ports::{Clock, EventLog};
 use crate::worker::beat_of;
 
 /// Listens to the heartbeats of one process.
-pub(super) struct Ears {
+pub(super) struct HeartbeatListener {
     to: Process,
     last: Option<Revision>,
     /// Since when it was not heard, by this process's clock.
@@ -17,7 +17,7 @@ pub(super) struct Ears {
     looked: Option<Moment>,
 }
 
-impl Ears {
+impl HeartbeatListener {
     pub fn to(process: &Process, now: Moment) -> Self {
         Self { to: process.clone(), last: None, since: now, looked: None }
     }

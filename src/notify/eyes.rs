@@ -36,18 +36,18 @@ const AWAY: Duration = Duration::from_secs(60);
 
 /// What is known of a cluster's updates.
 #[derive(Clone, Debug, Default)]
-pub(super) struct View {
+pub(super) struct UpdatesSeen {
     /// Those that were admitted, in order; absent until the store has said so.
     pub admitted: Option<Arc<Vec<UpdateId>>>,
     /// The active one.
-    pub active: Option<Arc<Seen>>,
+    pub active: Option<Arc<UpdateSeen>>,
     /// Which it is, also before it was read.
     pub active_id: Option<UpdateId>,
 }
 
 /// An update as it was last seen.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct UpdateSeen {
     pub standing: Standing,
     /// Since when it needs a person for the present reason, or needs none.
     pub since: Moment,
@@ -55,7 +55,7 @@ pub(super) struct Seen {
 
 /// The updates of a cluster, as its admissions name them.
 #[derive(Default)]
-struct Queue {
+struct AdmittedUpdates {
     admissions: Admissions,
     /// Those that were admitted, for who tells of them.
     admitted: Arc<Vec<UpdateId>>,
@@ -64,7 +64,7 @@ struct Queue {
 }
 
 /// An update that is followed.
-struct Followed {
+struct FollowedUpdate {
     update: UpdateId,
     history: Vec<Recorded>,
     state: State,
@@ -72,7 +72,7 @@ struct Followed {
     hearing: Option<(Hearing, Option<Moment>)>,
 }
 
-impl Followed {
+impl FollowedUpdate {
     fn new(update: UpdateId) -> Self {
         Self { update, history: Vec::new(), state: State::default(), hearing: None }
     }
@@ -86,7 +86,7 @@ pub(super) struct Eyes {
     pub me: Process,
     /// Which of how many clusters this is.
     pub place: (usize, usize),
-    pub view: watch::Sender<View>,
+    pub view: watch::Sender<UpdatesSeen>,
     /// Says that something was written.
     pub bell: broadcast::Receiver<Ring>,
     /// Says that the worker has ended.
@@ -105,8 +105,8 @@ impl Eyes {
         // Many clusters are not looked at all at once.
         let turn = self.idle().mul_f64(self.place.0 as f64 / self.place.1.max(1) as f64);
         self.rest(turn, std::slice::from_ref(&admissions)).await;
-        let mut queue = Queue::default();
-        let mut followed: Option<Followed> = None;
+        let mut queue = AdmittedUpdates::default();
+        let mut followed: Option<FollowedUpdate> = None;
         let mut unanswered: Option<Moment> = None;
         loop {
             let is_last = *self.ending.borrow();
@@ -120,7 +120,7 @@ impl Eyes {
             if !under_way || queue.read.is_none_or(|at| began.since(at) >= self.idle()) {
                 answered = self.read_queue(&mut queue).await;
                 if followed.as_ref().map(|f| f.update) != queue.admissions.active {
-                    followed = queue.admissions.active.map(Followed::new);
+                    followed = queue.admissions.active.map(FollowedUpdate::new);
                 }
             }
             if let Some(followed) = followed.as_mut().filter(|_| answered) {
@@ -129,7 +129,7 @@ impl Eyes {
             unanswered = if answered { None } else { unanswered.or(Some(began)) };
             let away = unanswered.map(|since| self.clock.now().since(since)).filter(|away| *away >= AWAY);
             let standing = match &mut followed {
-                Some(followed) if !followed.history.is_empty() => Some(self.look(followed, away).await),
+                Some(followed) if !followed.history.is_empty() => Some(self.standing_of(followed, away).await),
                 Some(_) | None => None,
             };
             let is_busy = standing.as_ref().is_some_and(|standing| !standing.progress.nodes.is_empty());
@@ -156,7 +156,7 @@ impl Eyes {
     }
 
     /// Reads on which updates were admitted. Says whether the store answered.
-    async fn read_queue(&self, queue: &mut Queue) -> bool {
+    async fn read_queue(&self, queue: &mut AdmittedUpdates) -> bool {
         let next = queue.admissions.last.map_or(Revision(0), Revision::next);
         match read_all(&*self.log, &self.cluster.admission_stream(), next).await {
             Ok(events) => {
@@ -178,7 +178,7 @@ impl Eyes {
     }
 
     /// Says whether the store answered.
-    async fn read_on(&self, followed: &mut Followed) -> bool {
+    async fn read_on(&self, followed: &mut FollowedUpdate) -> bool {
         let from = followed.state.last_revision().map_or(Revision(0), Revision::next);
         match read_update(&*self.log, followed.update, from, self.clock.now()).await {
             Ok(news) => {
@@ -190,7 +190,7 @@ impl Eyes {
         }
     }
 
-    async fn look(&self, followed: &mut Followed, away: Option<Duration>) -> Standing {
+    async fn standing_of(&self, followed: &mut FollowedUpdate, away: Option<Duration>) -> Standing {
         let heard = match away {
             Some(away) => {
                 let heard = hear_without_leader(&*self.log, &*self.clock, followed.update, away).await;
@@ -198,12 +198,12 @@ impl Eyes {
             }
             None => self.listen(followed).await,
         };
-        let Followed { update, history, state, .. } = followed;
+        let FollowedUpdate { update, history, state, .. } = followed;
         Standing::of(*update, &self.cluster, state, history, &heard, self.clock.wall())
     }
 
     /// What is heard of the worker that holds the update. People are called once another one would have taken it over.
-    async fn listen(&self, followed: &mut Followed) -> Heard {
+    async fn listen(&self, followed: &mut FollowedUpdate) -> Heard {
         let holder = followed.state.holder.as_ref().filter(|_| followed.state.end.is_none());
         let Some(holder) = holder else { return Heard::default() };
         let now = self.clock.now();
@@ -227,7 +227,7 @@ impl Eyes {
         }
     }
 
-    fn tell(&self, standing: Option<Standing>, queue: &Queue) {
+    fn tell(&self, standing: Option<Standing>, queue: &AdmittedUpdates) {
         let now = self.clock.now();
         let key = |standing: &Standing| standing.need.as_ref().map(|need| need.key.clone());
         self.view.send_if_modified(|view| {
@@ -238,11 +238,11 @@ impl Eyes {
                     .filter(|was| was.standing.update == standing.update && key(&was.standing) == key(&standing));
                 let lasted = standing.need.as_ref().map_or(Duration::ZERO, |need| need.lasted);
                 let since = same.map_or(Moment(now.0.saturating_sub(lasted)), |same| same.since);
-                Arc::new(Seen { since, standing })
+                Arc::new(UpdateSeen { since, standing })
             });
             let admitted = queue.read.map(|_| queue.admitted.clone());
             let is_news = active.is_some() || was.is_some() || view.admitted != admitted;
-            *view = View { admitted, active, active_id: queue.admissions.active };
+            *view = UpdatesSeen { admitted, active, active_id: queue.admissions.active };
             is_news
         });
     }

@@ -25,13 +25,13 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 const WORKER: &str = "{worker}";
 
 /// Whether a worker does its work: the store has taken a heartbeat of its since the last look.
-pub(super) struct Pulse {
+pub(super) struct WorkerHealth {
     log: Arc<dyn EventLog>,
     me: Process,
     last: Option<Revision>,
 }
 
-impl Pulse {
+impl WorkerHealth {
     pub fn of(log: Arc<dyn EventLog>, me: Process) -> Self {
         Self { log, me, last: None }
     }
@@ -81,7 +81,7 @@ impl Receiver for Sign {
 /// Calls the address. Never ends.
 pub(super) async fn run(sign: Sign, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, me: Process) {
     let to = host(&sign.url);
-    let mut pulse = Pulse::of(log, me);
+    let mut pulse = WorkerHealth::of(log, me);
     // A worker that begins has none yet.
     let mut is_silent = true;
     loop {

@@ -86,7 +86,7 @@ pub struct Message {
 }
 
 /// What is particular about one kind of message.
-struct Said {
+struct Wording {
     subject: String,
     lines: Vec<String>,
     code: Option<String>,
@@ -98,7 +98,7 @@ struct Said {
 impl Message {
     /// The message that is due, for a receiver that has been told so much.
     pub(super) fn of(due: Due, now: &Standing, told: &Told, at: jiff::Timestamp) -> Self {
-        let Said { subject, lines, code, found, remedy, command } = say(due, now, at);
+        let Wording { subject, lines, code, found, remedy, command } = say(due, now, at);
         let by = now.progress.by.as_ref().map(|by| format!(", asked for by {by}")).unwrap_or_default();
         let why = now.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let worker = now.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
@@ -141,8 +141,8 @@ impl Message {
     }
 
     /// One that is about no update. `about` tells it from the others.
-    fn beside_updates(cluster: ClusterName, about: &str, said: Said, at: jiff::Timestamp) -> Self {
-        let Said { subject, lines, code, found, remedy, command } = said;
+    fn beside_updates(cluster: ClusterName, about: &str, said: Wording, at: jiff::Timestamp) -> Self {
+        let Wording { subject, lines, code, found, remedy, command } = said;
         let id = Uuid::new_v5(&NAMESPACE, about.as_bytes());
         let lines = lines.iter().chain([&command]).map(|line| shown(line));
         Self {
@@ -171,7 +171,7 @@ impl Message {
 
     /// One that tells that messages arrive.
     pub fn test(cluster: ClusterName, at: jiff::Timestamp) -> Self {
-        let said = Said {
+        let said = Wording {
             subject: format!("{cluster}: a test of esdb-rollout's messages"),
             lines: vec![
                 "Nothing is wrong: somebody typed `esdb-rollout notify test`.".to_owned(),
@@ -191,7 +191,7 @@ impl Message {
     pub(super) fn of_aws(cluster: &ClusterName, event: &AwsEvent, at: jiff::Timestamp) -> Self {
         let found = event.what(at);
         let remedy = "move the node to another host before, at a time that suits you; it hands the lead over first";
-        let said = Said {
+        let said = Wording {
             subject: format!("{cluster}: {found}"),
             lines: vec![format!("What to do: {remedy}.")],
             code: Some("scheduledEvent".to_owned()),
@@ -267,11 +267,11 @@ fn down_line(down: &Down, at: jiff::Timestamp) -> String {
     }
 }
 
-fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Said {
+fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
     let Standing { update, cluster, what, progress, .. } = now;
     let status = format!("esdb-rollout status {update}");
     let down = now.down.iter().map(|down| down_line(down, at));
-    let plainly = |subject: String, lines: Vec<String>| Said {
+    let plainly = |subject: String, lines: Vec<String>| Wording {
         subject,
         lines,
         code: None,
@@ -294,7 +294,7 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Said {
             let Why { code, detail, remedy, .. } = &need.why;
             let why = format!("Why: {code}: {detail}");
             let what_to_do = remedy.as_ref().map(|remedy| format!("What to do: {remedy}"));
-            Said {
+            Wording {
                 subject,
                 lines: down.chain([why]).chain(what_to_do).collect(),
                 code: Some(code.clone()),
@@ -324,7 +324,7 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Said {
     }
 }
 
-fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Said {
+fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Wording {
     let Standing { cluster, what, progress, .. } = now;
     let subject = match (now.down.is_empty(), progress.verdict) {
         (false, verdict) => {
@@ -347,5 +347,5 @@ fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Said {
         lines.push("Bring it back before anything else: nobody does it any more.".to_owned());
     }
     lines.extend(remedy.as_ref().map(|remedy| format!("What to do: {remedy}")));
-    Said { subject, lines, code, found, remedy, command: status }
+    Wording { subject, lines, code, found, remedy, command: status }
 }

@@ -30,7 +30,7 @@ pub use aws::look_out_for_aws;
 pub use message::{Incident, Message};
 pub use receiver::{NotTaken, Receiver};
 pub use standing::Down;
-pub use trial::{Outcome, ask_workers, try_out};
+pub use trial::{TrialOutcome, ask_workers, try_out};
 
 use crate::codec::Writer;
 use crate::config::notify::{self as configured, Notify, Occasion, Way};
@@ -39,7 +39,7 @@ use crate::ports::{Clock, EventLog};
 use bell::Bell;
 use courier::Courier;
 use desk::Desk;
-use eyes::{Eyes, View};
+use eyes::{Eyes, UpdatesSeen};
 use heartbeat::Sign;
 use http::{Form, Post};
 use standing::Process;
@@ -171,7 +171,7 @@ impl Notifier {
         if told.is_empty() {
             return Ok(());
         }
-        let (view, seen) = watch::channel(View::default());
+        let (view, seen) = watch::channel(UpdatesSeen::default());
         let mut parts = JoinSet::new();
         for addressee in told {
             let (log, clock) = (self.log.clone(), self.clock.clone());

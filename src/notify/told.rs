@@ -56,7 +56,7 @@ pub(super) struct Sending {
 /// A trouble that a person was called for, until it is told that it is over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Trouble {
+pub(super) struct OpenTrouble {
     /// The reasons that were told, or that somebody was about to tell.
     pub keys: Vec<String>,
     /// Those of them that may not have arrived.
@@ -72,7 +72,7 @@ pub(super) fn incident(update: UpdateId, key: &str) -> Uuid {
     Uuid::new_v5(&update.0, key.as_bytes())
 }
 
-impl Trouble {
+impl OpenTrouble {
     fn add(&mut self, key: &str) {
         if !self.keys.iter().any(|told| told == key) {
             self.keys.truncate(KEYS_MAX - 1);
@@ -118,7 +118,7 @@ pub(super) struct Told {
     #[serde(default)]
     pub started: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<OpenTrouble>,
     /// How many troubles of this update are over.
     #[serde(default)]
     pub troubles_over: u32,
@@ -226,8 +226,8 @@ mod tests {
 
     const UPDATE: UpdateId = UpdateId(Uuid::from_u128(7));
 
-    fn told(keys: impl IntoIterator<Item = String>) -> (Trouble, Vec<Uuid>) {
-        let mut trouble = Trouble::default();
+    fn told(keys: impl IntoIterator<Item = String>) -> (OpenTrouble, Vec<Uuid>) {
+        let mut trouble = OpenTrouble::default();
         let one = |key: String| {
             trouble.add(&key);
             trouble.unsure.clear();
@@ -248,14 +248,14 @@ mod tests {
     #[test]
     fn an_incident_of_the_first_release_is_closed_with_the_key_that_it_has() {
         let stored = r#"{"keys":["instanceWillNotStart esdb-2"],"down":["esdb-2"]}"#;
-        let trouble: Trouble = serde_json::from_str(stored).unwrap();
+        let trouble: OpenTrouble = serde_json::from_str(stored).unwrap();
         assert!(trouble.is_told("instanceWillNotStart esdb-2"), "nobody is called twice for it");
         assert!(trouble.incidents(UPDATE).contains(&UPDATE.0));
     }
 
     #[test]
     fn what_another_reason_overtook_on_its_way_is_told_when_it_is_back() {
-        let mut trouble = Trouble::default();
+        let mut trouble = OpenTrouble::default();
         trouble.add("first");
         trouble.add("worse");
         trouble.unsure.retain(|unsure| unsure != "worse");

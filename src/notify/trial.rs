@@ -53,7 +53,7 @@ const DONE_WITHIN: Duration = Duration::from_secs(45);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct Outcome {
+pub struct TrialOutcome {
     /// The receiver's name.
     pub receiver: String,
     /// Whether it took the message.
@@ -68,13 +68,13 @@ pub struct Outcome {
 /// What stands in the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "what")]
-enum Said {
+enum TrialEvent {
     /// Somebody wants to know whether these receivers can be reached.
     Asked { test: Uuid, receivers: Vec<String> },
     /// A worker tries those of them that it knows.
     Begun { test: Uuid, worker: WorkerName, receivers: Vec<String> },
     /// It has.
-    Done { test: Uuid, worker: WorkerName, outcomes: Vec<Outcome> },
+    Done { test: Uuid, worker: WorkerName, outcomes: Vec<TrialOutcome> },
     /// Nobody waits for answers any more.
     Over { test: Uuid },
 }
@@ -83,7 +83,7 @@ fn stream() -> StreamName {
     StreamName(STREAM.to_owned())
 }
 
-async fn say(log: &dyn EventLog, clock: &dyn Clock, writer: &Writer, said: &Said) -> Result<Revision, String> {
+async fn say(log: &dyn EventLog, clock: &dyn Clock, writer: &Writer, said: &TrialEvent) -> Result<Revision, String> {
     let stream = stream();
     let mut tries = 0;
     loop {
@@ -99,7 +99,7 @@ async fn say(log: &dyn EventLog, clock: &dyn Clock, writer: &Writer, said: &Said
 }
 
 /// What others wrote there counts for nothing.
-fn read(events: &[StoredEvent]) -> impl Iterator<Item = Said> {
+fn read(events: &[StoredEvent]) -> impl Iterator<Item = TrialEvent> {
     events.iter().filter(|event| event.event_type == SAID).filter_map(|e| serde_json::from_value(e.data.clone()).ok())
 }
 
@@ -109,7 +109,7 @@ pub async fn try_out(
     clusters: &[ClusterName],
     worker: Option<&WorkerName>,
     at: jiff::Timestamp,
-) -> Outcome {
+) -> TrialOutcome {
     let cluster = to.clusters.first().or(clusters.first()).cloned().unwrap_or_else(|| ClusterName::from("test"));
     let mut message = Message::test(cluster, at);
     if let Some(worker) = worker {
@@ -117,7 +117,7 @@ pub async fn try_out(
     }
     let answer = tokio::time::timeout(TRIED_WITHIN, to.receiver.try_out(&message)).await;
     let answer = answer.unwrap_or_else(|_| Err(NotTaken::later("no answer")));
-    Outcome {
+    TrialOutcome {
         receiver: to.name.clone(),
         taken: answer.is_ok(),
         answer: answer.unwrap_or_else(|error| error.to_string()),
@@ -163,16 +163,16 @@ impl Tester {
         let worker = self.writer.worker.clone();
         let wanted: Vec<&Addressee> = self.addressees.iter().filter(|to| receivers.contains(&to.name)).collect();
         let receivers = wanted.iter().map(|to| to.name.clone()).collect();
-        self.say(&Said::Begun { test, worker: worker.clone(), receivers }).await;
+        self.say(&TrialEvent::Begun { test, worker: worker.clone(), receivers }).await;
         let tried = wanted.into_iter().map(|to| try_out(to, &self.clusters, Some(&worker), self.clock.wall()));
         let outcomes = join_all(tried).await;
-        for Outcome { receiver, taken, answer, .. } in &outcomes {
+        for TrialOutcome { receiver, taken, answer, .. } in &outcomes {
             tracing::info!(receiver, taken, answer, "sent a test message, as somebody asked for");
         }
-        self.say(&Said::Done { test, worker, outcomes }).await;
+        self.say(&TrialEvent::Done { test, worker, outcomes }).await;
     }
 
-    async fn say(&self, said: &Said) {
+    async fn say(&self, said: &TrialEvent) {
         if let Err(error) = say(&*self.log, &*self.clock, &self.writer, said).await {
             tracing::warn!(error, "who asked for a test cannot be answered");
         }
@@ -184,9 +184,9 @@ fn asked(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
     let mut wanted = None;
     for said in read(events) {
         match said {
-            Said::Asked { test, receivers } => wanted = Some((test, receivers)),
-            Said::Over { test } => wanted = wanted.filter(|(other, _)| *other != test),
-            Said::Begun { .. } | Said::Done { .. } => {}
+            TrialEvent::Asked { test, receivers } => wanted = Some((test, receivers)),
+            TrialEvent::Over { test } => wanted = wanted.filter(|(other, _)| *other != test),
+            TrialEvent::Begun { .. } | TrialEvent::Done { .. } => {}
         }
     }
     wanted
@@ -196,7 +196,7 @@ fn asked(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
 #[derive(Default)]
 struct Answers {
     begun: BTreeMap<WorkerName, Vec<String>>,
-    done: BTreeMap<WorkerName, Vec<Outcome>>,
+    done: BTreeMap<WorkerName, Vec<TrialOutcome>>,
 }
 
 impl Answers {
@@ -204,24 +204,27 @@ impl Answers {
         let mut answers = Self::default();
         for said in read(events) {
             match said {
-                Said::Begun { test, worker, receivers } if test == of => {
+                TrialEvent::Begun { test, worker, receivers } if test == of => {
                     answers.begun.insert(worker, receivers);
                 }
-                Said::Done { test, worker, outcomes } if test == of => {
+                TrialEvent::Done { test, worker, outcomes } if test == of => {
                     answers.done.insert(worker, outcomes);
                 }
-                Said::Asked { .. } | Said::Begun { .. } | Said::Done { .. } | Said::Over { .. } => {}
+                TrialEvent::Asked { .. }
+                | TrialEvent::Begun { .. }
+                | TrialEvent::Done { .. }
+                | TrialEvent::Over { .. } => {}
             }
         }
         answers
     }
 
     /// Those who answered, and what came of each message; of one that did not say so as well.
-    fn outcomes(mut self) -> (BTreeSet<WorkerName>, Vec<Outcome>) {
+    fn outcomes(mut self) -> (BTreeSet<WorkerName>, Vec<TrialOutcome>) {
         let workers = self.begun.keys().cloned().collect();
         let mut outcomes = Vec::new();
         for (worker, receivers) in self.begun {
-            let silent = |receiver| Outcome {
+            let silent = |receiver| TrialOutcome {
                 receiver,
                 taken: false,
                 answer: format!("worker {worker} did not say within {} s what came of it", DONE_WITHIN.as_secs()),
@@ -245,9 +248,9 @@ pub async fn ask_workers(
     clock: &dyn Clock,
     writer: &Writer,
     receivers: Vec<String>,
-) -> Result<(BTreeSet<WorkerName>, Vec<Outcome>), String> {
+) -> Result<(BTreeSet<WorkerName>, Vec<TrialOutcome>), String> {
     let test = writer.incarnation.0;
-    let ask = Said::Asked { test, receivers };
+    let ask = TrialEvent::Asked { test, receivers };
     let asked = tokio::time::timeout(HEARD_WITHIN, say(log, clock, writer, &ask)).await;
     let asked = asked.map_err(|_| format!("the store has not answered within {} s", HEARD_WITHIN.as_secs()))??;
     let began = clock.now();
@@ -272,7 +275,7 @@ pub async fn ask_workers(
             break;
         }
     }
-    if let Err(error) = say(log, clock, writer, &Said::Over { test }).await {
+    if let Err(error) = say(log, clock, writer, &TrialEvent::Over { test }).await {
         tracing::debug!(error, "the workers are not told that the test is over");
     }
     Ok(answers.outcomes())

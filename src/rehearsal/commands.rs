@@ -13,7 +13,7 @@ use crate::ports::Clock;
 use crate::sim::world::SimWorld;
 use crate::update::event::Reason;
 use crate::update::task::Run;
-use crate::worker::{AroundNode, Commands, Done, Job, Terms, unknown_command};
+use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 
 /// Name of the one that can be asked for.
 pub const UPGRADE: &str = "upgrade";
@@ -87,15 +87,15 @@ impl Commands for Rehearsed {
         }
     }
 
-    async fn run(&self, job: Job) -> Done {
+    async fn run(&self, job: Job) -> RunResult {
         if let Some(proxy) = self.proxy.as_ref().filter(|_| job.run.command != UPGRADE) {
-            return Done::new(None, vec![proxy.obey(&job.run.command, &job.node)]);
+            return RunResult::new(None, vec![proxy.obey(&job.run.command, &job.node)]);
         }
         let is_there = self.world.with(|world| {
             let node = (0..world.node_count()).find(|node| *world.instance_of(*node) == job.instance);
             node.map(|node| world.kill(node)).is_some()
         });
         let failed = (!is_there).then(|| format!("there is no instance {}", job.instance));
-        Done::new(failed, vec![format!("the server of {} restarts", job.node)])
+        RunResult::new(failed, vec![format!("the server of {} restarts", job.node)])
     }
 }

@@ -17,7 +17,7 @@ const BY: &str = "rehearsal";
 
 /// How far it is.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum FreezeStep {
     /// No node is in hand yet.
     ToCome,
     /// This node was in hand when the cluster was frozen, and is finished first.
@@ -34,12 +34,12 @@ pub(super) struct Freezing {
     lasts: Duration,
     /// Until when it is asked for: nobody waits longer for a rehearsal.
     longest: Duration,
-    step: Step,
+    step: FreezeStep,
 }
 
 impl Freezing {
     pub(super) fn new(lasts: Duration, longest: Duration) -> Self {
-        Self { lasts, longest, step: Step::ToCome }
+        Self { lasts, longest, step: FreezeStep::ToCome }
     }
 
     /// Does what is due, as the update stands.
@@ -53,7 +53,7 @@ impl Freezing {
         let (now, stream) = (clock.now(), freeze_stream(&ClusterName::from(CLUSTER)));
         let waits = state.delayed.as_ref().is_some_and(|delay| delay.reason == FROZEN);
         let next = match &self.step {
-            Step::ToCome => {
+            FreezeStep::ToCome => {
                 let Some(hand) = &state.in_hand else { return };
                 let until = clock.wall().checked_add(self.longest).unwrap_or(jiff::Timestamp::MAX);
                 let freeze = Freeze::until(until, Some(BY.into()), None);
@@ -61,23 +61,23 @@ impl Freezing {
                     Ok(()) => {
                         let told = format!("{} is in hand, and is finished first", hand.node);
                         asides.tell(clock.wall(), CLUSTER_FROZEN, None, told);
-                        Step::Frozen { node: hand.node.clone(), at: now }
+                        FreezeStep::Frozen { node: hand.node.clone(), at: now }
                     }
-                    Err(failure) => Step::Over(format!("the cluster could not be frozen: {failure}")),
+                    Err(failure) => FreezeStep::Over(format!("the cluster could not be frozen: {failure}")),
                 }
             }
-            Step::Frozen { node, at } if waits => Step::Waits { node: node.clone(), at: *at, since: now },
-            Step::Waits { node, at, since } if now.since(*since) >= self.lasts => {
+            FreezeStep::Frozen { node, at } if waits => FreezeStep::Waits { node: node.clone(), at: *at, since: now },
+            FreezeStep::Waits { node, at, since } if now.since(*since) >= self.lasts => {
                 let others = others_taken(history, node);
                 match write_down(log, clock, &stream, CLUSTER_THAWED, &Thaw::new(Some(BY.into()), None)).await {
                     Ok(()) => {
                         asides.tell(clock.wall(), CLUSTER_THAWED, None, "further nodes may be taken".to_owned());
-                        Step::Over(told(node, &others, clock.now().since(*at)))
+                        FreezeStep::Over(told(node, &others, clock.now().since(*at)))
                     }
-                    Err(failure) => Step::Over(format!("the cluster could not be thawed: {failure}")),
+                    Err(failure) => FreezeStep::Over(format!("the cluster could not be thawed: {failure}")),
                 }
             }
-            Step::Frozen { .. } | Step::Waits { .. } | Step::Over(_) => return,
+            FreezeStep::Frozen { .. } | FreezeStep::Waits { .. } | FreezeStep::Over(_) => return,
         };
         self.step = next;
     }
@@ -85,12 +85,12 @@ impl Freezing {
     /// What the report says of it.
     pub(super) fn remark(self) -> String {
         match self.step {
-            Step::ToCome => "the cluster was not frozen: no node was taken".to_owned(),
-            Step::Frozen { node, .. } => {
+            FreezeStep::ToCome => "the cluster was not frozen: no node was taken".to_owned(),
+            FreezeStep::Frozen { node, .. } => {
                 format!("the cluster was frozen while {node} was in hand, and the update ended without a further node")
             }
-            Step::Waits { node, .. } => format!("the cluster was frozen to the end; {node} was finished before"),
-            Step::Over(told) => told,
+            FreezeStep::Waits { node, .. } => format!("the cluster was frozen to the end; {node} was finished before"),
+            FreezeStep::Over(told) => told,
         }
     }
 }

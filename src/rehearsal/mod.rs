@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 pub use asides::{Aside, Asides};
 pub use commands::UPGRADE;
-pub use report::{NodeReport, Report, Verdict, Writes};
+pub use report::{NodeReport, RehearsalVerdict, Report, Writes};
 pub use secure::{Folder, Renewal, Secrets, WORKER};
 pub use stage::{
     ACCESS_KEY_ID, BadWish, CLUSTER, Ec2Of, NODE_PORT, REGION, SECRET_ACCESS_KEY, START_TYPE, Stage, StageError,
@@ -37,7 +37,7 @@ use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_comm
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, Revision, StreamName, UpdateId, WorkerName};
 use crate::domain::quorum::Voters;
-use crate::esdb::{ConfigError, EventStoreLog, HttpAdmin, ProbeError, Seen, WriteProbe};
+use crate::esdb::{ClientConfigError, EventStoreLog, HttpAdmin, ProbeError, Seen, WriteProbe};
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, FleetError, ReadError, StoredEvent, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
@@ -51,6 +51,14 @@ use crate::worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, W
 use commands::{Proxy, Rehearsed};
 use freezing::Freezing;
 use report::Measured;
+
+// As it was released.
+#[doc(hidden)]
+pub use self::RehearsalProgress as Progress;
+
+// As it was released.
+#[doc(hidden)]
+pub use self::RehearsalVerdict as Verdict;
 
 /// Stream of the probe.
 const PROBE_STREAM: &str = "probe";
@@ -116,7 +124,7 @@ pub struct Beside {
 
 /// What happens meanwhile, for whoever watches.
 #[derive(Debug)]
-pub enum Progress<'a> {
+pub enum RehearsalProgress<'a> {
     /// The cluster answers and the probe writes; the update is about to be asked for.
     Ready(&'a Stage),
     /// The update was looked at.
@@ -148,7 +156,7 @@ pub enum RehearsalError {
     Stage(#[from] StageError),
     /// An adapter could not be made.
     #[error("a client of the simulated cluster could not be made")]
-    Adapter(#[from] ConfigError),
+    Adapter(#[from] ClientConfigError),
     /// The EC2 client could not be made.
     #[error("a client of the simulated EC2 could not be made")]
     Fleet(#[from] FleetError),
@@ -191,7 +199,10 @@ pub enum RehearsalError {
 ///
 /// # Errors
 /// Whatever keeps it from coming to a report; an update that fails is a report.
-pub async fn run(options: &Options, progress: &mut (dyn FnMut(Progress<'_>) + Send)) -> Result<Report, RehearsalError> {
+pub async fn run(
+    options: &Options,
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<Report, RehearsalError> {
     run_with(options, &Beside::default(), progress).await
 }
 
@@ -202,7 +213,7 @@ pub async fn run(options: &Options, progress: &mut (dyn FnMut(Progress<'_>) + Se
 pub async fn run_with(
     options: &Options,
     beside: &Beside,
-    progress: &mut (dyn FnMut(Progress<'_>) + Send),
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
     let result = on_stage(options, beside, &stage, progress).await;
@@ -214,7 +225,7 @@ async fn on_stage(
     options: &Options,
     beside: &Beside,
     stage: &Stage,
-    progress: &mut (dyn FnMut(Progress<'_>) + Send),
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
     let seed = options.wishes.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
@@ -237,7 +248,7 @@ async fn on_stage(
     let commands = Arc::new(Rehearsed { world: stage.world.clone(), proxy });
     let mut worker = Working::start(options, stage, writer(1), &clock, &commands).await?;
     worker.is_ready(&log, &clock).await;
-    progress(Progress::Ready(stage));
+    progress(RehearsalProgress::Ready(stage));
 
     let patience = patience(&stage.world.with(|w| w.config().faults.clone()));
     let elections_before = stage.world.with(|w| w.elections());
@@ -265,7 +276,7 @@ async fn on_stage(
                 return Err(RehearsalError::Read { what: "the update", source });
             }
         }
-        progress(Progress::Looked(Look {
+        progress(RehearsalProgress::Looked(Look {
             update,
             history: &history,
             state: &state,
@@ -297,7 +308,7 @@ async fn on_stage(
             killed = true;
             worker.kill().await;
             worker = Working::start(options, stage, writer(2), &clock, &commands).await?;
-            progress(Progress::WorkerKilled);
+            progress(RehearsalProgress::WorkerKilled);
         }
         sleep(LOOK_EVERY).await;
     };

@@ -19,7 +19,7 @@ use crate::views::{columns, plain};
 /// How an update stood when it was last read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Verdict {
+pub enum RehearsalVerdict {
     /// All nodes done.
     Completed,
     /// It failed.
@@ -34,28 +34,28 @@ pub enum Verdict {
     Running,
 }
 
-impl Verdict {
+impl RehearsalVerdict {
     /// The verdict of a state.
-    pub fn of(state: &State) -> Verdict {
+    pub fn of(state: &State) -> RehearsalVerdict {
         match &state.end {
-            Some(End::Completed(_)) => Verdict::Completed,
-            Some(End::Failed(_)) => Verdict::Failed,
-            Some(End::Cancelled(_) | End::Superseded(_)) => Verdict::Cancelled,
-            Some(End::Rejected(_)) => Verdict::Rejected,
-            None if state.needs_a_person() => Verdict::Parked,
-            None => Verdict::Running,
+            Some(End::Completed(_)) => RehearsalVerdict::Completed,
+            Some(End::Failed(_)) => RehearsalVerdict::Failed,
+            Some(End::Cancelled(_) | End::Superseded(_)) => RehearsalVerdict::Cancelled,
+            Some(End::Rejected(_)) => RehearsalVerdict::Rejected,
+            None if state.needs_a_person() => RehearsalVerdict::Parked,
+            None => RehearsalVerdict::Running,
         }
     }
 
     /// As it is spelt.
     pub fn name(self) -> &'static str {
         match self {
-            Verdict::Completed => "completed",
-            Verdict::Failed => "failed",
-            Verdict::Cancelled => "cancelled",
-            Verdict::Rejected => "rejected",
-            Verdict::Parked => "parked",
-            Verdict::Running => "running",
+            RehearsalVerdict::Completed => "completed",
+            RehearsalVerdict::Failed => "failed",
+            RehearsalVerdict::Cancelled => "cancelled",
+            RehearsalVerdict::Rejected => "rejected",
+            RehearsalVerdict::Parked => "parked",
+            RehearsalVerdict::Running => "running",
         }
     }
 }
@@ -130,7 +130,7 @@ fn phases<S: serde::Serializer>(seconds: &Option<PhaseSeconds>, to: S) -> Result
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// How the update ended.
-    pub verdict: Verdict,
+    pub verdict: RehearsalVerdict,
     /// Seed of the world.
     pub seed: u64,
     /// How much quicker than real EC2 was.
@@ -196,7 +196,7 @@ impl Report {
             remarks.push(format!("the update says that it caused {told} elections, the world counted {elections}"));
         }
         Report {
-            verdict: Verdict::of(state),
+            verdict: RehearsalVerdict::of(state),
             seed,
             speed,
             events: history.len() as u64,

@@ -31,7 +31,7 @@ struct Piece {
 
 /// Where each moment of an update is drawn.
 #[derive(Clone, Debug)]
-pub struct Clock {
+pub struct TimeAxis {
     pieces: Vec<Piece>,
     to: Timestamp,
 }
@@ -40,7 +40,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> f64 {
     to.duration_since(from).as_secs_f64().max(0.0)
 }
 
-impl Clock {
+impl TimeAxis {
     /// From `from` to `to`, with `waits` in order, which may be drawn shorter.
     pub fn new(from: Timestamp, to: Timestamp, waits: impl IntoIterator<Item = (Timestamp, Timestamp)>) -> Self {
         let to = to.max(from + SignedDuration::from_secs(1));
@@ -126,13 +126,13 @@ mod tests {
         format!("2026-12-21T{time}Z").parse().unwrap()
     }
 
-    fn times(clock: &Clock, zone: &str) -> Vec<String> {
+    fn times(clock: &TimeAxis, zone: &str) -> Vec<String> {
         clock.marks(&TimeZone::get(zone).unwrap()).into_iter().map(|(_, told)| told).collect()
     }
 
     #[test]
     fn without_a_long_wait_each_minute_is_as_long_as_the_other() {
-        let clock = Clock::new(at("00:00:00"), at("00:04:00"), [(at("00:01:00"), at("00:01:30"))]);
+        let clock = TimeAxis::new(at("00:00:00"), at("00:04:00"), [(at("00:01:00"), at("00:01:30"))]);
         assert_eq!(
             [at("00:00:00"), at("00:01:00"), at("00:03:00"), at("00:04:00")].map(|t| clock.at(t)),
             [0.0, 25.0, 75.0, 100.0]
@@ -146,7 +146,7 @@ mod tests {
     fn a_night_of_waiting_takes_a_fifth_and_the_clock_jumps() {
         let night = (at("20:02:00"), at("20:02:00") + SignedDuration::from_hours(9));
         let to = night.1 + SignedDuration::from_mins(2);
-        let clock = Clock::new(at("20:00:00"), to, [night]);
+        let clock = TimeAxis::new(at("20:00:00"), to, [night]);
         assert_eq!([night.0, night.1].map(|t| clock.at(t).round()), [40.0, 60.0]);
         assert_eq!(clock.gaps().map(f64::round).collect::<Vec<_>>(), [50.0]);
         assert_eq!(times(&clock, "UTC"), ["20:01", "20:02", "Tue 05:02", "05:03", "05:04"]);
@@ -154,8 +154,8 @@ mod tests {
 
     #[test]
     fn what_has_only_waited_so_far_is_drawn_as_it_was() {
-        let clock = Clock::new(at("00:00:00"), at("06:00:00"), [(at("00:00:00"), at("06:00:00"))]);
+        let clock = TimeAxis::new(at("00:00:00"), at("06:00:00"), [(at("00:00:00"), at("06:00:00"))]);
         assert_eq!(clock.at(at("03:00:00")), 50.0);
-        assert_eq!(Clock::new(at("00:00:00"), at("00:00:00"), []).at(at("00:00:00")), 0.0);
+        assert_eq!(TimeAxis::new(at("00:00:00"), at("00:00:00"), []).at(at("00:00:00")), 0.0);
     }
 }

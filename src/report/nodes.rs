@@ -45,14 +45,14 @@ fn spent(out: &Out) -> impl Iterator<Item = &(Phase, f64)> {
 }
 
 /// What is the same for each node.
-struct Scene<'a> {
+struct NodesContext<'a> {
     progress: &'a Progress,
     state: &'a State,
     /// When the update began.
     began: Timestamp,
 }
 
-fn turn(turn: &Turn, scene: &Scene<'_>) -> Markup {
+fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
     // A rollback that somebody asked for is no trouble.
     let trouble = turn.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
     let stands_above = |what: &str| scene.state.failure.as_ref().is_some_and(|failure| failure.remedy == what);
@@ -82,8 +82,8 @@ fn turn(turn: &Turn, scene: &Scene<'_>) -> Markup {
     }
 }
 
-fn node(node: &NodeProgress, turns: &[&Turn], scene: &Scene<'_>) -> Markup {
-    let Scene { progress, state, .. } = scene;
+fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Markup {
+    let NodesContext { progress, state, .. } = scene;
     let became = match (progress.not_running.contains(&node.name), &state.end) {
         (true, Some(_)) => "does not run",
         (true, None) => "out of service",
@@ -116,7 +116,7 @@ pub fn nodes(progress: &Progress, state: &State, turns: &[Turn], began: Timestam
         return html! {};
     }
     let out: f64 = turns.iter().filter_map(|turn| turn.out.as_ref()).map(Out::seconds).sum();
-    let scene = Scene { progress, state, began };
+    let scene = NodesContext { progress, state, began };
     let of = |name: &NodeName| turns.iter().filter(|turn| turn.node == *name).collect::<Vec<_>>();
     html! {
         section aria-labelledby="nodes" {

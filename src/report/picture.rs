@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
-use super::clock::Clock;
+use super::clock::TimeAxis;
 use super::nodes::{result, role};
 use super::steps::chain;
 use super::story::{Held, Hold, Note, holds, later, leads, notes, without_writes};
@@ -35,12 +35,12 @@ const LINE: usize = 22;
 const LETTER: (f64, f64) = (1.75, 1.2);
 
 /// What is the same in each part.
-struct Scene<'a> {
+struct PictureContext<'a> {
     progress: &'a Overview,
     state: &'a State,
     history: &'a [Recorded],
     turns: &'a [Turn],
-    clock: Clock,
+    clock: TimeAxis,
     /// Whether a node opens to show its turns step by step.
     opens: bool,
     leads: Vec<(&'a NodeName, Timestamp, Timestamp)>,
@@ -51,7 +51,7 @@ fn percent(share: f64) -> String {
     format!("{share:.2}%")
 }
 
-impl Scene<'_> {
+impl PictureContext<'_> {
     /// A bar from one moment to another, at a height of its row.
     fn bar(&self, class: &str, (from, to): (Timestamp, Timestamp), (y, height): (u32, u32)) -> Markup {
         let at = self.clock.at(from);
@@ -75,7 +75,7 @@ fn parts(turn: &Turn) -> Vec<(&'static str, Timestamp, Timestamp)> {
     parts
 }
 
-fn track(node: &NodeProgress, turns: &[&Turn], scene: &Scene<'_>) -> Markup {
+fn track(node: &NodeProgress, turns: &[&Turn], scene: &PictureContext<'_>) -> Markup {
     const BAR: (u32, u32) = (7, 16);
     let is_down = scene.progress.not_running.contains(&node.name) && scene.progress.waiting.is_none();
     html! {
@@ -100,7 +100,7 @@ fn track(node: &NodeProgress, turns: &[&Turn], scene: &Scene<'_>) -> Markup {
     }
 }
 
-fn row(place: usize, node: &NodeProgress, scene: &Scene<'_>) -> Markup {
+fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup {
     let is_in_hand = scene.progress.in_hand.as_ref() == Some(&node.name);
     let is_left_down = scene.progress.not_running.contains(&node.name) && !is_in_hand;
     let turns: Vec<&Turn> = scene.turns.iter().filter(|turn| turn.node == node.name).collect();
@@ -136,7 +136,7 @@ fn row(place: usize, node: &NodeProgress, scene: &Scene<'_>) -> Markup {
 }
 
 /// The number of each note at its time, in as many lines as they need, and below them what it waited for, where there is room for a word.
-fn flags(notes: &[Note], holds: &[Held], clock: &Clock) -> Markup {
+fn flags(notes: &[Note], holds: &[Held], clock: &TimeAxis) -> Markup {
     let mut lines: Vec<f64> = Vec::new();
     let mut placed: Vec<(f64, usize, bool)> = Vec::new();
     for note in notes {
@@ -168,7 +168,7 @@ fn flags(notes: &[Note], holds: &[Held], clock: &Clock) -> Markup {
 }
 
 /// What lies behind the rows: the waits, as wide as they were, and the marks of the clock.
-fn behind(holds: &[Held], notes: &[Note], clock: &Clock) -> Markup {
+fn behind(holds: &[Held], notes: &[Note], clock: &TimeAxis) -> Markup {
     html! {
         svg.behind aria-hidden="true" {
             @for held in holds {
@@ -183,7 +183,7 @@ fn behind(holds: &[Held], notes: &[Note], clock: &Clock) -> Markup {
     }
 }
 
-fn times(clock: &Clock, zone: &TimeZone) -> Markup {
+fn times(clock: &TimeAxis, zone: &TimeZone) -> Markup {
     html! {
         div.times {
             p { (zone.iana_name().unwrap_or("your time")) }
@@ -200,7 +200,7 @@ fn times(clock: &Clock, zone: &TimeZone) -> Markup {
 }
 
 /// What the marks mean, of those that are there.
-fn legend(holds: &[Held], scene: &Scene<'_>, has_gaps: bool) -> Markup {
+fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup {
     let drawn: BTreeSet<&str> = scene.turns.iter().flat_map(parts).map(|(class, ..)| class).collect();
     let parts =
         [("hand", "in hand, serves"), ("task", "at work"), ("out", "out of service"), ("catchUp", "catches up")];
@@ -236,9 +236,10 @@ pub fn picture(
     let to = ended_at(history).filter(|_| state.end.is_some()).unwrap_or(at);
     let holds = holds(progress.update, history, to);
     let notes = notes(progress, history, &holds);
-    let clock = Clock::new(from, to, holds.iter().map(|held| (held.from, held.to)));
+    let clock = TimeAxis::new(from, to, holds.iter().map(|held| (held.from, held.to)));
     let no_writes = without_writes(state, turns, history);
-    let scene = Scene { progress, state, history, turns, clock, opens, leads: leads(history, to), holds: &holds };
+    let scene =
+        PictureContext { progress, state, history, turns, clock, opens, leads: leads(history, to), holds: &holds };
     let clock = &scene.clock;
     let lasted: f64 = no_writes.iter().map(|(from, to)| to.duration_since(*from).as_secs_f64()).sum();
     html! {

@@ -17,7 +17,7 @@ use crate::views::timeline::Line;
 
 /// A step, as people tell them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum StepKind {
     Take,
     Tag,
     HandOver,
@@ -30,63 +30,63 @@ enum Stage {
     LetGo,
 }
 
-impl Stage {
+impl StepKind {
     /// In order.
-    const ALL: [Stage; 10] = [
-        Stage::Take,
-        Stage::Tag,
-        Stage::HandOver,
-        Stage::Task,
-        Stage::Stop,
-        Stage::ChangeType,
-        Stage::Start,
-        Stage::Answer,
-        Stage::CatchUp,
-        Stage::LetGo,
+    const ALL: [StepKind; 10] = [
+        StepKind::Take,
+        StepKind::Tag,
+        StepKind::HandOver,
+        StepKind::Task,
+        StepKind::Stop,
+        StepKind::ChangeType,
+        StepKind::Start,
+        StepKind::Answer,
+        StepKind::CatchUp,
+        StepKind::LetGo,
     ];
 
     fn name(self) -> &'static str {
         match self {
-            Stage::Take => "Wait until it is safe",
-            Stage::Tag => "Tag",
-            Stage::HandOver => "Hand over the lead",
-            Stage::Task => "Do what was asked for",
-            Stage::Stop => "Stop",
-            Stage::ChangeType => "Change type",
-            Stage::Start => "Start",
-            Stage::Answer => "Answer",
-            Stage::CatchUp => "Catch up",
-            Stage::LetGo => "Let go",
+            StepKind::Take => "Wait until it is safe",
+            StepKind::Tag => "Tag",
+            StepKind::HandOver => "Hand over the lead",
+            StepKind::Task => "Do what was asked for",
+            StepKind::Stop => "Stop",
+            StepKind::ChangeType => "Change type",
+            StepKind::Start => "Start",
+            StepKind::Answer => "Answer",
+            StepKind::CatchUp => "Catch up",
+            StepKind::LetGo => "Let go",
         }
     }
 
     /// The step that an event belongs to. What it waited for, and what others did, belongs to the step at which that was seen.
     fn of(event: &Event) -> Option<Self> {
         Some(match event {
-            Event::NodeSelected(_) => Stage::Take,
-            Event::TagRequested(e) if !e.remove => Stage::Tag,
-            Event::Tagged(_) => Stage::Tag,
+            Event::NodeSelected(_) => StepKind::Take,
+            Event::TagRequested(e) if !e.remove => StepKind::Tag,
+            Event::Tagged(_) => StepKind::Tag,
             Event::PriorityLoweringRequested(_)
             | Event::PriorityLowered(_)
             | Event::ResignationRequested(_)
-            | Event::LeadershipTransferred(_) => Stage::HandOver,
-            Event::TaskStarted(_) | Event::TaskEnded(_) => Stage::Task,
-            Event::InstanceStopRequested(_) | Event::InstanceStopped(_) => Stage::Stop,
-            Event::TypeModificationRequested(_) | Event::TypeModified(_) => Stage::ChangeType,
+            | Event::LeadershipTransferred(_) => StepKind::HandOver,
+            Event::TaskStarted(_) | Event::TaskEnded(_) => StepKind::Task,
+            Event::InstanceStopRequested(_) | Event::InstanceStopped(_) => StepKind::Stop,
+            Event::TypeModificationRequested(_) | Event::TypeModified(_) => StepKind::ChangeType,
             Event::InstanceStartRequested(_)
             | Event::InstanceStarted(_)
             | Event::InstanceStartFailed(_)
             | Event::InstanceRebootRequested(_)
-            | Event::InstanceRebooted(_) => Stage::Start,
-            Event::NodeRejoined(_) => Stage::Answer,
-            Event::CaughtUp(_) => Stage::CatchUp,
+            | Event::InstanceRebooted(_) => StepKind::Start,
+            Event::NodeRejoined(_) => StepKind::Answer,
+            Event::CaughtUp(_) => StepKind::CatchUp,
             Event::TagRequested(_)
             | Event::Untagged(_)
             | Event::PriorityRestorationRequested(_)
             | Event::PriorityRestored(_)
             | Event::NodeUpdated(_)
             | Event::NodeRolledBack(_)
-            | Event::NodeFailed(_) => Stage::LetGo,
+            | Event::NodeFailed(_) => StepKind::LetGo,
             _ => return None,
         })
     }
@@ -118,36 +118,36 @@ impl Stage {
         let next = hand.and_then(|hand| hand.return_types.get(1..)).unwrap_or_default();
         html! {
             @match self {
-                Stage::Take => "As long as anything speaks against it, nothing is stopped.",
-                Stage::Tag => { "It is tried " (CALL_TRIES_MAX) " times. Then " (node) " goes on serving as it is, and " (then) "." }
-                Stage::HandOver => { "It is asked " (RESIGNATIONS_MAX) " times. Then " (node) " goes on leading, is not stopped, and " (then) "." }
-                Stage::Task => { (node) " is brought back into service where it is not, and " (then) "." }
-                Stage::Stop => {
+                StepKind::Take => "As long as anything speaks against it, nothing is stopped.",
+                StepKind::Tag => { "It is tried " (CALL_TRIES_MAX) " times. Then " (node) " goes on serving as it is, and " (then) "." }
+                StepKind::HandOver => { "It is asked " (RESIGNATIONS_MAX) " times. Then " (node) " goes on leading, is not stopped, and " (then) "." }
+                StepKind::Task => { (node) " is brought back into service where it is not, and " (then) "." }
+                StepKind::Stop => {
                     "If EC2 refuses, " (node) " goes on serving as it is, and " (then) ". If it takes longer than " (lasting(STOP_TIMEOUT))
                     ", a person is called."
                 }
-                Stage::ChangeType | Stage::Start => {
+                StepKind::ChangeType | StepKind::Start => {
                     @if next.is_empty() { "It is tried again, with the type that it had in the end." }
                     @else { "It is tried again, and then as " @for (n, other) in next.iter().enumerate() { @if n > 0 { ", then as " } (other) } "." }
                     " It is not left down."
                 }
-                Stage::Answer => {
+                StepKind::Answer => {
                     @if silent == Some(OnSilentNode::Reboot) { "After a long silence it is rebooted, once. Then a person is called." }
                     @else { "After a long silence a person is called." }
                 }
-                Stage::CatchUp => {
+                StepKind::CatchUp => {
                     "After " (lasting(CATCH_UP_STALL)) " without progress a person is called. If its data is gone, " (then)
                     ", and no other voter is stopped."
                 }
-                Stage::LetGo => "The update goes on, and says at its end what is left to do.",
+                StepKind::LetGo => "The update goes on, and says at its end what is left to do.",
             }
         }
     }
 }
 
 /// A step of a turn, with the events that belong to it.
-struct Step<'a> {
-    stage: Stage,
+struct ReportedStep<'a> {
+    stage: StepKind,
     facts: Vec<&'a Recorded>,
     is_over: bool,
 }
@@ -160,20 +160,21 @@ fn event_of(recorded: &Recorded) -> Option<&Event> {
 }
 
 /// The steps of a turn, those to come as well.
-fn steps<'a>(turn: &Turn, state: &State, history: &'a [Recorded]) -> Vec<Step<'a>> {
+fn steps<'a>(turn: &Turn, state: &State, history: &'a [Recorded]) -> Vec<ReportedStep<'a>> {
     let facts = history.get(turn.facts.clone()).unwrap_or_default();
-    let mut found: Vec<Step<'a>> = Stage::ALL.map(|stage| Step { stage, facts: vec![], is_over: false }).into();
+    let mut found: Vec<ReportedStep<'a>> =
+        StepKind::ALL.map(|stage| ReportedStep { stage, facts: vec![], is_over: false }).into();
     let mut at = 0;
     let mut leads = false;
     for recorded in facts {
         let Some(event) = event_of(recorded) else { continue };
         leads |= matches!(event, Event::NodeSelected(e) if e.role == Role::Leader);
-        let stage = Stage::of(event);
-        at = stage.and_then(|stage| Stage::ALL.iter().position(|one| *one == stage)).unwrap_or(at);
+        let stage = StepKind::of(event);
+        at = stage.and_then(|stage| StepKind::ALL.iter().position(|one| *one == stage)).unwrap_or(at);
         let is_about_it = stage.is_some() || matches!(event, Event::StepDelayed(_) | Event::ForeignChangeSeen(_));
         if let Some(step) = found.get_mut(at).filter(|_| is_about_it) {
             step.facts.push(recorded);
-            step.is_over |= Stage::is_over_with(event);
+            step.is_over |= StepKind::is_over_with(event);
         }
     }
     let is_tagged = history.iter().filter_map(event_of).any(|event| matches!(event, Event::TagRequested(_)));
@@ -185,12 +186,12 @@ fn steps<'a>(turn: &Turn, state: &State, history: &'a [Recorded]) -> Vec<Step<'a
     }
     found.retain(|step| {
         let is_expected = match step.stage {
-            Stage::Tag => is_tagged,
-            Stage::HandOver => leads,
-            Stage::Task => has_a_task,
-            Stage::Stop | Stage::Start => !has_a_task,
-            Stage::ChangeType => !restarts,
-            Stage::Take | Stage::Answer | Stage::CatchUp | Stage::LetGo => true,
+            StepKind::Tag => is_tagged,
+            StepKind::HandOver => leads,
+            StepKind::Task => has_a_task,
+            StepKind::Stop | StepKind::Start => !has_a_task,
+            StepKind::ChangeType => !restarts,
+            StepKind::Take | StepKind::Answer | StepKind::CatchUp | StepKind::LetGo => true,
         };
         // What a turn that is over has left out will not come.
         !step.facts.is_empty() || is_expected && !turn.is_over
@@ -238,11 +239,11 @@ fn fact(recorded: &Recorded) -> Markup {
 }
 
 /// How long each step lasted, seconds: from the end of the one before to its own.
-fn lengths(turn: &Turn, steps: &[Step<'_>]) -> Vec<f64> {
+fn lengths(turn: &Turn, steps: &[ReportedStep<'_>]) -> Vec<f64> {
     let begun = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
     let mut since = turn.taken;
     let ends = steps.iter().enumerate().map(|(n, step)| {
-        let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(Stage::is_over_with);
+        let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(StepKind::is_over_with);
         let done = step.facts.iter().rev().find(is_done).map(|fact| fact.at);
         let end = done.or_else(|| begun(n + 1)).unwrap_or(turn.until).max(since);
         end.duration_since(std::mem::replace(&mut since, end)).as_secs_f64()

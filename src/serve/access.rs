@@ -16,8 +16,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use sha2::{Digest, Sha256};
 
-use super::problem::Problem;
-use super::rights::{Caller, Right};
+use super::problem::ApiProblem;
+use super::rights::{Caller, Permission};
 use crate::config::text;
 
 /// The shortest token that nobody guesses: 16 characters at random.
@@ -72,11 +72,11 @@ impl Access {
 
     /// Access for one person, who may do everything.
     pub fn for_one(name: &str, token: &str) -> Self {
-        let caller = Caller::new(Some(name), Right::ALL);
+        let caller = Caller::new(Some(name), Permission::ALL);
         Self { tokens: vec![Token { digest: digest(token), caller }] }
     }
 
-    fn caller(&self, headers: &HeaderMap) -> Result<Caller, Problem> {
+    fn caller(&self, headers: &HeaderMap) -> Result<Caller, ApiProblem> {
         if self.tokens.is_empty() {
             return Ok(Caller::new(None, []));
         }
@@ -99,8 +99,8 @@ impl Access {
     }
 }
 
-fn refused(error: &str, remedy: &str) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, error, remedy)
+fn refused(error: &str, remedy: &str) -> ApiProblem {
+    ApiProblem::new(StatusCode::UNAUTHORIZED, error, remedy)
 }
 
 /// What people write between two rights.
@@ -119,9 +119,10 @@ fn read(text: &str) -> Result<Vec<Token>, String> {
             return Err(format!("line {number} is not a name, rights, and a token; {EXAMPLE}"));
         };
         let given = given.iter().flat_map(|word| word.split(BETWEEN_RIGHTS)).filter(|word| !word.is_empty());
-        let rights = given.map(Right::read).collect::<Option<BTreeSet<Right>>>().filter(|rights| !rights.is_empty());
+        let rights =
+            given.map(Permission::read).collect::<Option<BTreeSet<Permission>>>().filter(|rights| !rights.is_empty());
         let Some(rights) = rights else {
-            let all = Right::ALL.map(Right::name).join(", ");
+            let all = Permission::ALL.map(Permission::name).join(", ");
             return Err(format!("line {number} has no rights between name and token, or others than {all}; {EXAMPLE}"));
         };
         if token.len() < TOKEN_LEAST {
@@ -159,7 +160,7 @@ pub(super) async fn by_own_name(State(access): State<Arc<Access>>, request: Requ
     if !access.tokens.is_empty() || is_this_machine(host) {
         return next.run(request).await;
     }
-    Problem::new(
+    ApiProblem::new(
         StatusCode::FORBIDDEN,
         format!("this answers to localhost and 127.0.0.1 only, and was asked for as `{host}`"),
         "open it as http://localhost with its port; for another name start the worker with --tokens FILE",
@@ -183,7 +184,7 @@ mod tests {
             "# who may token\n\nada Steer, START,approve_others 0123456789abcdef\n  grafana\tlook  fedcba9876543210 \n";
         let access = Access { tokens: read(text).unwrap() };
         let with = |value: &str| HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_str(value).unwrap())]);
-        let ada = Caller::new(Some("ada"), [Right::Steer, Right::Start, Right::ApproveOthers]);
+        let ada = Caller::new(Some("ada"), [Permission::Steer, Permission::Start, Permission::ApproveOthers]);
         assert_eq!(access.caller(&with("Bearer 0123456789abcdef")), Ok(ada));
         assert_eq!(access.caller(&with("bearer fedcba9876543210")), Ok(Caller::new(Some("grafana"), [])));
         for bad in ["Bearer 0123456789abcdeF", "Basic 0123456789abcdef", "0123456789abcdef", "Bearer "] {

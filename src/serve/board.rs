@@ -93,7 +93,7 @@ impl Summary {
 
 /// An update with its history, and what only other streams tell of it.
 #[derive(Clone, Debug)]
-pub(super) struct Whole {
+pub(super) struct WholeUpdate {
     pub followed: Arc<Followed>,
     /// Listens to the worker that holds it.
     hearing: Option<Hearing>,
@@ -101,7 +101,7 @@ pub(super) struct Whole {
     pub heard: Heard,
 }
 
-impl Whole {
+impl WholeUpdate {
     /// An update of which nothing was heard beside its history.
     pub fn of(followed: Followed) -> Self {
         Self { followed: Arc::new(followed), hearing: None, heard: Heard::default() }
@@ -126,7 +126,7 @@ pub(super) struct Updates {
     /// The one that holds the cluster.
     pub active: Option<UpdateId>,
     /// Those that have not ended, and the last one.
-    pub whole: BTreeMap<UpdateId, Whole>,
+    pub whole: BTreeMap<UpdateId, WholeUpdate>,
     /// The others, as far as they have been read.
     pub ended: BTreeMap<UpdateId, Arc<Summary>>,
     /// Whether no further node is taken, by whose wish, and until when.
@@ -139,7 +139,7 @@ pub(super) struct Updates {
 
 impl Updates {
     /// The active one, else the last.
-    pub fn foremost(&self) -> Option<&Whole> {
+    pub fn foremost(&self) -> Option<&WholeUpdate> {
         self.active.as_ref().or(self.order.last()).and_then(|id| self.whole.get(id))
     }
 
@@ -173,15 +173,15 @@ pub(super) struct Board {
 
 impl Board {
     /// An update that is held with its history.
-    pub fn whole(&self, update: UpdateId) -> Option<&Whole> {
+    pub fn whole(&self, update: UpdateId) -> Option<&WholeUpdate> {
         self.clusters.values().find_map(|updates| updates.whole.get(&update))
     }
 }
 
 /// Who reads the store for the board.
-struct Reader {
+struct BoardReader {
     ways: Ways,
-    clusters: Vec<OfCluster>,
+    clusters: Vec<ClusterReader>,
     /// The admissions of all clusters, and when they were read.
     queue: (Queue, Option<Moment>),
 }
@@ -194,7 +194,7 @@ struct Ways {
     clock: Arc<dyn Clock>,
 }
 
-struct OfCluster {
+struct ClusterReader {
     name: ClusterName,
     admissions: Admissions,
     updates: Updates,
@@ -207,7 +207,7 @@ struct OfCluster {
 /// The board of the configured clusters. Nothing is read before somebody asks for it.
 pub(super) fn board(config: Config, me: WorkerName, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>) -> OnDemand<Board> {
     let (looker, board) = on_demand(AGAIN_AFTER, FRESH, clock.clone());
-    let of = |name: &ClusterName| OfCluster {
+    let of = |name: &ClusterName| ClusterReader {
         name: name.clone(),
         admissions: Admissions::default(),
         updates: Updates::default(),
@@ -215,18 +215,18 @@ pub(super) fn board(config: Config, me: WorkerName, log: Arc<dyn EventLog>, cloc
         unread: None,
     };
     let clusters = config.clusters.keys().map(of).collect();
-    let reader = Reader { ways: Ways { config, me, log, clock }, clusters, queue: (Queue::default(), None) };
+    let reader = BoardReader { ways: Ways { config, me, log, clock }, clusters, queue: (Queue::default(), None) };
     tokio::spawn(reader.run(looker));
     board
 }
 
-impl Reader {
+impl BoardReader {
     async fn run(mut self, looker: Looker<Board>) {
         loop {
             looker.asked().await;
             loop {
                 let began = self.ways.clock.now();
-                let board = self.look().await;
+                let board = self.read_board().await;
                 looker.show(began, board);
                 if !self.read_ended().await {
                     break;
@@ -236,12 +236,12 @@ impl Reader {
     }
 
     /// Reads on in what has not ended, all at once.
-    async fn look(&mut self) -> Board {
+    async fn read_board(&mut self) -> Board {
         let Self { ways, clusters, queue } = self;
         let workers = holders(clusters).chain([ways.me.clone()]).collect::<BTreeSet<_>>();
         let looks = clusters.iter_mut().map(|cluster| async {
             let began = ways.clock.now();
-            let looked = cluster.look(ways).await;
+            let looked = cluster.read_updates(ways).await;
             if looked.is_ok() {
                 (cluster.read, cluster.unread) = (Some(began), None);
             } else if let Err(ReadError::Unavailable { .. }) = &looked {
@@ -276,7 +276,7 @@ impl Reader {
 }
 
 /// The workers that hold an update, as of the last look.
-fn holders(clusters: &[OfCluster]) -> impl Iterator<Item = WorkerName> {
+fn holders(clusters: &[ClusterReader]) -> impl Iterator<Item = WorkerName> {
     let states = clusters.iter().flat_map(|c| c.updates.whole.values()).map(|whole| &whole.followed.state);
     states.filter(|state| state.end.is_none()).filter_map(|state| Some(state.holder.as_ref()?.worker.clone()))
 }
@@ -289,7 +289,7 @@ impl Ways {
     }
 
     /// Reads on in an update, and listens to the worker that holds it.
-    async fn read_on(&self, mut whole: Whole) -> Result<Whole, ReadError> {
+    async fn read_on(&self, mut whole: WholeUpdate) -> Result<WholeUpdate, ReadError> {
         let (log, clock) = (&*self.log, &*self.clock);
         let news = read_update(log, whole.followed.update, whole.followed.next(), clock.now()).await?;
         if !news.is_empty() {
@@ -317,7 +317,7 @@ impl Ways {
     }
 
     /// Finds out what updates wait for that no worker has taken. It stands in the streams of other clusters, and changes seldom.
-    async fn say_what_holds_back(&self, untaken: Vec<&mut Whole>, (queue, read): &mut (Queue, Option<Moment>)) {
+    async fn say_what_holds_back(&self, untaken: Vec<&mut WholeUpdate>, (queue, read): &mut (Queue, Option<Moment>)) {
         let now = self.clock.now();
         if untaken.is_empty() || read.is_some_and(|read| now.since(read) < QUEUE_EVERY) {
             return;
@@ -334,12 +334,12 @@ impl Ways {
     }
 }
 
-impl OfCluster {
-    async fn look(&mut self, ways: &Ways) -> Result<(), ReadError> {
+impl ClusterReader {
+    async fn read_updates(&mut self, ways: &Ways) -> Result<(), ReadError> {
         let next = self.admissions.last.map_or(Revision(0), Revision::next);
         let stream = self.name.admission_stream();
         let known = self.updates.whole.values().filter(|whole| whole.followed.state.end.is_none());
-        let known: Vec<Whole> = known.cloned().collect();
+        let known: Vec<WholeUpdate> = known.cloned().collect();
         let name = self.name.clone();
         let frozen = frozen(&*ways.log, &name, ways.clock.wall());
         let announced = events_of_aws(&*ways.log, &name, ways.clock.wall());
@@ -370,7 +370,7 @@ impl OfCluster {
             let summary = Summary::of(&self.name, whole.followed.account(&Heard::default(), &*ways.clock));
             self.updates.ended.insert(id, Arc::new(summary));
         }
-        let unread = |id: UpdateId| Whole::of(Followed::unread(id));
+        let unread = |id: UpdateId| WholeUpdate::of(Followed::unread(id));
         let new = kept.into_iter().filter(|id| !self.updates.whole.contains_key(id)).map(unread).collect();
         self.read_on(new, ways).await
     }
@@ -382,7 +382,7 @@ impl OfCluster {
             let Admissions { active, ever, .. } = admissions_without_leader(&*ways.log, &self.name).await;
             (self.updates.active, self.updates.order) = (active, ever);
             self.updates.whole =
-                active.map(|active| (active, Whole::of(Followed::unread(active)))).into_iter().collect();
+                active.map(|active| (active, WholeUpdate::of(Followed::unread(active)))).into_iter().collect();
         }
         let under_way = self.updates.whole.values_mut().filter(|whole| whole.followed.state.end.is_none());
         join_all(under_way.map(|whole| async move {
@@ -401,7 +401,7 @@ impl OfCluster {
         .await;
     }
 
-    async fn read_on(&mut self, updates: Vec<Whole>, ways: &Ways) -> Result<(), ReadError> {
+    async fn read_on(&mut self, updates: Vec<WholeUpdate>, ways: &Ways) -> Result<(), ReadError> {
         for read in join_all(updates.into_iter().map(|whole| ways.read_on(whole))).await {
             let whole = read?;
             self.updates.whole.insert(whole.followed.update, whole);

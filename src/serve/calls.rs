@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::mpsc;
 
-use crate::domain::capacity::{Place, Reservation};
+use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
@@ -27,13 +27,13 @@ const BUCKETS: [f64; 10] = [0.002, 0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 3.0, 
 
 /// What tells the calls to one port apart. Both are words of this file, so that there are few series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct Call {
+pub(super) struct CallLabels {
     call: &'static str,
     outcome: &'static str,
 }
 
 /// How long the calls to one port took.
-pub(super) type Durations = Family<Call, Histogram>;
+pub(super) type Durations = Family<CallLabels, Histogram>;
 
 fn durations() -> Durations {
     Family::new_with_constructor(|| Histogram::new(BUCKETS))
@@ -41,22 +41,22 @@ fn durations() -> Durations {
 
 /// The calls of one worker.
 #[derive(Clone, Debug)]
-pub(super) struct Calls {
+pub(super) struct CallMetrics {
     pub store: Durations,
     pub ec2: Durations,
     pub nodes: Durations,
 }
 
-impl Default for Calls {
+impl Default for CallMetrics {
     fn default() -> Self {
         Self { store: durations(), ec2: durations(), nodes: durations() }
     }
 }
 
-impl Calls {
+impl CallMetrics {
     /// The worker whose calls are counted from now on, and where.
-    pub fn of(worker: Worker) -> (Worker, Calls) {
-        let calls = Calls::default();
+    pub fn of(worker: Worker) -> (Worker, CallMetrics) {
+        let calls = CallMetrics::default();
         let clock = &worker.clock;
         let clusters = worker.clusters.iter().map(|(name, handle)| {
             let admin = Arc::new(Counted::new(&handle.admin, &calls.nodes, clock));
@@ -81,7 +81,7 @@ struct UnderWay<'a> {
     durations: &'a Durations,
     clock: &'a dyn Clock,
     began: Moment,
-    call: Call,
+    call: CallLabels,
 }
 
 impl Drop for UnderWay<'_> {
@@ -106,7 +106,7 @@ impl<P: ?Sized> Counted<P> {
             durations: &self.durations,
             clock: &*self.clock,
             began: self.clock.now(),
-            call: Call { call, outcome: "abandoned" },
+            call: CallLabels { call, outcome: "abandoned" },
         };
         let answer = answer.await;
         under_way.call.outcome = outcome(&answer);
@@ -292,7 +292,7 @@ impl Fleet for Counted<dyn Fleet> {
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         self.count("untag", ec2, self.inner.untag(id, value)).await
     }
-    async fn reserve(&self, place: &Place) -> Result<Done, FleetError> {
+    async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         self.count("reserve", ec2, self.inner.reserve(place)).await
     }
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {

@@ -1,6 +1,6 @@
 //! What a command does now, to which nodes: told before anybody gives it.
 
-use super::steer::Command;
+use super::steer::SteeringCommand;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{Gate, NodeResult};
 use crate::update::state::{End, InHand, State, Step};
@@ -140,17 +140,17 @@ fn tried_again(state: &State) -> String {
 }
 
 /// What the command does now.
-pub(super) fn does(command: Command, state: &State, now: Now<'_>) -> String {
+pub(super) fn does(command: SteeringCommand, state: &State, now: Now<'_>) -> String {
     let goes_on =
         |node: Option<&NodeName>, now| node.map_or("The update goes on.".to_owned(), |node| turn(state, node, now));
     match command {
-        Command::Pause => paused(state),
-        Command::Resume => {
+        SteeringCommand::Pause => paused(state),
+        SteeringCommand::Resume => {
             let accepts =
                 state.foreign.as_ref().map(|change| format!("What was changed on {} is accepted. ", change.node));
             format!("{}{}", accepts.unwrap_or_default(), goes_on(next(state), now))
         }
-        Command::Approve => {
+        SteeringCommand::Approve => {
             let awaited = state.awaited.as_ref();
             let node = awaited.and_then(|awaited| awaited.node.as_ref()).or(next(state));
             let gate = awaited.map(|awaited| awaited.gate);
@@ -164,8 +164,8 @@ pub(super) fn does(command: Command, state: &State, now: Now<'_>) -> String {
             };
             format!("{doubt}{}", goes_on(node, Now { leader, ..now }))
         }
-        Command::Retry => tried_again(state),
-        Command::Rollback => rolled_back(state, now),
-        Command::Cancel => cancelled(state),
+        SteeringCommand::Retry => tried_again(state),
+        SteeringCommand::Rollback => rolled_back(state, now),
+        SteeringCommand::Cancel => cancelled(state),
     }
 }

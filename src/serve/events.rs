@@ -12,7 +12,7 @@ use futures::Stream;
 use futures::stream::unfold;
 
 use super::Shown;
-use super::problem::Problem;
+use super::problem::ApiProblem;
 use super::view::Fact;
 use crate::domain::ids::{Revision, UpdateId};
 
@@ -36,7 +36,7 @@ struct Following {
 
 /// The events after the last one that the client has seen, and then each as it comes. Ends with the update; whoever asks for more then is told that there
 /// is nothing, so that they stop asking.
-pub(super) async fn follow(shown: Arc<Shown>, update: UpdateId, headers: &HeaderMap) -> Result<Response, Problem> {
+pub(super) async fn follow(shown: Arc<Shown>, update: UpdateId, headers: &HeaderMap) -> Result<Response, ApiProblem> {
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(|id| id.parse().ok());
     let next = seen.map_or(Revision(0), |revision| Revision(revision).next());
     let whole = shown.update(update).await?;

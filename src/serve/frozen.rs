@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Shown;
-use super::problem::Problem;
-use super::rights::{Caller, Right};
+use super::problem::ApiProblem;
+use super::rights::{Caller, Permission};
 use super::start::known;
 use crate::cli::store::write_down;
 use crate::domain::ids::ClusterName;
@@ -18,7 +18,7 @@ use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream}
 /// What is asked for.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Asked {
+pub(super) struct FreezeBody {
     /// Until when the cluster is frozen; missing where that is to end now.
     until: Option<Timestamp>,
     /// Why, for whoever has to wait.
@@ -32,21 +32,21 @@ pub(super) async fn steer(
     caller: &Caller,
     cluster: String,
     freezes: bool,
-    asked: Result<Json<Asked>, JsonRejection>,
-) -> Result<Json<Value>, Problem> {
-    let by = Some(caller.with(Right::Steer)?.to_owned());
+    asked: Result<Json<FreezeBody>, JsonRejection>,
+) -> Result<Json<Value>, ApiProblem> {
+    let by = Some(caller.with(Permission::Steer)?.to_owned());
     let cluster = ClusterName(cluster);
     if !shown.config.clusters.contains_key(&cluster) {
-        return Err(Problem::new(
+        return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
             format!("there is no cluster `{cluster}`"),
             known(&shown.config),
         ));
     }
-    let unfit = |error: String, remedy: &str| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
+    let unfit = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
     let example =
         "send JSON, such as {\"until\": \"2026-12-28T08:00:00Z\", \"why\": \"Christmas sales\"}, as application/json";
-    let Json(asked) = asked.map_err(|error| Problem::new(error.status(), error.body_text(), example))?;
+    let Json(asked) = asked.map_err(|error| ApiProblem::new(error.status(), error.body_text(), example))?;
     let why = Some(asked.why.trim().to_owned()).filter(|why| !why.is_empty());
     let (log, clock, stream) = (&*shown.log, &*shown.clock, freeze_stream(&cluster));
     if !freezes {

@@ -12,8 +12,8 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
 use super::board::{Board, Summary, Updates};
-use super::calls::Calls;
-use super::nodes::Node;
+use super::calls::CallMetrics;
+use super::nodes::NodeStatus;
 use super::view::{account, out_of_service};
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
@@ -22,7 +22,7 @@ use crate::views::trouble::{Account, Trouble};
 type Seconds = Gauge<f64, AtomicU64>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfCluster {
+struct ClusterLabel {
     cluster: String,
 }
 
@@ -70,15 +70,15 @@ const ENDED: [&str; 4] = ["completed", "failed", "cancelled", "rejected"];
 
 /// What is told of the clusters.
 #[derive(Default)]
-struct Told {
+struct ClusterMetrics {
     updates: Family<OfState, Gauge>,
     troubles: Family<OfTrouble, Gauge>,
     refusals: Family<OfRefusal, Seconds>,
-    elections: Family<OfCluster, Counter>,
-    out_of_service: Family<OfCluster, Gauge>,
+    elections: Family<ClusterLabel, Counter>,
+    out_of_service: Family<ClusterLabel, Gauge>,
     out_since: Family<OfNode, Seconds>,
-    began: Family<OfCluster, Seconds>,
-    last_event: Family<OfCluster, Seconds>,
+    began: Family<ClusterLabel, Seconds>,
+    last_event: Family<ClusterLabel, Seconds>,
     phases: Family<OfPhase, Seconds>,
     heartbeats: Family<OfWorker, Seconds>,
 }
@@ -91,9 +91,9 @@ fn seconds(at: jiff::Timestamp) -> f64 {
 pub(super) fn text<'a>(
     board: &Board,
     read: Option<jiff::Timestamp>,
-    nodes: impl Fn(&ClusterName) -> &'a [Node],
+    nodes: impl Fn(&ClusterName) -> &'a [NodeStatus],
     refused: &[Summary],
-    calls: &Calls,
+    calls: &CallMetrics,
     clock: &dyn Clock,
 ) -> Result<String, fmt::Error> {
     let mut registry = Registry::with_prefix("esdb_rollout");
@@ -105,7 +105,7 @@ pub(super) fn text<'a>(
         let help = "When the streams of the updates were last read; what they say is as old";
         registry.register("last_read_timestamp_seconds", help, last);
     }
-    let told = Told::default();
+    let told = ClusterMetrics::default();
     for (name, updates) in &board.clusters {
         told.cluster(name, updates, nodes(name), clock);
     }
@@ -133,7 +133,7 @@ pub(super) fn text<'a>(
     Ok(text)
 }
 
-impl Told {
+impl ClusterMetrics {
     fn register(self, to: &mut Registry) {
         to.register("updates", "Updates by state; those that ended are missing until all have been read", self.updates);
         to.register("trouble", "1 while a person is needed, with the node and why; 0 where nobody is", self.troubles);
@@ -171,9 +171,9 @@ impl Told {
         );
     }
 
-    fn cluster(&self, name: &ClusterName, updates: &Updates, nodes: &[Node], clock: &dyn Clock) {
+    fn cluster(&self, name: &ClusterName, updates: &Updates, nodes: &[NodeStatus], clock: &dyn Clock) {
         let cluster = name.to_string();
-        let of = OfCluster { cluster: cluster.clone() };
+        let of = ClusterLabel { cluster: cluster.clone() };
         let state = |state| self.updates.get_or_create_owned(&OfState { cluster: cluster.clone(), state });
         UNDER_WAY.iter().for_each(|word| drop(state(word)));
         // Counts that grow only because more has been read would look like news.

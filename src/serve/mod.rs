@@ -34,11 +34,11 @@ use tokio::net::TcpListener;
 
 pub use access::Access;
 
-use self::board::{Board, Summary, Whole};
-use self::calls::Calls;
-use self::nodes::Node;
+use self::board::{Board, Summary, WholeUpdate};
+use self::calls::CallMetrics;
+use self::nodes::NodeStatus;
 use self::on_demand::OnDemand;
-use self::problem::Problem;
+use self::problem::ApiProblem;
 use crate::cli::store::Followed;
 use crate::config::Config;
 use crate::domain::ids::{Address, ClusterName, NodeName, UpdateId, WorkerName};
@@ -90,7 +90,7 @@ pub struct Sights {
 ///
 /// An address that is not to be had now is tried again: a node may be down, and the worker that brings it back does not wait for this.
 pub fn beside(worker: Worker, config: &Config, listen: SocketAddr, access: Access) -> Worker {
-    let (worker, calls) = Calls::of(worker);
+    let (worker, calls) = CallMetrics::of(worker);
     let admins = worker.clusters.iter().map(|(name, handle)| (name.clone(), handle.admin.clone()));
     let sights = Sights {
         worker: worker.writer.worker.clone(),
@@ -113,7 +113,8 @@ pub fn for_one(sights: Sights, name: &str, token: &str) -> std::io::Result<Strin
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let listener = TcpListener::from_std(listener)?;
-    let router = routes::router(Shown::new(sights, Arc::default(), Calls::default(), Access::for_one(name, token)));
+    let router =
+        routes::router(Shown::new(sights, Arc::default(), CallMetrics::default(), Access::for_one(name, token)));
     tokio::spawn(listen::serve(listener, router));
     Ok(format!("http://{address}/#token={token}"))
 }
@@ -125,17 +126,17 @@ struct Shown {
     log: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
     access: Arc<Access>,
-    calls: Calls,
+    calls: CallMetrics,
     board: OnDemand<Board>,
     /// Requests that were refused before any worker had taken them.
     refused: OnDemand<Vec<Summary>>,
-    clusters: BTreeMap<ClusterName, Cluster>,
+    clusters: BTreeMap<ClusterName, ServedCluster>,
     /// The ways to nodes and instances, where plans can be made.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
 }
 
-struct Cluster {
-    nodes: OnDemand<Vec<Node>>,
+struct ServedCluster {
+    nodes: OnDemand<Vec<NodeStatus>>,
     /// Names of the nodes that are configured.
     names: BTreeMap<Address, NodeName>,
 }
@@ -144,14 +145,14 @@ impl Shown {
     fn new(
         sights: Sights,
         handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
-        calls: Calls,
+        calls: CallMetrics,
         access: Access,
     ) -> Arc<Self> {
         let Sights { worker: me, config, log, admins, clock } = sights;
         let clusters = config.clusters.iter().filter_map(|(name, configured)| {
             let nodes = nodes::watch(configured.seeds.clone(), admins.get(name)?.clone(), clock.clone());
             let named = configured.nodes.iter().filter_map(|(node, at)| Some((at.address.clone()?, node.clone())));
-            Some((name.clone(), Cluster { nodes, names: named.collect() }))
+            Some((name.clone(), ServedCluster { nodes, names: named.collect() }))
         });
         let clusters = clusters.collect();
         let board = board::board(config.clone(), me.clone(), log.clone(), clock.clone());
@@ -167,18 +168,18 @@ impl Shown {
     }
 
     /// An update with its history: of the board, else from its stream.
-    async fn update(&self, update: UpdateId) -> Result<Whole, Problem> {
+    async fn update(&self, update: UpdateId) -> Result<WholeUpdate, ApiProblem> {
         if let Some(whole) = self.board().await.0.whole(update) {
             return Ok(whole.clone());
         }
         let mut followed = Followed::unread(update);
         if followed.read_on(&*self.log, &*self.clock).await? == 0 {
-            return Err(Problem::new(
+            return Err(ApiProblem::new(
                 axum::http::StatusCode::NOT_FOUND,
                 format!("there is no update {update} in this store"),
                 format!("look at {} for those there are", links::link("/api/updates")),
             ));
         }
-        Ok(Whole::of(followed))
+        Ok(WholeUpdate::of(followed))
     }
 }

@@ -29,14 +29,18 @@ const MOST: usize = 32;
 
 /// A node, as it was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct NodeStatus {
     pub address: Address,
     /// What it says it is; none if it does not answer.
     pub state: Option<NodeState>,
 }
 
 /// The nodes of a cluster: those that are configured, and those that they name.
-pub(super) fn watch(seeds: Vec<Address>, admin: Arc<dyn ClusterAdmin>, clock: Arc<dyn Clock>) -> OnDemand<Vec<Node>> {
+pub(super) fn watch(
+    seeds: Vec<Address>,
+    admin: Arc<dyn ClusterAdmin>,
+    clock: Arc<dyn Clock>,
+) -> OnDemand<Vec<NodeStatus>> {
     let (looker, nodes) = on_demand(AGAIN_AFTER, FRESH, clock.clone());
     tokio::spawn(async move {
         let mut named: BTreeSet<Address> = BTreeSet::new();
@@ -65,7 +69,7 @@ pub(super) fn watch(seeds: Vec<Address>, admin: Arc<dyn ClusterAdmin>, clock: Ar
             if !told.is_empty() {
                 named = told.into_iter().take(MOST).collect();
             }
-            looker.show(began, seen.into_iter().map(|(address, state)| Node { address, state }).collect());
+            looker.show(began, seen.into_iter().map(|(address, state)| NodeStatus { address, state }).collect());
         }
     });
     nodes

@@ -10,12 +10,12 @@ use crate::domain::time::Moment;
 use crate::ports::Clock;
 
 /// What was seen, and when the look at it began.
-pub(super) struct Look<T> {
+pub(super) struct Snapshot<T> {
     pub began: Moment,
     pub seen: Arc<T>,
 }
 
-impl<T> Clone for Look<T> {
+impl<T> Clone for Snapshot<T> {
     fn clone(&self) -> Self {
         Self { began: self.began, seen: self.seen.clone() }
     }
@@ -23,7 +23,7 @@ impl<T> Clone for Look<T> {
 
 /// For whoever asks.
 pub(super) struct OnDemand<T> {
-    last: watch::Receiver<Option<Look<T>>>,
+    last: watch::Receiver<Option<Snapshot<T>>>,
     ask: Arc<Notify>,
     clock: Arc<dyn Clock>,
     again_after: Duration,
@@ -32,7 +32,7 @@ pub(super) struct OnDemand<T> {
 
 /// For whoever looks.
 pub(super) struct Looker<T> {
-    last: watch::Sender<Option<Look<T>>>,
+    last: watch::Sender<Option<Snapshot<T>>>,
     ask: Arc<Notify>,
 }
 
@@ -45,10 +45,10 @@ pub(super) fn on_demand<T>(again_after: Duration, fresh: Duration, clock: Arc<dy
 
 impl<T> OnDemand<T> {
     /// What is so now; or the last that was seen, if nothing newer comes within `patience`.
-    pub async fn get(&self, patience: Duration) -> Option<Look<T>> {
+    pub async fn get(&self, patience: Duration) -> Option<Snapshot<T>> {
         let mut last = self.last.clone();
         let asked = self.clock.now();
-        let is_younger = |look: &Option<Look<T>>, than| look.as_ref().is_some_and(|l| asked.since(l.began) < than);
+        let is_younger = |look: &Option<Snapshot<T>>, than| look.as_ref().is_some_and(|l| asked.since(l.began) < than);
         if !is_younger(&last.borrow(), self.again_after) {
             self.ask.notify_one();
         }
@@ -66,6 +66,6 @@ impl<T> Looker<T> {
 
     /// Shows what was seen.
     pub fn show(&self, began: Moment, seen: T) {
-        self.last.send_replace(Some(Look { began, seen: Arc::new(seen) }));
+        self.last.send_replace(Some(Snapshot { began, seen: Arc::new(seen) }));
     }
 }

@@ -6,9 +6,9 @@ use axum::http::StatusCode;
 use serde::Serialize;
 
 use super::Shown;
-use super::problem::Problem;
-use super::rights::{Caller, Right};
-use super::start::{Wanted, known, wanted_of};
+use super::problem::ApiProblem;
+use super::rights::{Caller, Permission};
+use super::start::{StartBody, known, wanted_of};
 use crate::cli::plan::never_held;
 use crate::cli::sizes::{Size, sizes};
 use crate::update::event::Window;
@@ -47,18 +47,18 @@ fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
 pub(super) async fn plan(
     shown: &Shown,
     caller: &Caller,
-    wanted: Result<Json<Wanted>, JsonRejection>,
-) -> Result<Json<Plan>, Problem> {
-    let by = caller.with(Right::Start)?;
+    wanted: Result<Json<StartBody>, JsonRejection>,
+) -> Result<Json<Plan>, ApiProblem> {
+    let by = caller.with(Permission::Start)?;
     let (wish, task) = wanted_of(wanted)?.wish(by, &shown.config)?;
     caller.may_do(task.as_ref())?;
     let cluster = &wish.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
         let error = format!("there is no cluster `{cluster}`");
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
+        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
     }
     let Some(handle) = shown.handles.get(cluster) else {
-        return Err(Problem::new(
+        return Err(ApiProblem::new(
             StatusCode::NOT_IMPLEMENTED,
             "whoever serves this page does not look at EC2",
             "run `esdb-rollout plan`, or ask a worker that has this cluster",

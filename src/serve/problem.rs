@@ -13,7 +13,7 @@ use crate::update::event::Reason;
 
 /// An answer that is none.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Problem {
+pub(super) struct ApiProblem {
     pub status: StatusCode,
     /// What is wrong.
     pub error: String,
@@ -21,19 +21,19 @@ pub(super) struct Problem {
     pub remedy: String,
 }
 
-impl Problem {
+impl ApiProblem {
     pub fn new(status: StatusCode, error: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { status, error: error.into(), remedy: remedy.into() }
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiProblem {
     fn into_response(self) -> Response {
         (self.status, Json(json!({ "error": self.error, "remedy": self.remedy }))).into_response()
     }
 }
 
-impl From<ReadError> for Problem {
+impl From<ReadError> for ApiProblem {
     fn from(error: ReadError) -> Self {
         let (status, remedy) = match error {
             ReadError::Unavailable { .. } => {
@@ -42,17 +42,17 @@ impl From<ReadError> for Problem {
             ReadError::Denied { .. } => (StatusCode::BAD_GATEWAY, "give the worker's user the right to read it"),
             ReadError::Refused { .. } => (StatusCode::BAD_GATEWAY, "look at that stream: it may have been deleted"),
         };
-        Problem::new(status, error.to_string(), remedy)
+        ApiProblem::new(status, error.to_string(), remedy)
     }
 }
 
-impl From<Failure> for Problem {
+impl From<Failure> for ApiProblem {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
         // The command line says what is wrong, and after a semicolon what to do.
         let told = |status, otherwise: &str| {
             let (error, remedy) = text.split_once("; ").unwrap_or((&text, otherwise));
-            Problem::new(status, error, remedy)
+            ApiProblem::new(status, error, remedy)
         };
         match failure.exit() {
             Exit::Usage => {
@@ -60,17 +60,17 @@ impl From<Failure> for Problem {
                 told(StatusCode::UNPROCESSABLE_ENTITY, &format!("correct the request: {fields} has its fields"))
             }
             Exit::Refused => told(StatusCode::CONFLICT, "look at the update again"),
-            Exit::Unreachable => Problem::new(
+            Exit::Unreachable => ApiProblem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 text,
                 "look at the update's history before you ask again: it may have been written",
             ),
-            _ => Problem::new(StatusCode::BAD_GATEWAY, text, "look at the worker's log"),
+            _ => ApiProblem::new(StatusCode::BAD_GATEWAY, text, "look at the worker's log"),
         }
     }
 }
 
-impl From<Vec<Reason>> for Problem {
+impl From<Vec<Reason>> for ApiProblem {
     fn from(reasons: Vec<Reason>) -> Self {
         let found = |reason: &Reason| match reason.wanted.as_str() {
             "" => format!("{}: {}", reason.code, reason.found),
@@ -79,6 +79,6 @@ impl From<Vec<Reason>> for Problem {
         let found: Vec<String> = reasons.iter().map(found).collect();
         let mut remedies: Vec<&str> = reasons.iter().map(|reason| reason.remedy.as_str()).collect();
         remedies.dedup();
-        Problem::new(StatusCode::CONFLICT, found.join("; "), remedies.join("; "))
+        ApiProblem::new(StatusCode::CONFLICT, found.join("; "), remedies.join("; "))
     }
 }

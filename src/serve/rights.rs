@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use axum::http::StatusCode;
 use serde::Serialize;
 
-use super::problem::Problem;
-use super::steer::Command;
+use super::problem::ApiProblem;
+use super::steer::SteeringCommand;
 use crate::update::event::Gate;
 use crate::update::state::State;
 use crate::update::task::Task;
@@ -14,7 +14,7 @@ use crate::update::task::Task;
 /// What not everybody may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Right {
+pub(super) enum Permission {
     /// See everything. All have it.
     Look,
     /// Pause, resume, retry, roll back and cancel.
@@ -31,20 +31,27 @@ pub(super) enum Right {
     Waive,
 }
 
-impl Right {
-    pub const ALL: [Right; 7] =
-        [Right::Look, Right::Steer, Right::Approve, Right::ApproveOthers, Right::Start, Right::Run, Right::Waive];
+impl Permission {
+    pub const ALL: [Permission; 7] = [
+        Permission::Look,
+        Permission::Steer,
+        Permission::Approve,
+        Permission::ApproveOthers,
+        Permission::Start,
+        Permission::Run,
+        Permission::Waive,
+    ];
 
     /// As the file of tokens has it.
     pub fn name(self) -> &'static str {
         match self {
-            Right::Look => "look",
-            Right::Steer => "steer",
-            Right::Approve => "approve",
-            Right::ApproveOthers => "approve-others",
-            Right::Start => "start",
-            Right::Run => "run",
-            Right::Waive => "waive",
+            Permission::Look => "look",
+            Permission::Steer => "steer",
+            Permission::Approve => "approve",
+            Permission::ApproveOthers => "approve-others",
+            Permission::Start => "start",
+            Permission::Run => "run",
+            Permission::Waive => "waive",
         }
     }
 
@@ -60,20 +67,20 @@ impl Right {
 pub(super) struct Caller {
     /// Their name, where they have a token.
     pub name: Option<String>,
-    pub rights: BTreeSet<Right>,
+    pub rights: BTreeSet<Permission>,
 }
 
-fn refused(error: String, remedy: String) -> Problem {
-    Problem::new(StatusCode::FORBIDDEN, error, remedy)
+fn refused(error: String, remedy: String) -> ApiProblem {
+    ApiProblem::new(StatusCode::FORBIDDEN, error, remedy)
 }
 
 impl Caller {
-    pub fn new(name: Option<&str>, rights: impl IntoIterator<Item = Right>) -> Self {
-        Self { name: name.map(str::to_owned), rights: rights.into_iter().chain([Right::Look]).collect() }
+    pub fn new(name: Option<&str>, rights: impl IntoIterator<Item = Permission>) -> Self {
+        Self { name: name.map(str::to_owned), rights: rights.into_iter().chain([Permission::Look]).collect() }
     }
 
     /// Their name, where they have this right.
-    pub fn with(&self, right: Right) -> Result<&str, Problem> {
+    pub fn with(&self, right: Permission) -> Result<&str, ApiProblem> {
         let needed = right.name();
         let Some(name) = &self.name else {
             return Err(refused(
@@ -88,37 +95,40 @@ impl Caller {
     }
 
     /// Their name, where they may ask that of this update.
-    pub fn may(&self, command: Command, state: &State) -> Result<&str, Problem> {
+    pub fn may(&self, command: SteeringCommand, state: &State) -> Result<&str, ApiProblem> {
         match command {
-            Command::Approve => {
+            SteeringCommand::Approve => {
                 let doubted = state.awaited.as_ref().is_some_and(|awaited| awaited.gate == Gate::DataUnknown);
                 if doubted {
-                    self.with(Right::Waive)?;
+                    self.with(Permission::Waive)?;
                 }
                 self.may_approve(state)
             }
             // That starts a new one.
-            Command::Retry | Command::Rollback if state.end.is_some() => {
-                self.with(Right::Steer)?;
-                self.with(Right::Start)
+            SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
+                self.with(Permission::Steer)?;
+                self.with(Permission::Start)
             }
-            Command::Pause | Command::Resume | Command::Retry | Command::Rollback | Command::Cancel => {
-                self.with(Right::Steer)
-            }
+            SteeringCommand::Pause
+            | SteeringCommand::Resume
+            | SteeringCommand::Retry
+            | SteeringCommand::Rollback
+            | SteeringCommand::Cancel => self.with(Permission::Steer),
         }
     }
 
     /// Whether they may have that done to each node.
-    pub fn may_do(&self, task: Option<&Task>) -> Result<(), Problem> {
+    pub fn may_do(&self, task: Option<&Task>) -> Result<(), ApiProblem> {
         if let Some(Task::Command(_)) = task.and_then(|task| task.clone().parted().1) {
-            self.with(Right::Run)?;
+            self.with(Permission::Run)?;
         }
         Ok(())
     }
 
-    fn may_approve(&self, state: &State) -> Result<&str, Problem> {
-        let others_alone = self.rights.contains(&Right::ApproveOthers) && !self.rights.contains(&Right::Approve);
-        let Some(name) = self.name.as_deref().filter(|_| others_alone) else { return self.with(Right::Approve) };
+    fn may_approve(&self, state: &State) -> Result<&str, ApiProblem> {
+        let others_alone =
+            self.rights.contains(&Permission::ApproveOthers) && !self.rights.contains(&Permission::Approve);
+        let Some(name) = self.name.as_deref().filter(|_| others_alone) else { return self.with(Permission::Approve) };
         let by = state.request.as_ref().and_then(|request| request.by.as_deref()).map(str::trim);
         let found = match by.filter(|by| !by.is_empty()) {
             Some(by) if by.to_lowercase() != name.to_lowercase() => return Ok(name),
@@ -152,21 +162,21 @@ mod tests {
 
     #[test]
     fn rights_are_read_as_people_write_them() {
-        for right in Right::ALL {
+        for right in Permission::ALL {
             assert_eq!(json!(right), right.name());
-            assert_eq!(Right::read(&right.name().to_uppercase()), Some(right));
+            assert_eq!(Permission::read(&right.name().to_uppercase()), Some(right));
         }
         for word in ["approve_others", "ApproveOthers", "approveothers"] {
-            assert_eq!(Right::read(word), Some(Right::ApproveOthers), "{word}");
+            assert_eq!(Permission::read(word), Some(Permission::ApproveOthers), "{word}");
         }
-        assert_eq!([Right::read("admin"), Right::read("")], [None, None]);
+        assert_eq!([Permission::read("admin"), Permission::read("")], [None, None]);
     }
 
     #[test]
     fn who_approves_only_what_others_asked_for_is_known_by_name() {
-        let others = Caller::new(Some("Ada"), [Right::ApproveOthers]);
-        let both = Caller::new(Some("Ada"), [Right::ApproveOthers, Right::Approve]);
-        let neither = Caller::new(Some("Ada"), [Right::Steer, Right::Start]);
+        let others = Caller::new(Some("Ada"), [Permission::ApproveOthers]);
+        let both = Caller::new(Some("Ada"), [Permission::ApproveOthers, Permission::Approve]);
+        let neither = Caller::new(Some("Ada"), [Permission::Steer, Permission::Start]);
         for (by, said) in [
             (Some("bob"), None),
             (Some(" ada "), Some("Ada asked for this update")),
@@ -174,11 +184,11 @@ mod tests {
             (None, Some("does not say who")),
         ] {
             let state = state(by, Gate::BeforeLeader);
-            let found = others.may(Command::Approve, &state).err().map(|problem| problem.error);
+            let found = others.may(SteeringCommand::Approve, &state).err().map(|problem| problem.error);
             assert_eq!(found.is_some(), said.is_some(), "{by:?}: {found:?}");
             assert!(found.unwrap_or_default().contains(said.unwrap_or_default()));
-            assert_eq!(both.may(Command::Approve, &state), Ok("Ada"));
-            let problem = neither.may(Command::Approve, &state).unwrap_err();
+            assert_eq!(both.may(SteeringCommand::Approve, &state), Ok("Ada"));
+            let problem = neither.may(SteeringCommand::Approve, &state).unwrap_err();
             assert!(problem.error.contains("`approve`") && problem.remedy.contains("--tokens"), "{problem:?}");
         }
     }
@@ -186,8 +196,11 @@ mod tests {
     #[test]
     fn a_doubt_about_data_is_approved_by_who_may_waive() {
         let state = state(Some("bob"), Gate::DataUnknown);
-        let approves = Caller::new(Some("ada"), [Right::Approve]);
-        assert!(approves.may(Command::Approve, &state).unwrap_err().error.contains("`waive`"));
-        assert_eq!(Caller::new(Some("ada"), [Right::Approve, Right::Waive]).may(Command::Approve, &state), Ok("ada"));
+        let approves = Caller::new(Some("ada"), [Permission::Approve]);
+        assert!(approves.may(SteeringCommand::Approve, &state).unwrap_err().error.contains("`waive`"));
+        assert_eq!(
+            Caller::new(Some("ada"), [Permission::Approve, Permission::Waive]).may(SteeringCommand::Approve, &state),
+            Ok("ada")
+        );
     }
 }

@@ -22,11 +22,11 @@ use serde_json::{Value, json};
 
 use super::access::{by_own_name, known};
 use super::board::{Summary, Updates};
-use super::nodes::Node;
-use super::problem::Problem;
-use super::rights::{Caller, Right};
-use super::start::Wanted;
-use super::steer::{Asked, Command, Outcome, outcome};
+use super::nodes::NodeStatus;
+use super::problem::ApiProblem;
+use super::rights::{Caller, Permission};
+use super::start::StartBody;
+use super::steer::{SteeringBody, SteeringCommand, SteeringOutcome, outcome};
 use super::view::{ClusterView, Fact, UpdateView};
 use super::{Shown, board, events, frozen, links, metrics, nodes, page, plan, start};
 use crate::cli::store::{command, task};
@@ -74,7 +74,11 @@ pub(super) fn router(shown: Arc<Shown>) -> Router {
         .route_layer(from_fn_with_state(shown.access.clone(), known));
     api.merge(page::routes())
         .fallback(|| async {
-            Problem::new(StatusCode::NOT_FOUND, "there is nothing at this path", format!("open {}", links::link("/")))
+            ApiProblem::new(
+                StatusCode::NOT_FOUND,
+                "there is nothing at this path",
+                format!("open {}", links::link("/")),
+            )
         })
         .layer(from_fn(links::below))
         .layer(from_fn_with_state(shown.access.clone(), by_own_name))
@@ -92,9 +96,9 @@ async fn guarded(mut response: Response) -> Response {
 /// An id in a path.
 type Id = Result<Path<String>, PathRejection>;
 
-fn id(path: Id) -> Result<UpdateId, Problem> {
+fn id(path: Id) -> Result<UpdateId, ApiProblem> {
     let wrong = |found: String| {
-        Problem::new(
+        ApiProblem::new(
             StatusCode::BAD_REQUEST,
             found,
             "an id is a UUID: give one of /api/updates, or to start an update, a new one",
@@ -104,7 +108,7 @@ fn id(path: Id) -> Result<UpdateId, Problem> {
     update_id(&text).map_err(|_| wrong(format!("`{text}` is no id of an update")))
 }
 
-async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, Problem> {
+async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, ApiProblem> {
     // What the nodes said at the scrape before is new enough to tell whether one that was left down serves again.
     let looks = (shown.board(), nodes_of_all(&shown, Duration::ZERO), shown.refused.get(Duration::ZERO));
     let ((board, read), seen, refused) = tokio::join!(looks.0, looks.1, looks.2);
@@ -112,7 +116,7 @@ async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, Problem
     let refused = refused.map(|look| look.seen).unwrap_or_default();
     let text = metrics::text(&board, read, nodes, &refused, &shown.calls, &*shown.clock);
     let text = text.map_err(|error| {
-        Problem::new(
+        ApiProblem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             format!("the metrics cannot be written: {error}"),
             "report this",
@@ -122,7 +126,7 @@ async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, Problem
 }
 
 /// The nodes of each cluster, as they say themselves. The last answers count where newer ones take longer than `patience`.
-async fn nodes_of_all(shown: &Shown, patience: Duration) -> Vec<(&ClusterName, Vec<Node>)> {
+async fn nodes_of_all(shown: &Shown, patience: Duration) -> Vec<(&ClusterName, Vec<NodeStatus>)> {
     let asked = shown.clusters.iter().map(|(name, cluster)| async move {
         let seen = cluster.nodes.get(patience).await;
         (name, seen.map(|look| Vec::clone(&look.seen)).unwrap_or_default())
@@ -145,29 +149,33 @@ async fn clusters(State(shown): State<Arc<Shown>>, Extension(caller): Extension<
         "version": env!("CARGO_PKG_VERSION"),
         "you": caller.name,
         "may": caller.rights,
-        "maySteer": caller.rights.contains(&Right::Steer),
-        "mayPlan": caller.rights.contains(&Right::Start) && !shown.handles.is_empty(),
+        "maySteer": caller.rights.contains(&Permission::Steer),
+        "mayPlan": caller.rights.contains(&Permission::Start) && !shown.handles.is_empty(),
         "clusters": views.collect::<Vec<_>>(),
     }))
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Listed {
+struct ListQuery {
     cluster: Option<String>,
     limit: Option<usize>,
 }
 
 async fn updates(
     State(shown): State<Arc<Shown>>,
-    listed: Result<Query<Listed>, QueryRejection>,
-) -> Result<Json<Value>, Problem> {
-    let Query(Listed { cluster, limit }) = listed.map_err(|error| {
-        Problem::new(StatusCode::BAD_REQUEST, error.body_text(), "use `cluster` with a name, and `limit` with a number")
+    listed: Result<Query<ListQuery>, QueryRejection>,
+) -> Result<Json<Value>, ApiProblem> {
+    let Query(ListQuery { cluster, limit }) = listed.map_err(|error| {
+        ApiProblem::new(
+            StatusCode::BAD_REQUEST,
+            error.body_text(),
+            "use `cluster` with a name, and `limit` with a number",
+        )
     })?;
     let wanted = cluster.map(ClusterName);
     if let Some(name) = wanted.as_ref().filter(|name| !shown.clusters.contains_key(name)) {
-        return Err(Problem::new(
+        return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
             format!("there is no cluster `{name}`"),
             start::known(&shown.config),
@@ -194,12 +202,12 @@ async fn update(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
     path: Id,
-) -> Result<Json<UpdateView>, Problem> {
+) -> Result<Json<UpdateView>, ApiProblem> {
     let whole = shown.update(id(path)?).await?;
     Ok(Json(UpdateView::of(&whole, &[], &caller, &*shown.clock)))
 }
 
-async fn history(State(shown): State<Arc<Shown>>, path: Id) -> Result<Json<Vec<Fact>>, Problem> {
+async fn history(State(shown): State<Arc<Shown>>, path: Id) -> Result<Json<Vec<Fact>>, ApiProblem> {
     let update = id(path)?;
     let whole = shown.update(update).await?;
     let mut facts: Vec<Fact> = whole.followed.history.iter().map(Fact::of).collect();
@@ -213,15 +221,15 @@ async fn history(State(shown): State<Arc<Shown>>, path: Id) -> Result<Json<Vec<F
     Ok(Json(facts))
 }
 
-async fn follow(State(shown): State<Arc<Shown>>, path: Id, headers: HeaderMap) -> Result<Response, Problem> {
+async fn follow(State(shown): State<Arc<Shown>>, path: Id, headers: HeaderMap) -> Result<Response, ApiProblem> {
     events::follow(shown, id(path)?, &headers).await
 }
 
 async fn start(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<Wanted>, JsonRejection>,
-) -> Result<Response, Problem> {
+    wanted: Result<Json<StartBody>, JsonRejection>,
+) -> Result<Response, ApiProblem> {
     start::start(&shown, &caller, UpdateId(fresh_id()), wanted).await
 }
 
@@ -232,8 +240,8 @@ async fn freeze(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
     name: Name,
-    asked: Result<Json<frozen::Asked>, JsonRejection>,
-) -> Result<Json<Value>, Problem> {
+    asked: Result<Json<frozen::FreezeBody>, JsonRejection>,
+) -> Result<Json<Value>, ApiProblem> {
     frozen::steer(&shown, &caller, named(name)?, true, asked).await
 }
 
@@ -241,22 +249,22 @@ async fn thaw(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
     name: Name,
-    asked: Result<Json<frozen::Asked>, JsonRejection>,
-) -> Result<Json<Value>, Problem> {
+    asked: Result<Json<frozen::FreezeBody>, JsonRejection>,
+) -> Result<Json<Value>, ApiProblem> {
     frozen::steer(&shown, &caller, named(name)?, false, asked).await
 }
 
-fn named(path: Name) -> Result<String, Problem> {
+fn named(path: Name) -> Result<String, ApiProblem> {
     let wrong =
-        |error: PathRejection| Problem::new(StatusCode::BAD_REQUEST, error.body_text(), "give a cluster's name");
+        |error: PathRejection| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "give a cluster's name");
     path.map(|Path(name)| name).map_err(wrong)
 }
 
 async fn plan(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<Wanted>, JsonRejection>,
-) -> Result<Json<plan::Plan>, Problem> {
+    wanted: Result<Json<StartBody>, JsonRejection>,
+) -> Result<Json<plan::Plan>, ApiProblem> {
     plan::plan(&shown, &caller, wanted).await
 }
 
@@ -264,23 +272,27 @@ async fn start_as(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
     path: Id,
-    wanted: Result<Json<Wanted>, JsonRejection>,
-) -> Result<Response, Problem> {
+    wanted: Result<Json<StartBody>, JsonRejection>,
+) -> Result<Response, ApiProblem> {
     start::start(&shown, &caller, id(path)?, wanted).await
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Reader {
+struct TimeZoneQuery {
     time_zone: Option<String>,
 }
 
 /// The time zone that whoever asks names.
-fn zone(reader: Result<Query<Reader>, QueryRejection>) -> Result<Option<TimeZone>, Problem> {
+fn zone(reader: Result<Query<TimeZoneQuery>, QueryRejection>) -> Result<Option<TimeZone>, ApiProblem> {
     let wrong = |found: String| {
-        Problem::new(StatusCode::BAD_REQUEST, found, "use `timeZone` with a name such as Europe/Madrid, or without it")
+        ApiProblem::new(
+            StatusCode::BAD_REQUEST,
+            found,
+            "use `timeZone` with a name such as Europe/Madrid, or without it",
+        )
     };
-    let Query(Reader { time_zone }) = reader.map_err(|error| wrong(error.body_text()))?;
+    let Query(TimeZoneQuery { time_zone }) = reader.map_err(|error| wrong(error.body_text()))?;
     let zone = time_zone.map(|name| TimeZone::get(&name).map_err(|_| wrong(format!("there is no time zone `{name}`"))));
     zone.transpose()
 }
@@ -291,8 +303,8 @@ const HTML: &str = "text/html; charset=utf-8";
 async fn report(
     State(shown): State<Arc<Shown>>,
     path: Id,
-    reader: Result<Query<Reader>, QueryRejection>,
-) -> Result<Response, Problem> {
+    reader: Result<Query<TimeZoneQuery>, QueryRejection>,
+) -> Result<Response, ApiProblem> {
     let (zone, whole) = (zone(reader)?, shown.update(id(path)?).await?);
     let account = whole.account(&*shown.clock);
     let html = crate::report::html_of(&account, &whole.followed.history, shown.clock.wall(), zone.as_ref());
@@ -305,8 +317,8 @@ async fn report(
 async fn timeline(
     State(shown): State<Arc<Shown>>,
     path: Id,
-    reader: Result<Query<Reader>, QueryRejection>,
-) -> Result<Response, Problem> {
+    reader: Result<Query<TimeZoneQuery>, QueryRejection>,
+) -> Result<Response, ApiProblem> {
     let (zone, whole) = (zone(reader)?.unwrap_or(TimeZone::UTC), shown.update(id(path)?).await?);
     let account = whole.account(&*shown.clock);
     let html = crate::report::timeline(&account, &whole.followed.history, shown.clock.wall(), &zone);
@@ -317,29 +329,29 @@ async fn steer(
     State(shown): State<Arc<Shown>>,
     Extension(caller): Extension<Caller>,
     path: Result<Path<(String, String)>, PathRejection>,
-    asked: Result<Json<Asked>, JsonRejection>,
-) -> Result<Response, Problem> {
-    let Path((update, name)) =
-        path.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.body_text(), "use /api/updates/ID/COMMAND"))?;
+    asked: Result<Json<SteeringBody>, JsonRejection>,
+) -> Result<Response, ApiProblem> {
+    let Path((update, name)) = path
+        .map_err(|error| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use /api/updates/ID/COMMAND"))?;
     let (update, wanted) = (id(Ok(Path(update)))?, name.parse()?);
     let whole = shown.update(update).await?;
     let state = &whole.followed.state;
     let by = caller.may(wanted, state)?.to_owned();
     let Json(asked) = asked.map_err(|error| {
-        Problem::new(
+        ApiProblem::new(
             error.status(),
             error.body_text(),
             "send JSON, such as {\"why\": \"month-end run\"}, as application/json",
         )
     })?;
     match outcome(update, state, wanted, asked, by)? {
-        Outcome::Command(event) => {
+        SteeringOutcome::Command(event) => {
             let revision = command(&*shown.log, &*shown.clock, update, &event).await?;
             Ok((StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response())
         }
-        Outcome::Anew(request) => {
+        SteeringOutcome::Anew(request) => {
             // What a rollback undoes is a type.
-            let task = if wanted == Command::Retry { task(&*shown.log, update).await? } else { None };
+            let task = if wanted == SteeringCommand::Retry { task(&*shown.log, update).await? } else { None };
             caller.may_do(task.as_ref())?;
             start::start_anew(&shown, UpdateId(fresh_id()), request, task.as_ref()).await
         }

@@ -14,9 +14,9 @@ use uuid::Uuid;
 
 use super::Shown;
 use super::links::link;
-use super::problem::Problem;
-use super::rights::{Caller, Right};
-use crate::cli::command::Asked;
+use super::problem::ApiProblem;
+use super::rights::{Caller, Permission};
+use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::request::{RequestArgs, Wish, taken as task_taken, waived};
 use crate::cli::start::refusals;
@@ -35,7 +35,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The document of `start --from`, and what it takes to waive a check.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Wanted {
+pub(super) struct StartBody {
     /// `CODE`, or `CODE@NODE` for one node.
     #[serde(default)]
     waive: Vec<String>,
@@ -45,10 +45,10 @@ pub(super) struct Wanted {
     document: Map<String, Value>,
 }
 
-impl Wanted {
-    pub fn wish(self, by: &str, config: &Config) -> Result<(Wish, Option<Task>), Problem> {
+impl StartBody {
+    pub fn wish(self, by: &str, config: &Config) -> Result<(Wish, Option<Task>), ApiProblem> {
         let Self { waive, waive_until, why, mut document } = self;
-        let unfit = |error: String, remedy: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
+        let unfit = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
             return Err(unfit("the request names no cluster".into(), format!("add `cluster`; {}", known(config))));
         }
@@ -56,7 +56,7 @@ impl Wanted {
         document.remove("by");
         let waive = waive.iter().map(|text| waived(text)).collect::<Result<_, _>>();
         let waive = waive.map_err(|remedy| unfit("`waive` has something else than checks".into(), remedy))?;
-        let asked = Asked { by: Some(by.to_owned()), why };
+        let asked = ByAndWhy { by: Some(by.to_owned()), why };
         let options = RequestArgs { waive, waive_until, asked, ..RequestArgs::default() };
         let mut document = Value::Object(document);
         let task = task_taken(&mut document)?;
@@ -65,9 +65,9 @@ impl Wanted {
 }
 
 /// What was sent, or what is wrong with that.
-pub(super) fn wanted_of(sent: Result<Json<Wanted>, JsonRejection>) -> Result<Wanted, Problem> {
+pub(super) fn wanted_of(sent: Result<Json<StartBody>, JsonRejection>) -> Result<StartBody, ApiProblem> {
     let remedy = "send a request as JSON, such as {\"targetInstanceType\": \"m6i.xlarge\"}, as application/json";
-    sent.map(|Json(wanted)| wanted).map_err(|error| Problem::new(error.status(), error.body_text(), remedy))
+    sent.map(|Json(wanted)| wanted).map_err(|error| ApiProblem::new(error.status(), error.body_text(), remedy))
 }
 
 /// Which clusters there are, as a remedy.
@@ -81,17 +81,17 @@ pub(super) async fn start(
     shown: &Shown,
     caller: &Caller,
     update: UpdateId,
-    wanted: Result<Json<Wanted>, JsonRejection>,
-) -> Result<Response, Problem> {
-    let by = caller.with(Right::Start)?;
+    wanted: Result<Json<StartBody>, JsonRejection>,
+) -> Result<Response, ApiProblem> {
+    let by = caller.with(Permission::Start)?;
     let (wish, task) = wanted_of(wanted)?.wish(by, &shown.config)?;
     caller.may_do(task.as_ref())?;
     if !wish.waivers.is_empty() {
-        caller.with(Right::Waive)?;
+        caller.with(Permission::Waive)?;
     }
     if wish.request.supersedes.is_some() {
         // That one ends, as if it were cancelled.
-        caller.with(Right::Steer)?;
+        caller.with(Permission::Steer)?;
     }
     let events = written(shown, update, &wish, task.as_ref())?;
     // What holds an update up today is no answer to who asks again for one that was started.
@@ -103,7 +103,7 @@ pub(super) async fn start(
     let cluster = &wish.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
         let error = format!("there is no cluster `{cluster}`");
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
+        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
     }
     let reasons = refusals(&wish, &*shown.log, &*shown.clock).await;
     if !reasons.is_empty() {
@@ -118,13 +118,13 @@ pub(super) async fn start_anew(
     update: UpdateId,
     request: UpdateRequested,
     task: Option<&Task>,
-) -> Result<Response, Problem> {
+) -> Result<Response, ApiProblem> {
     let wish = Wish { request, waivers: Vec::new() };
     append(shown, update, written(shown, update, &wish, task)?).await
 }
 
 /// The request with its waivers, ready to append. The id of each event is derived from all that is asked for.
-fn written(shown: &Shown, update: UpdateId, wish: &Wish, task: Option<&Task>) -> Result<Vec<NewEvent>, Problem> {
+fn written(shown: &Shown, update: UpdateId, wish: &Wish, task: Option<&Task>) -> Result<Vec<NewEvent>, ApiProblem> {
     let waivers = wish.waivers.iter().cloned().map(Event::from);
     let events: Vec<Event> = std::iter::once(wish.request.clone().into()).chain(waivers).collect();
     let mut data = events.iter().map(event_data).collect::<Result<Vec<Value>, _>>().map_err(Failure::other)?;
@@ -140,11 +140,11 @@ fn written(shown: &Shown, update: UpdateId, wish: &Wish, task: Option<&Task>) ->
     Ok(events.into_iter().zip(data).map(|(event, data)| NewEvent { data, ..event }).collect())
 }
 
-async fn append(shown: &Shown, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, Problem> {
+async fn append(shown: &Shown, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
     match shown.log.append(&update.stream(), Expected::NoStream, events).await {
         Ok(_) => answer(shown, update, ANSWER_WITHIN).await,
         Err(AppendError::Conflict { .. }) => Err(taken(update)),
-        Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(Problem::new(
+        Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(ApiProblem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             error.to_string(),
             format!(
@@ -161,7 +161,7 @@ fn path_of(update: UpdateId) -> String {
 }
 
 /// What has become of a request that stands in the store.
-async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Response, Problem> {
+async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Response, ApiProblem> {
     let followed = match answered(&*shown.log, &*shown.clock, update, within).await {
         Ok(followed) => followed,
         Err(error) => {
@@ -170,8 +170,8 @@ async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Res
         }
     };
     let Some(reasons) = followed.refused() else { return Ok(started(update)) };
-    let Problem { status, error, remedy } = reasons.to_vec().into();
-    Err(Problem::new(
+    let ApiProblem { status, error, remedy } = reasons.to_vec().into();
+    Err(ApiProblem::new(
         status,
         format!("update {update} was refused: {error}"),
         format!("{remedy}. Nothing asks again by itself: ask with another id"),
@@ -184,8 +184,8 @@ fn started(update: UpdateId) -> Response {
     (StatusCode::CREATED, [(LOCATION, at)], Json(told)).into_response()
 }
 
-fn taken(update: UpdateId) -> Problem {
-    Problem::new(
+fn taken(update: UpdateId) -> ApiProblem {
+    ApiProblem::new(
         StatusCode::CONFLICT,
         format!("update {update} was asked for before, with another request or by somebody else"),
         format!("look at {}, or ask with another id", path_of(update)),

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::problem::Problem;
+use super::problem::ApiProblem;
 use crate::cli::command::{same_again, way_back};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::update::event::*;
@@ -16,7 +16,7 @@ use crate::update::state::State;
 /// What a person may ask of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) enum Command {
+pub(super) enum SteeringCommand {
     Pause,
     Resume,
     Approve,
@@ -25,35 +25,41 @@ pub(super) enum Command {
     Cancel,
 }
 
-impl Command {
-    pub const ALL: [Command; 6] =
-        [Command::Approve, Command::Retry, Command::Resume, Command::Pause, Command::Rollback, Command::Cancel];
+impl SteeringCommand {
+    pub const ALL: [SteeringCommand; 6] = [
+        SteeringCommand::Approve,
+        SteeringCommand::Retry,
+        SteeringCommand::Resume,
+        SteeringCommand::Pause,
+        SteeringCommand::Rollback,
+        SteeringCommand::Cancel,
+    ];
 
     fn name(self) -> &'static str {
         match self {
-            Command::Pause => "pause",
-            Command::Resume => "resume",
-            Command::Approve => "approve",
-            Command::Retry => "retry",
-            Command::Rollback => "rollback",
-            Command::Cancel => "cancel",
+            SteeringCommand::Pause => "pause",
+            SteeringCommand::Resume => "resume",
+            SteeringCommand::Approve => "approve",
+            SteeringCommand::Retry => "retry",
+            SteeringCommand::Rollback => "rollback",
+            SteeringCommand::Cancel => "cancel",
         }
     }
 }
 
-impl fmt::Display for Command {
+impl fmt::Display for SteeringCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl FromStr for Command {
-    type Err = Problem;
+impl FromStr for SteeringCommand {
+    type Err = ApiProblem;
 
-    fn from_str(name: &str) -> Result<Self, Problem> {
+    fn from_str(name: &str) -> Result<Self, ApiProblem> {
         Self::ALL.into_iter().find(|command| command.name() == name).ok_or_else(|| {
-            let all = Self::ALL.map(Command::name).join(", ");
-            Problem::new(StatusCode::NOT_FOUND, format!("there is no command `{name}`"), format!("use one of {all}"))
+            let all = Self::ALL.map(SteeringCommand::name).join(", ");
+            ApiProblem::new(StatusCode::NOT_FOUND, format!("there is no command `{name}`"), format!("use one of {all}"))
         })
     }
 }
@@ -61,7 +67,7 @@ impl FromStr for Command {
 /// The body of a command.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct Asked {
+pub(super) struct SteeringBody {
     /// Why, for whoever reads the history. `pause` and `resume` need none.
     #[serde(default)]
     pub why: String,
@@ -81,24 +87,26 @@ fn retried(state: &State) -> Option<Revision> {
 }
 
 /// What makes sense to ask for now.
-pub(super) fn offered(update: UpdateId, state: &State) -> Vec<Command> {
+pub(super) fn offered(update: UpdateId, state: &State) -> Vec<SteeringCommand> {
     let goes_on = state.end.is_none() && state.cancelled.is_none();
-    let makes_sense = |command: &Command| match command {
-        Command::Retry | Command::Rollback if state.end.is_some() => anew(update, state, *command, None, None).is_ok(),
-        Command::Approve => goes_on && state.awaited.is_some(),
-        Command::Retry => goes_on && retried(state).is_some(),
-        Command::Resume => goes_on && state.paused.is_some(),
-        Command::Pause => goes_on && state.paused.is_none() && state.plan.is_some(),
-        Command::Rollback => {
+    let makes_sense = |command: &SteeringCommand| match command {
+        SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
+            anew(update, state, *command, None, None).is_ok()
+        }
+        SteeringCommand::Approve => goes_on && state.awaited.is_some(),
+        SteeringCommand::Retry => goes_on && retried(state).is_some(),
+        SteeringCommand::Resume => goes_on && state.paused.is_some(),
+        SteeringCommand::Pause => goes_on && state.paused.is_none() && state.plan.is_some(),
+        SteeringCommand::Rollback => {
             goes_on && state.rollback.is_none() && (state.in_hand.is_some() || state.to_roll_back().next().is_some())
         }
-        Command::Cancel => goes_on,
+        SteeringCommand::Cancel => goes_on,
     };
-    Command::ALL.into_iter().filter(makes_sense).collect()
+    SteeringCommand::ALL.into_iter().filter(makes_sense).collect()
 }
 
 /// What a command comes to.
-pub(super) enum Outcome {
+pub(super) enum SteeringOutcome {
     /// A command for the update.
     Command(Event),
     /// A request for a new update: this one has ended.
@@ -109,18 +117,20 @@ pub(super) enum Outcome {
 fn anew(
     update: UpdateId,
     state: &State,
-    command: Command,
+    command: SteeringCommand,
     by: Option<String>,
     why: Option<String>,
-) -> Result<UpdateRequested, Problem> {
+) -> Result<UpdateRequested, ApiProblem> {
     match command {
-        Command::Retry => Ok(same_again(state, update, by, why)?),
-        Command::Rollback => Ok(way_back(state, update, by, why)?),
-        Command::Approve | Command::Resume | Command::Pause | Command::Cancel => Err(Problem::new(
-            StatusCode::CONFLICT,
-            format!("update {update} has ended: {}", verdict_word(state)),
-            "start a new one, or ask for `retry` or `rollback` of this one",
-        )),
+        SteeringCommand::Retry => Ok(same_again(state, update, by, why)?),
+        SteeringCommand::Rollback => Ok(way_back(state, update, by, why)?),
+        SteeringCommand::Approve | SteeringCommand::Resume | SteeringCommand::Pause | SteeringCommand::Cancel => {
+            Err(ApiProblem::new(
+                StatusCode::CONFLICT,
+                format!("update {update} has ended: {}", verdict_word(state)),
+                "start a new one, or ask for `retry` or `rollback` of this one",
+            ))
+        }
     }
 }
 
@@ -128,14 +138,14 @@ fn anew(
 pub(super) fn outcome(
     update: UpdateId,
     state: &State,
-    command: Command,
-    asked: Asked,
+    command: SteeringCommand,
+    asked: SteeringBody,
     by: String,
-) -> Result<Outcome, Problem> {
+) -> Result<SteeringOutcome, ApiProblem> {
     let why = asked.why.trim();
     // Whoever holds an update has no time for a reason, and nothing is lost by it.
-    if why.is_empty() && !matches!(command, Command::Pause | Command::Resume) {
-        return Err(Problem::new(
+    if why.is_empty() && !matches!(command, SteeringCommand::Pause | SteeringCommand::Resume) {
+        return Err(ApiProblem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "no reason is given",
             "say in `why` what whoever reads the history should know",
@@ -143,9 +153,9 @@ pub(super) fn outcome(
     }
     let (by, why) = (Some(by), Some(why.to_owned()).filter(|why| !why.is_empty()));
     if state.end.is_some() {
-        return anew(update, state, command, by, why).map(Outcome::Anew);
+        return anew(update, state, command, by, why).map(SteeringOutcome::Anew);
     }
-    let conflict = |error: String, remedy: &str| Problem::new(StatusCode::CONFLICT, error, remedy);
+    let conflict = |error: String, remedy: &str| ApiProblem::new(StatusCode::CONFLICT, error, remedy);
     let answered = |awaited: Option<Revision>| match (awaited, asked.answers) {
         (Some(awaited), Some(answers)) if awaited == answers => Ok(answers),
         (Some(awaited), _) => Err(conflict(
@@ -154,16 +164,16 @@ pub(super) fn outcome(
         )),
         (None, _) => Err(conflict(format!("update {update} awaits no {command}"), "look at what it waits for")),
     };
-    Ok(Outcome::Command(match command {
-        Command::Pause => PauseRequested { by, why }.into(),
-        Command::Resume => ResumeRequested { by, why }.into(),
-        Command::Rollback => RollbackRequested { by, why }.into(),
-        Command::Cancel => CancelRequested { superseded_by: None, by, why }.into(),
-        Command::Approve => {
+    Ok(SteeringOutcome::Command(match command {
+        SteeringCommand::Pause => PauseRequested { by, why }.into(),
+        SteeringCommand::Resume => ResumeRequested { by, why }.into(),
+        SteeringCommand::Rollback => RollbackRequested { by, why }.into(),
+        SteeringCommand::Cancel => CancelRequested { superseded_by: None, by, why }.into(),
+        SteeringCommand::Approve => {
             let answers = answered(state.awaited.as_ref().map(|awaited| awaited.revision))?;
             ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into()
         }
-        Command::Retry => {
+        SteeringCommand::Retry => {
             let answers = answered(retried(state))?;
             RetryRequested { answers, check: None, node: None, until: None, by, why }.into()
         }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::board::{Updates, Whole};
+use super::board::{Updates, WholeUpdate};
 use super::does::{Now, does};
-use super::nodes::Node;
+use super::nodes::NodeStatus;
 use super::rights::Caller;
-use super::steer::{Command, awaited, offered};
+use super::steer::{SteeringCommand, awaited, offered};
 use crate::cli::history::as_asked;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, ClusterName, NodeName, Revision};
@@ -28,20 +28,20 @@ pub(super) struct UpdateView {
     /// Nodes that are still to be taken, in order.
     next: Vec<NodeName>,
     /// What makes sense to ask for now, of what the caller may.
-    commands: Vec<Command>,
+    commands: Vec<SteeringCommand>,
     /// What each of them would do, to which nodes.
-    does: BTreeMap<Command, String>,
+    does: BTreeMap<SteeringCommand, String>,
     /// Revision of the fact that `approve` or `retry` would answer.
     awaits: Option<Revision>,
 }
 
 impl UpdateView {
     /// `nodes` are those of its cluster, as they were just asked.
-    pub fn of(whole: &Whole, nodes: &[Node], caller: &Caller, clock: &dyn Clock) -> Self {
+    pub fn of(whole: &WholeUpdate, nodes: &[NodeStatus], caller: &Caller, clock: &dyn Clock) -> Self {
         let state = &whole.followed.state;
         let offered = offered(whole.followed.update, state).into_iter();
         let goes_on = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
-        let commands: Vec<Command> = offered.filter(|command| caller.may(*command, state).is_ok()).collect();
+        let commands: Vec<SteeringCommand> = offered.filter(|command| caller.may(*command, state).is_ok()).collect();
         let account = account(whole, nodes, clock);
         let leader = nodes.iter().find(|node| node.state == Some(NodeState::Leader)).map(|node| &node.address);
         let mut members = state.plan.iter().flat_map(|plan| &plan.members);
@@ -58,7 +58,7 @@ impl UpdateView {
 }
 
 /// How an update is told of, now that its nodes were asked: what was left down may serve again.
-pub(super) fn account(whole: &Whole, nodes: &[Node], clock: &dyn Clock) -> Account {
+pub(super) fn account(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Account {
     let mut account = whole.account(clock);
     if whole.followed.state.end.is_some() && !nodes.is_empty() && out_of_service(whole, nodes, clock).is_empty() {
         account.trouble = None;
@@ -103,7 +103,7 @@ impl Fact {
 /// A node that is out of service by our doing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Down {
+pub(super) struct OutOfService {
     pub node: NodeName,
     /// When its stop was asked for; or, where that is not known, when the update ended that left it so.
     pub since: Option<jiff::Timestamp>,
@@ -113,12 +113,12 @@ pub(super) struct Down {
 
 /// The nodes that are out of service by an update's doing: the one in hand, from its stop until it has caught up; and those that it left so, until they
 /// serve again.
-pub(super) fn out_of_service(whole: &Whole, nodes: &[Node], clock: &dyn Clock) -> Vec<Down> {
+pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
     let state = &whole.followed.state;
     let Some(end) = &state.end else {
         let hand = state.in_hand.iter().filter(|hand| hand.step.out_of_service() && !hand.has_a_task());
         let needs_somebody = whole.account(clock).trouble.is_some();
-        let down = |since: Option<&jiff::Timestamp>, node: &NodeName| Down {
+        let down = |since: Option<&jiff::Timestamp>, node: &NodeName| OutOfService {
             node: node.clone(),
             since: since.copied(),
             comes_back: !needs_somebody,
@@ -139,7 +139,7 @@ pub(super) fn out_of_service(whole: &Whole, nodes: &[Node], clock: &dyn Clock) -
     };
     let left = left.iter().filter(|name| !serves(name));
     let since = |node| down_since(&whole.followed.history, node).or(state.last_at);
-    left.map(|node| Down { node: node.clone(), since: since(node), comes_back: false }).collect()
+    left.map(|node| OutOfService { node: node.clone(), since: since(node), comes_back: false }).collect()
 }
 
 fn is_in_service(state: NodeState) -> bool {
@@ -159,7 +159,7 @@ pub(super) struct NodeView {
 
 /// Something that AWS will do to a node's machine.
 #[derive(Debug, Serialize)]
-pub(super) struct Announced {
+pub(super) struct AwsNotice {
     what: String,
     command: String,
 }
@@ -176,9 +176,9 @@ pub(super) struct ClusterView {
     frozen: Option<Freeze>,
     /// What AWS will do to its machines, and what moves each node away before.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
-    announced: Vec<Announced>,
+    announced: Vec<AwsNotice>,
     nodes: Vec<NodeView>,
-    out_of_service: Vec<Down>,
+    out_of_service: Vec<OutOfService>,
     /// The update that is under way, else the last one.
     update: Option<UpdateView>,
 }
@@ -188,7 +188,7 @@ impl ClusterView {
     pub fn of(
         name: &ClusterName,
         updates: &Updates,
-        nodes: &[Node],
+        nodes: &[NodeStatus],
         names: impl Fn(&Address) -> Option<NodeName>,
         caller: &Caller,
         clock: &dyn Clock,
@@ -204,7 +204,7 @@ impl ClusterView {
         let forgotten = members()
             .filter(|_| state.is_some_and(|state| state.end.is_none()))
             .filter(|member| nodes.iter().all(|node| node.address != member.address))
-            .map(|member| Node { address: member.address.clone(), state: None });
+            .map(|member| NodeStatus { address: member.address.clone(), state: None });
         let mut nodes_seen: Vec<NodeView> = nodes
             .iter()
             .cloned()
@@ -224,7 +224,7 @@ impl ClusterView {
             announced: updates
                 .announced
                 .iter()
-                .map(|event| Announced { what: event.what(clock.wall()), command: event.command(name) })
+                .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name) })
                 .collect(),
             nodes: nodes_seen,
             out_of_service: whole.map(|whole| out_of_service(whole, nodes, clock)).unwrap_or_default(),

@@ -8,7 +8,7 @@ use aws_sdk_ec2::types::{
 };
 
 use super::fleet::{Ec2Fleet, failed, fence_tag, filter, once, ours, text};
-use crate::domain::capacity::{Place, Reservation};
+use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::ids::UpdateId;
 use crate::domain::instance::{FENCE_TAG, is_fence_of};
 use crate::ports::{Done, FleetError};
@@ -23,14 +23,14 @@ const THERE: [CapacityReservationState; 5] = [
 ];
 
 /// What an instance must share with a reservation to take its place.
-struct Kind {
+struct PlaceKind {
     platform: String,
     zone: String,
     tenancy: String,
 }
 
 /// Reads that off an instance that takes places by itself.
-fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<Kind, FleetError> {
+fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<PlaceKind, FleetError> {
     let unfit = |why: &str| {
         let id = found.instance_id().unwrap_or_default();
         let message = format!("no capacity can be held for {id}: {why}; ask again without held capacity");
@@ -50,7 +50,7 @@ fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<Kind, FleetError> {
         return Err(unfit("it is on a dedicated host"));
     }
     let (platform, zone) = (text(&found.platform_details), text(&placement.availability_zone));
-    Ok(Kind {
+    Ok(PlaceKind {
         platform: platform.ok_or_else(|| unfit("EC2 does not say its platform"))?,
         zone: zone.ok_or_else(|| unfit("EC2 does not say its zone"))?,
         tenancy: tenancy.to_owned(),
@@ -58,7 +58,7 @@ fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<Kind, FleetError> {
 }
 
 impl Ec2Fleet {
-    pub(super) async fn reserve_place(&self, place: &Place) -> Result<Done, FleetError> {
+    pub(super) async fn reserve_place(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         let found = self.client().describe_instances().instance_ids(place.instance.as_str()).send().await;
         let found = found.map_err(|e| failed("DescribeInstances", e))?;
         let instance = found.reservations().iter().flat_map(|r| r.instances()).next();

@@ -37,15 +37,15 @@ const ENDPOINT_OF_EC2: &str = "AWS_ENDPOINT_URL_EC2";
 pub(super) type Source = Box<dyn Fn() -> ConfigLoader + Send + Sync>;
 
 /// The client in use, and what the next one is made from.
-pub(super) struct Clients {
+pub(super) struct Ec2Clients {
     config: AwsConfig,
     source: Source,
     /// Whether the EC2 that is asked is on this machine.
     pub(super) moved: bool,
-    current: Mutex<Current>,
+    current: Mutex<CurrentClient>,
 }
 
-struct Current {
+struct CurrentClient {
     client: Client,
     /// Whether its credentials were refused.
     refused: bool,
@@ -53,7 +53,7 @@ struct Current {
     renewed: Option<Instant>,
 }
 
-impl Clients {
+impl Ec2Clients {
     /// Makes the first client.
     ///
     /// # Errors
@@ -81,7 +81,7 @@ impl Clients {
         // Found once, it is not looked for again.
         config.region = Some(region.to_string());
         let client = client(&config, shared).await;
-        Ok(Self { config, source, moved, current: Mutex::new(Current { client, refused: false, renewed: None }) })
+        Ok(Self { config, source, moved, current: Mutex::new(CurrentClient { client, refused: false, renewed: None }) })
     }
 
     /// The region that they call.
@@ -89,7 +89,7 @@ impl Clients {
         self.config.region.as_deref()
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, CurrentClient> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -124,7 +124,7 @@ impl Clients {
     }
 }
 
-impl fmt::Debug for Clients {
+impl fmt::Debug for Ec2Clients {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Clients").field("config", &self.config).finish_non_exhaustive()
     }

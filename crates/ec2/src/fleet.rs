@@ -17,9 +17,9 @@ use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::types::{AttributeValue, Filter, InstanceStateName, LocationType, Tag};
 use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 
-use super::clients::{Clients, Source};
+use super::clients::{Ec2Clients, Source};
 use super::{AwsConfig, OwnMachine, classify, details};
-use crate::domain::capacity::{Place, Reservation};
+use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
@@ -38,7 +38,7 @@ const LASTING: [&str; 4] = ["pending", "running", "stopping", "stopped"];
 /// Reads are repeated by the SDK; calls that change something are sent once, since each repeat needs an intent of its own.
 #[derive(Clone, Debug)]
 pub struct Ec2Fleet {
-    clients: Arc<Clients>,
+    clients: Arc<Ec2Clients>,
     own: OwnMachine,
 }
 
@@ -54,7 +54,7 @@ impl Ec2Fleet {
 
     /// [`connect`](Self::connect), with something beside the SDK's own chain.
     pub(super) async fn with_source(config: AwsConfig, source: Source) -> Result<Self, FleetError> {
-        Ok(Self { clients: Arc::new(Clients::new(config, source).await?), own: OwnMachine::default() })
+        Ok(Self { clients: Arc::new(Ec2Clients::new(config, source).await?), own: OwnMachine::default() })
     }
 
     pub(super) fn client(&self) -> Client {
@@ -438,7 +438,7 @@ impl Fleet for Ec2Fleet {
         }
     }
 
-    async fn reserve(&self, place: &Place) -> Result<Done, FleetError> {
+    async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         self.reserve_place(place).await
     }
 

@@ -8,7 +8,9 @@ use aws_sdk_ec2::types::{AttributeValue, InstanceAttributeName};
 
 use super::fleet::{Ec2Fleet, failed, fence_tag, filter, text};
 use crate::domain::ids::{InstanceId, InstanceType};
-use crate::domain::inspection::{Answer, Attributes, Inspection, Right, ScheduledEvent, Unanswered, Verb, Volume};
+use crate::domain::inspection::{
+    Attributes, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
+};
 
 /// A value that no update writes: should a dry run be taken for the call, nobody's tag is removed.
 const NO_UPDATE: &str = "dry-run";
@@ -30,7 +32,7 @@ impl Ec2Fleet {
         // What is only looked at need not be allowed.
         let touched: Touched<'_> = instances.iter().filter(|(_, types)| !types.is_empty()).collect();
         if !touched.is_empty() {
-            for verb in Verb::ALL {
+            for verb in IamAction::ALL {
                 rights.extend(self.right(verb, &touched).await.map(|right| (verb, right)));
             }
         }
@@ -59,7 +61,7 @@ impl Ec2Fleet {
         Attributes { stop_protected, shutdown_behavior }
     }
 
-    async fn events(&self, ids: &[InstanceId]) -> Answer<BTreeMap<InstanceId, Vec<ScheduledEvent>>> {
+    async fn events(&self, ids: &[InstanceId]) -> Ec2Answer<BTreeMap<InstanceId, Vec<ScheduledEvent>>> {
         let request = self.client().describe_instance_status().include_all_instances(true);
         let request = request.set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
         let mut pages = request.into_paginator().items().send();
@@ -77,7 +79,7 @@ impl Ec2Fleet {
         Ok(events)
     }
 
-    async fn volumes(&self, ids: &[InstanceId]) -> Answer<Vec<Volume>> {
+    async fn volumes(&self, ids: &[InstanceId]) -> Ec2Answer<Vec<Volume>> {
         let of = filter("attachment.instance-id", ids.iter().map(InstanceId::as_str));
         let mut pages = self.client().describe_volumes().filters(of).into_paginator().items().send();
         let mut volumes = Vec::new();
@@ -98,22 +100,24 @@ impl Ec2Fleet {
     }
 
     /// A dry run for all of them. `None` where there is nothing to try.
-    async fn right(&self, verb: Verb, instances: &Touched<'_>) -> Option<Right> {
+    async fn right(&self, verb: IamAction, instances: &Touched<'_>) -> Option<Right> {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
         let ec2 = self.client();
         Some(match verb {
-            Verb::Stop => judged(verb, ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await),
-            Verb::Start => judged(verb, ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await),
-            Verb::Reboot => judged(verb, ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await),
-            Verb::Tag => {
+            IamAction::Stop => judged(verb, ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await),
+            IamAction::Start => judged(verb, ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await),
+            IamAction::Reboot => {
+                judged(verb, ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await)
+            }
+            IamAction::Tag => {
                 let request = ec2.create_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
                 judged(verb, request.dry_run(true).send().await)
             }
-            Verb::Untag => {
+            IamAction::Untag => {
                 let request = ec2.delete_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
                 judged(verb, request.dry_run(true).send().await)
             }
-            Verb::Modify => return self.right_to_modify(instances).await,
+            IamAction::Modify => return self.right_to_modify(instances).await,
         })
     }
 
@@ -128,7 +132,7 @@ impl Ec2Fleet {
             let value = AttributeValue::builder().value(to.as_str()).build();
             let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
             let of_type = |why: String| format!("{id} as {to}: {why}");
-            match judged(Verb::Modify, request.dry_run(true).send().await) {
+            match judged(IamAction::Modify, request.dry_run(true).send().await) {
                 Right::Allowed => worst = worst.or(Some(Right::Allowed)),
                 Right::Denied(why) => return Some(Right::Denied(of_type(why))),
                 Right::Unknown(error) => {
@@ -141,7 +145,7 @@ impl Ec2Fleet {
 }
 
 /// The answer of a dry run that would have succeeded is an error.
-fn judged<T, E>(verb: Verb, answer: Result<T, SdkError<E>>) -> Right
+fn judged<T, E>(verb: IamAction, answer: Result<T, SdkError<E>>) -> Right
 where
     E: Error + ProvideErrorMetadata + 'static,
 {

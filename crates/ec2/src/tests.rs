@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use super::{AwsConfig, Ec2Fleet, OwnMachine};
 use crate::domain::ids::{InstanceId, InstanceType};
-use crate::domain::inspection::{Right, Verb};
+use crate::domain::inspection::{IamAction, Right};
 use crate::domain::instance::InstanceState;
 use crate::ports::{CallClass, Fleet, Wanted};
 use aws_config::profile::ProfileFileCredentialsProvider;
@@ -191,12 +191,12 @@ async fn rights_are_tried_with_each_type_and_any_denial_denies() {
     .await;
     let types = ["m6i.xlarge", "r6i.large"].map(InstanceType::from).to_vec();
     let found = fleet.inspect(&BTreeMap::from([(id("i-1"), types)])).await;
-    let right = |verb: Verb| &found.rights[&verb];
-    assert!(matches!(right(Verb::Stop), Right::Denied(why) if why.contains("AccessDenied")));
-    assert!(matches!(right(Verb::Start), Right::Denied(why) if why.contains("ExpiredToken")));
-    assert!(matches!(right(Verb::Reboot), Right::Unknown(error) if error.may_pass()));
-    assert!(matches!(right(Verb::Modify), Right::Denied(why) if why.contains("i-1 as r6i.large")));
-    assert_eq!((right(Verb::Tag), right(Verb::Untag)), (&Right::Allowed, &Right::Allowed));
+    let right = |verb: IamAction| &found.rights[&verb];
+    assert!(matches!(right(IamAction::Stop), Right::Denied(why) if why.contains("AccessDenied")));
+    assert!(matches!(right(IamAction::Start), Right::Denied(why) if why.contains("ExpiredToken")));
+    assert!(matches!(right(IamAction::Reboot), Right::Unknown(error) if error.may_pass()));
+    assert!(matches!(right(IamAction::Modify), Right::Denied(why) if why.contains("i-1 as r6i.large")));
+    assert_eq!((right(IamAction::Tag), right(IamAction::Untag)), (&Right::Allowed, &Right::Allowed));
     assert!(found.attributes[&id("i-1")].stop_protected.as_ref().is_err_and(|e| e.may_pass()));
     // What may not be asked will not be answered for asking again.
     assert!(found.volumes.as_ref().unwrap().as_ref().is_err_and(|e| !e.may_pass()));
@@ -205,7 +205,7 @@ async fn rights_are_tried_with_each_type_and_any_denial_denies() {
     );
     let already = calls.lock().unwrap().len();
     let some = fleet.inspect(&BTreeMap::from([(id("i-1"), vec![]), (id("i-2"), vec!["m6i.large".into()])])).await;
-    assert!(!some.rights.contains_key(&Verb::Modify), "no type is to be given");
+    assert!(!some.rights.contains_key(&IamAction::Modify), "no type is to be given");
     assert_eq!(some.attributes.len(), 2, "all are looked at");
     let made = calls.lock().unwrap()[already..].to_vec();
     let dry: Vec<&Parameters> = made.iter().filter(|c| c.contains_key("DryRun")).collect();

@@ -8,8 +8,8 @@ use reqwest::header::WWW_AUTHENTICATE;
 use reqwest::{Method, StatusCode};
 use tokio_rustls::rustls;
 
-use super::clients::{Clients, Pair, Recipe};
-use super::config::{ConfigError, Credentials, chain};
+use super::clients::{Pair, Recipe, StoreClients};
+use super::config::{ClientConfigError, Credentials, chain};
 use super::gossip;
 use super::unary::{self, Empty, Reply};
 use esdb_rollout_core::domain::cluster::View;
@@ -69,7 +69,7 @@ impl Whose {
 /// connection, since a kept one to a node that was stopped would hide that nobody listens.
 #[derive(Clone, Debug)]
 pub struct HttpAdmin {
-    clients: Arc<Clients>,
+    clients: Arc<StoreClients>,
     pub(super) whose: Whose,
     tls: bool,
     pub(super) credentials: Option<Credentials>,
@@ -81,16 +81,20 @@ impl HttpAdmin {
     ///
     /// # Errors
     /// A CA file that cannot be used.
-    pub fn new(config: AdminConfig) -> Result<Self, ConfigError> {
+    pub fn new(config: AdminConfig) -> Result<Self, ClientConfigError> {
         let AdminConfig { tls, ca_file, credentials } = config;
         let recipe = Recipe { tls, verify: true, ca_file, time_out: CALL_TIME_OUT, at: None };
         Self::with(recipe, credentials, Whose::Cluster)
     }
 
     /// The same of other nodes, or in another way.
-    pub(super) fn with(recipe: Recipe, credentials: Option<Credentials>, whose: Whose) -> Result<Self, ConfigError> {
+    pub(super) fn with(
+        recipe: Recipe,
+        credentials: Option<Credentials>,
+        whose: Whose,
+    ) -> Result<Self, ClientConfigError> {
         let (tls, time_out) = (recipe.tls, recipe.time_out);
-        Ok(Self { clients: Arc::new(Clients::new(recipe)?), whose, tls, credentials, time_out })
+        Ok(Self { clients: Arc::new(StoreClients::new(recipe)?), whose, tls, credentials, time_out })
     }
 
     pub(super) fn after_ms(&self) -> u64 {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::config::{ConfigError, chain};
+use super::config::{ClientConfigError, chain};
 use super::tls::Roots;
 use esdb_rollout_core::domain::ids::Address;
 
@@ -43,17 +43,17 @@ struct InUse {
 }
 
 /// The clients in use, and their successors.
-pub(super) struct Clients {
+pub(super) struct StoreClients {
     recipe: Recipe,
     current: Mutex<InUse>,
 }
 
-impl Clients {
+impl StoreClients {
     /// Makes the first; connects to nobody.
     ///
     /// # Errors
     /// A CA file that cannot be used.
-    pub(super) fn new(recipe: Recipe) -> Result<Self, ConfigError> {
+    pub(super) fn new(recipe: Recipe) -> Result<Self, ClientConfigError> {
         let pair = recipe.make(1)?;
         Ok(Self { recipe, current: Mutex::new(InUse { pair, renewed: None }) })
     }
@@ -113,14 +113,14 @@ impl Recipe {
         }
     }
 
-    fn make(&self, number: u64) -> Result<Pair, ConfigError> {
+    fn make(&self, number: u64) -> Result<Pair, ClientConfigError> {
         let roots = if self.tls { Roots::load(self.ca_file.as_deref())? } else { Roots::Native };
         let builder = || {
             let builder = self.builder(self.time_out).danger_accept_invalid_certs(!self.verify).https_only(self.tls);
             roots.apply(builder)
         };
         let bad = |e: reqwest::Error| {
-            ConfigError::new(
+            ClientConfigError::new(
                 "the HTTP client",
                 "one that can be made",
                 chain(&e),
@@ -133,7 +133,7 @@ impl Recipe {
     }
 }
 
-impl fmt::Debug for Clients {
+impl fmt::Debug for StoreClients {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Clients").field("recipe", &self.recipe).finish_non_exhaustive()
     }

@@ -27,7 +27,7 @@ impl fmt::Debug for Credentials {
 /// A configuration with which no client can be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: expected {expected}, found {found}; {remedy}")]
-pub struct ConfigError {
+pub struct ClientConfigError {
     /// What is wrong, such as `the connection string`.
     pub what: String,
     /// What would be right.
@@ -38,7 +38,7 @@ pub struct ConfigError {
     pub remedy: String,
 }
 
-impl ConfigError {
+impl ClientConfigError {
     pub(super) fn new(
         what: impl Into<String>,
         expected: impl Into<String>,

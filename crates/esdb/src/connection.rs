@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eventstore::ClientSettings;
 
-use super::config::{ConfigError, Credentials};
+use super::config::{ClientConfigError, Credentials};
 use super::tls;
 use esdb_rollout_core::domain::ids::Address;
 
@@ -56,7 +56,7 @@ impl Target {
     ///
     /// # Errors
     /// Each mistake by name, with what was expected, what was found and what to do.
-    pub(super) fn of(config: &StoreConfig) -> Result<Target, ConfigError> {
+    pub(super) fn of(config: &StoreConfig) -> Result<Target, ClientConfigError> {
         let mut target = Target::parse(&config.connection)?;
         if let Some(path) = &config.ca_file {
             target.ca_file = Some(path.clone());
@@ -68,7 +68,12 @@ impl Target {
             target.connection_name = Some(config.connection_name.clone());
         }
         if let Some(name) = target.connection_name.as_ref().filter(|n| !n.bytes().all(|b| (0x20..0x7f).contains(&b))) {
-            return Err(ConfigError::new("the connection name", "printable ASCII", name.as_str(), "choose another"));
+            return Err(ClientConfigError::new(
+                "the connection name",
+                "printable ASCII",
+                name.as_str(),
+                "choose another",
+            ));
         }
         if target.tls {
             match &target.ca_file {
@@ -83,11 +88,11 @@ impl Target {
     }
 
     /// Parses a connection string; touches no file.
-    pub(super) fn parse(text: &str) -> Result<Target, ConfigError> {
+    pub(super) fn parse(text: &str) -> Result<Target, ClientConfigError> {
         Self::parse_parts(text).map_err(|error| {
             // What was taken for hosts and parameters may be a password's: nothing of it is shown.
             match text.split_once('?') {
-                Some((before, after)) if after.contains('@') && !before.contains('@') => ConfigError::new(
+                Some((before, after)) if after.contains('@') && !before.contains('@') => ClientConfigError::new(
                     WHAT,
                     "the hosts before the parameters",
                     "a ? before an @",
@@ -98,8 +103,8 @@ impl Target {
         })
     }
 
-    fn parse_parts(text: &str) -> Result<Target, ConfigError> {
-        let bad = |expected: &str, found: String, remedy: &str| ConfigError::new(WHAT, expected, found, remedy);
+    fn parse_parts(text: &str) -> Result<Target, ClientConfigError> {
+        let bad = |expected: &str, found: String, remedy: &str| ClientConfigError::new(WHAT, expected, found, remedy);
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").ok_or_else(|| {
             bad(
@@ -153,12 +158,17 @@ impl Target {
         Ok(target)
     }
 
-    fn set(&mut self, name: &str, value: String) -> Result<(), ConfigError> {
+    fn set(&mut self, name: &str, value: String) -> Result<(), ClientConfigError> {
         let parameter = format!("{WHAT}'s parameter {name}");
         let flag = |value: &str| match value.to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
-            _ => Err(ConfigError::new(parameter.as_str(), "true or false", format!("`{value}`"), "write one of them")),
+            _ => Err(ClientConfigError::new(
+                parameter.as_str(),
+                "true or false",
+                format!("`{value}`"),
+                "write one of them",
+            )),
         };
         match name.to_ascii_lowercase().as_str() {
             "tls" => self.tls = flag(&value)?,
@@ -167,7 +177,7 @@ impl Target {
             "connectionname" => self.connection_name = Some(value),
             "nodepreference" if value.eq_ignore_ascii_case("leader") => {}
             "nodepreference" => {
-                return Err(ConfigError::new(
+                return Err(ClientConfigError::new(
                     parameter,
                     "leader",
                     value,
@@ -175,7 +185,7 @@ impl Target {
                 ));
             }
             "usercertfile" | "userkeyfile" => {
-                return Err(ConfigError::new(
+                return Err(ClientConfigError::new(
                     parameter,
                     "a user with a password",
                     "an X.509 user",
@@ -193,7 +203,7 @@ impl Target {
                 tracing::debug!(parameter = name, "a parameter of the connection string is replaced by our own value");
             }
             _ => {
-                return Err(ConfigError::new(
+                return Err(ClientConfigError::new(
                     parameter,
                     "tls, tlsVerifyCert, tlsCaFile or connectionName",
                     "an unknown name",
@@ -209,7 +219,7 @@ impl Target {
     /// `maxDiscoverAttempts` is small because our loop retries, and never 1, with which the crate cannot connect;
     /// `discoveryInterval` is slept before every connect, the first included; `defaultDeadline` is only a hint to the
     /// server. Credentials go with each call, since the crate does not decode them here.
-    pub(super) fn settings(&self, ask: Ask<'_>) -> Result<ClientSettings, ConfigError> {
+    pub(super) fn settings(&self, ask: Ask<'_>) -> Result<ClientSettings, ClientConfigError> {
         let (scheme, hosts, preference) = match ask {
             Ask::Leader(seeds) => {
                 let hosts: Vec<String> = seeds.iter().map(ToString::to_string).collect();
@@ -227,7 +237,7 @@ impl Target {
         );
         if let Some(path) = self.crate_ca_file() {
             let path = path.to_str().ok_or_else(|| {
-                ConfigError::new("the CA file's path", "UTF-8", path.display().to_string(), "move the file")
+                ClientConfigError::new("the CA file's path", "UTF-8", path.display().to_string(), "move the file")
             })?;
             text.push_str("&tlsCaFile=");
             text.push_str(&encode(path));
@@ -237,7 +247,7 @@ impl Target {
             text.push_str(&encode(name));
         }
         text.parse().map_err(|e| {
-            ConfigError::new(WHAT, "one that the client library takes", format!("{text}: {e}"), "report this")
+            ClientConfigError::new(WHAT, "one that the client library takes", format!("{text}: {e}"), "report this")
         })
     }
 
@@ -254,8 +264,9 @@ impl Target {
     }
 }
 
-fn parse_user(text: &str) -> Result<Credentials, ConfigError> {
-    let bad = |found: &str, remedy: &str| ConfigError::new(format!("{WHAT}'s user"), "user:password", found, remedy);
+fn parse_user(text: &str) -> Result<Credentials, ClientConfigError> {
+    let bad =
+        |found: &str, remedy: &str| ClientConfigError::new(format!("{WHAT}'s user"), "user:password", found, remedy);
     let (user, password) =
         text.split_once(':').ok_or_else(|| bad("no password", "write user:password@ before the hosts"))?;
     let decoded = decode(user).zip(decode(password)).filter(|(user, _)| !user.is_empty());
@@ -264,8 +275,9 @@ fn parse_user(text: &str) -> Result<Credentials, ConfigError> {
         .ok_or_else(|| bad("an empty user or a broken %-code", "encode a % as %25, or give the credentials in a file"))
 }
 
-fn parse_host(text: &str) -> Result<Address, ConfigError> {
-    let bad = || ConfigError::new(format!("{WHAT}'s host"), "host or host:port", format!("`{text}`"), "correct it");
+fn parse_host(text: &str) -> Result<Address, ClientConfigError> {
+    let bad =
+        || ClientConfigError::new(format!("{WHAT}'s host"), "host or host:port", format!("`{text}`"), "correct it");
     let (host, port) = if let Some(v6) = text.strip_prefix('[') {
         let (host, rest) = v6.split_once(']').ok_or_else(bad)?;
         host.parse::<std::net::Ipv6Addr>().map_err(|_| bad())?;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::connection::Ask;
 use super::events::{stored, stream_options, to_crate};
-use super::runtime::Aside;
+use super::runtime::SideRuntime;
 use super::seeds::Seeds;
 use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::{Address, StreamName};
@@ -100,7 +100,7 @@ impl Everywhere {
         let nodes = self.probe().await.reached;
         let deadline = Instant::now() + READ_TIME;
         // One runtime for these clients, put away with what they leak, also where whoever waits for the answer is cancelled.
-        let runtime = match Aside::new("esdb-nodes") {
+        let runtime = match SideRuntime::new("esdb-nodes") {
             Ok(runtime) => runtime,
             Err(error) => {
                 tracing::warn!(%error, "no runtime to read the store's nodes one by one");

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::error::Fault;
-use super::runtime::Aside;
+use super::runtime::SideRuntime;
 use super::seeds::Seeds;
 
 /// Pause before the first replacement of a client that worked: the quickest election takes as long.
@@ -28,13 +28,13 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 pub(super) struct Generation {
     pub(super) number: u64,
     client: Client,
-    runtime: Aside,
+    runtime: SideRuntime,
 }
 
 impl Generation {
     fn start(number: u64, settings: ClientSettings) -> Result<Self, Fault> {
         let runtime =
-            Aside::new("esdb-client").map_err(|e| Fault::NoClient(format!("no runtime for the client: {e}")))?;
+            SideRuntime::new("esdb-client").map_err(|e| Fault::NoClient(format!("no runtime for the client: {e}")))?;
         let client = Client::with_runtime_handle(runtime.handle.clone(), settings).map_err(Fault::Client)?;
         Ok(Self { number, client, runtime })
     }
@@ -57,7 +57,7 @@ impl Generation {
     }
 }
 
-struct Current {
+struct CurrentGeneration {
     generation: Option<Arc<Generation>>,
     next_number: u64,
     not_before: Option<Instant>,
@@ -66,7 +66,7 @@ struct Current {
 /// The client in use, and its successors.
 pub(super) struct Generations {
     seeds: Arc<Seeds>,
-    current: Mutex<Current>,
+    current: Mutex<CurrentGeneration>,
     /// Held by whoever makes the next client: to find out whom it is to ask takes time.
     making: Mutex<()>,
     /// Replacements since a call last succeeded.
@@ -79,7 +79,7 @@ impl Generations {
     pub(super) fn new(seeds: Arc<Seeds>) -> Self {
         Self {
             seeds,
-            current: Mutex::new(Current { generation: None, next_number: 1, not_before: None }),
+            current: Mutex::new(CurrentGeneration { generation: None, next_number: 1, not_before: None }),
             making: Mutex::default(),
             failures: AtomicU32::new(0),
             retired: watch::Sender::new(0),

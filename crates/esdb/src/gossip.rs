@@ -13,7 +13,7 @@ use esdb_rollout_core::domain::usage::Usage;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
+struct GossipBody {
     members: Vec<Member>,
     server_ip: String,
     server_port: u16,
@@ -83,7 +83,7 @@ fn state(word: &str) -> NodeState {
 
 /// Parses the answer to `GET /gossip`.
 pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
-    let answer: Answer = serde_json::from_slice(json)?;
+    let answer: GossipBody = serde_json::from_slice(json)?;
     let members = answer
         .members
         .into_iter()

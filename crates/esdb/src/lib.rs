@@ -30,8 +30,12 @@ mod unary;
 mod users;
 
 pub use admin::{AdminConfig, HttpAdmin};
-pub use config::{ConfigError, Credentials};
+pub use config::{ClientConfigError, Credentials};
 pub use connection::StoreConfig;
 pub use probe::{PROBE_EVENT, ProbeError, ProbeEvent, Seen, WriteProbe, probe_id};
 pub use projections::{ProjectionStatus, ProjectionText, Projections, ProjectionsError, ProjectionsLeader};
 pub use store::EventStoreLog;
+
+// As it was released.
+#[doc(hidden)]
+pub use self::ClientConfigError as ConfigError;

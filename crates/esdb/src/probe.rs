@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use uuid::Uuid;
 
-use super::config::{ConfigError, Credentials};
+use super::config::{ClientConfigError, Credentials};
 use super::connection::{StoreConfig, Target};
 use super::error::{Effect, Fault};
 use super::events::{read_stream, stream_options, to_crate};
@@ -88,13 +88,13 @@ impl WriteProbe {
     ///
     /// # Errors
     /// A configuration with which no client can be made.
-    pub fn start(config: &StoreConfig, stream: StreamName) -> Result<WriteProbe, ConfigError> {
+    pub fn start(config: &StoreConfig, stream: StreamName) -> Result<WriteProbe, ClientConfigError> {
         let target = Target::of(config)?;
         let credentials = target.credentials.clone();
         let generations = Generations::new(Arc::new(Seeds::new(target)?));
         let (stop, stopped) = watch::channel(false);
         let (tell, seen) = watch::channel(Seen::default());
-        let task = tokio::spawn(Probe { generations, credentials, stream, stopped, tell }.run());
+        let task = tokio::spawn(ProbeWriter { generations, credentials, stream, stopped, tell }.run());
         Ok(WriteProbe { stop, seen, task })
     }
 
@@ -138,7 +138,7 @@ pub fn probe_id(stream: &StreamName, number: u64) -> Uuid {
     Uuid::new_v5(&NAMESPACE, format!("{stream}/{number}").as_bytes())
 }
 
-struct Probe {
+struct ProbeWriter {
     generations: Generations,
     credentials: Option<Credentials>,
     stream: StreamName,
@@ -154,7 +154,7 @@ enum Tried {
     Elsewhere(Option<u64>),
 }
 
-impl Probe {
+impl ProbeWriter {
     async fn run(mut self) -> Result<Seen, ProbeError> {
         let mut seen = Seen::default();
         let mut first = None;

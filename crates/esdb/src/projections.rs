@@ -9,7 +9,7 @@ use prost_types::value::Kind;
 use serde_json::{Map, Value};
 
 use super::admin::HttpAdmin;
-use super::config::ConfigError;
+use super::config::ClientConfigError;
 use super::connection::{StoreConfig, Target};
 use super::seeds::nodes_of;
 use super::unary::{Empty, Refusal, Reply};
@@ -107,7 +107,7 @@ impl Projections {
     ///
     /// # Errors
     /// A connection string or CA file with which no client can be made.
-    pub fn new(config: &StoreConfig) -> Result<Self, ConfigError> {
+    pub fn new(config: &StoreConfig) -> Result<Self, ClientConfigError> {
         let target = Target::of(config)?;
         let nodes = nodes_of(&target, CALL_TIME, None)?;
         Ok(Self { nodes, hosts: target.hosts })

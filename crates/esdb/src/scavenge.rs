@@ -66,7 +66,7 @@ fn id_in(body: &[u8]) -> Option<String> {
 
 fn last_event_of(stream: &str) -> ReadReq {
     let stream_identifier = Some(StreamIdentifier { name: stream.as_bytes().to_vec() });
-    let options = Options {
+    let options = ReadOptions {
         stream: Some(StreamOptions { stream_identifier, end: Some(Empty {}) }),
         backwards: 1,
         count: 1,
@@ -86,11 +86,11 @@ fn completed(message: &[u8]) -> Option<Scavenged> {
 #[derive(Clone, PartialEq, Message)]
 struct ReadReq {
     #[prost(message, optional, tag = "1")]
-    options: Option<Options>,
+    options: Option<ReadOptions>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Options {
+struct ReadOptions {
     #[prost(message, optional, tag = "1")]
     stream: Option<StreamOptions>,
     #[prost(int32, tag = "3")]

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::admin::{HttpAdmin, Whose};
 use super::clients::Recipe;
-use super::config::ConfigError;
+use super::config::ClientConfigError;
 use super::connection::{Ask, Target};
 use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
@@ -40,7 +40,7 @@ pub(super) struct Seeds {
 impl Seeds {
     /// # Errors
     /// A target with which no client can be made.
-    pub(super) fn new(target: Target) -> Result<Self, ConfigError> {
+    pub(super) fn new(target: Target) -> Result<Self, ClientConfigError> {
         let configured = target.settings(Ask::Leader(&target.hosts))?;
         let nodes = nodes_of(&target, NODE_TIME, None)?;
         Ok(Self { target, nodes, configured, members: Mutex::default() })
@@ -167,7 +167,7 @@ pub(super) fn nodes_of(
     target: &Target,
     time_out: Duration,
     at: Option<(&str, IpAddr)>,
-) -> Result<HttpAdmin, ConfigError> {
+) -> Result<HttpAdmin, ClientConfigError> {
     let Target { tls, verify, ca_file, credentials, .. } = target;
     let at = at.map(|(name, ip)| (name.to_owned(), ip));
     let recipe = Recipe { tls: *tls, verify: *verify, ca_file: ca_file.clone(), time_out, at };

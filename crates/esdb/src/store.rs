@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use uuid::Uuid;
 
-use super::config::ConfigError;
+use super::config::ClientConfigError;
 use super::connection::{StoreConfig, Target};
 use super::error::{Effect, Failed};
 use super::events::{drain, proposed, read_stream, stream_options, to_crate};
@@ -52,7 +52,7 @@ const PAGE_TIME: Duration = Duration::from_millis(1000);
 /// that died are replaced. Nothing here panics or hangs because the client library does.
 #[derive(Clone)]
 pub struct EventStoreLog {
-    calls: Arc<Calls>,
+    calls: Arc<LeaderCalls>,
 }
 
 impl EventStoreLog {
@@ -60,16 +60,16 @@ impl EventStoreLog {
     ///
     /// # Errors
     /// A connection string, CA file or set of system certificates with which no client can be made.
-    pub fn new(config: StoreConfig) -> Result<Self, ConfigError> {
+    pub fn new(config: StoreConfig) -> Result<Self, ClientConfigError> {
         let target = Target::of(&config)?;
         let seeds = Arc::new(Seeds::new(target.clone())?);
         let everywhere = Everywhere::new(seeds.clone());
-        Ok(Self { calls: Arc::new(Calls { generations: Arc::new(Generations::new(seeds)), everywhere, target }) })
+        Ok(Self { calls: Arc::new(LeaderCalls { generations: Arc::new(Generations::new(seeds)), everywhere, target }) })
     }
 }
 
 /// Calls to the leader, each tried until its time is up.
-struct Calls {
+struct LeaderCalls {
     target: Target,
     generations: Arc<Generations>,
     everywhere: Everywhere,
@@ -82,7 +82,7 @@ struct GivenUp {
     unknown: Option<String>,
 }
 
-impl Calls {
+impl LeaderCalls {
     fn credentials(&self) -> Option<eventstore::Credentials> {
         self.target.credentials.as_ref().map(to_crate)
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::config::{ConfigError, chain};
+use super::config::{ClientConfigError, chain};
 
 /// What a server's certificate is checked against.
 #[derive(Clone, Debug)]
@@ -15,7 +15,7 @@ pub(super) enum Roots {
 
 impl Roots {
     /// The file's certificates if one is given, else the system's.
-    pub(super) fn load(ca_file: Option<&Path>) -> Result<Self, ConfigError> {
+    pub(super) fn load(ca_file: Option<&Path>) -> Result<Self, ClientConfigError> {
         ca_file.map_or(Ok(Roots::Native), |path| read(path).map(Roots::File))
     }
 
@@ -31,10 +31,10 @@ impl Roots {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ConfigError> {
+fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
     let shown = path.display().to_string();
     let bad = |found: String, remedy: &str| {
-        ConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
+        ClientConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
     };
     let bytes = std::fs::read(path).map_err(|e| bad(e.to_string(), "check the path and who may read it"))?;
     // Behind a byte-order mark the first certificate is passed over without a word; the client library reads the file itself, and does so too.
@@ -61,9 +61,9 @@ fn check(certificates: &[reqwest::Certificate]) -> Result<(), String> {
 
 /// Whether the `eventstore` crate can load the system's certificates. It panics, in a background task, at the first file that
 /// cannot be read and at the first certificate that rustls does not take.
-pub(super) fn check_native() -> Result<(), ConfigError> {
+pub(super) fn check_native() -> Result<(), ClientConfigError> {
     let bad = |found: String| {
-        ConfigError::new(
+        ClientConfigError::new(
             "the system's certificates",
             "all of them readable",
             found,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::capacity::{Place, Reservation};
+use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
@@ -245,7 +245,7 @@ impl Fleet for Tapped<dyn Fleet> {
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         self.tell(Kind::Ec2Change, &id.0, self.inner.untag(id, value)).await
     }
-    async fn reserve(&self, place: &Place) -> Result<Done, FleetError> {
+    async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         self.tell(Kind::Ec2Change, &place.instance.0, self.inner.reserve(place)).await
     }
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {

@@ -13,7 +13,7 @@ use super::why::HAS_ITS_TASK;
 use super::{events, plain, short_seconds};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
-use crate::domain::writes::Writes;
+use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult, WritesProbed};
 use crate::update::plan::foretold;
 use crate::update::state::{Body, End, Recorded, State, TASK_RUNS};
@@ -67,7 +67,7 @@ pub struct Overview {
     pub task: Option<String>,
     /// What became of the writes of those who wrote to the cluster meanwhile, where somebody looked.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub writes: Option<Writes>,
+    pub writes: Option<ProbedWrites>,
     /// What was worse of them than the request allows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_warning: Option<String>,
@@ -140,7 +140,7 @@ impl Overview {
             _ => None,
         });
         let probed: Vec<&WritesProbed> = probed.collect();
-        let mut writes = Writes::default();
+        let mut writes = ProbedWrites::default();
         probed.iter().for_each(|probed| _ = writes.add(&probed.writes));
         self.writes = (!probed.is_empty()).then_some(writes);
         let worst = probed.iter().max_by(|a, b| a.writes.longest_gap_seconds.total_cmp(&b.writes.longest_gap_seconds));
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn the_last_line_tells_what_became_of_writes() {
         let probed = |gap: f64, limit_seconds| {
-            let mut writes = Writes::default();
+            let mut writes = ProbedWrites::default();
             (writes.acknowledged, writes.longest_gap_seconds) = (100, gap);
             WritesProbed { by: "web-1".into(), writes, limit_seconds }
         };

@@ -121,7 +121,7 @@ impl PlanView {
 
 fn steps(found: &Assessment) -> Vec<PlannedStep> {
     let member = |node: &NodeName| found.plan.iter().flat_map(|p| &p.members).find(|m| &m.node == node);
-    let step = |s: &crate::update::plan::Step| {
+    let step = |s: &crate::update::plan::ForetoldStep| {
         let m = member(&s.node)?;
         Some(PlannedStep {
             node: m.node.clone(),

@@ -12,7 +12,9 @@ use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::plan::Waiver;
-use crate::update::state::{AwaitedApproval, Body, End, Failure, ForeignChange, Holder, InHand, Recorded, State, Step};
+use crate::update::state::{
+    AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, InHand, Recorded, State, Step,
+};
 
 /// The form of the state that this program reads.
 const FORMAT: u64 = 5;
@@ -107,7 +109,7 @@ impl Projected {
             parked_at: get(stored, "parkedAt")?,
             delayed: get(stored, "delayed")?,
             failure: part(stored, "failure", |f| {
-                Some(Failure { code: get(f, "code")?, remedy: get(f, "remedy")?, revision: get(f, "revision")? })
+                Some(FirstFailure { code: get(f, "code")?, remedy: get(f, "remedy")?, revision: get(f, "revision")? })
             })?,
             elections: get(stored, "elections")?,
             end: part(stored, "end", end)?,

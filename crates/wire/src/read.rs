@@ -554,7 +554,7 @@ impl Subscription {
     /// Looks until there is something to send or nothing more to see.
     fn advance(&mut self) -> Result<Vec<ReadResp>, Status> {
         loop {
-            match self.look()? {
+            match self.read_page()? {
                 Look::More(messages) if messages.is_empty() => {}
                 Look::More(messages) => return Ok(messages),
                 Look::End { mut messages, exists } => {
@@ -577,7 +577,7 @@ impl Subscription {
     }
 
     /// One page. Notes the version of the world it saw.
-    fn look(&mut self) -> Result<Look, Status> {
+    fn read_page(&mut self) -> Result<Look, Status> {
         let (n, requires_leader, limit) = (self.node.n, self.requires_leader, PAGE as usize);
         match &mut self.source {
             Source::Stream { name, next } => {

@@ -71,14 +71,14 @@ impl Job {
 /// How a run ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Done {
+pub struct RunResult {
     /// Why it failed, in a few words.
     pub failed: Option<String>,
     /// The last that it said.
     pub said: Vec<String>,
 }
 
-impl Done {
+impl RunResult {
     /// It succeeded, or failed for that reason.
     pub fn new(failed: Option<String>, said: Vec<String>) -> Self {
         Self { failed, said }
@@ -93,19 +93,19 @@ impl Done {
 
 /// A run that goes on beside a driver.
 pub(super) struct Running {
-    runs: Option<JoinHandle<Done>>,
-    ended: Option<(Moment, Done)>,
+    runs: Option<JoinHandle<RunResult>>,
+    ended: Option<(Moment, RunResult)>,
 }
 
 impl Running {
-    pub fn begin(run: impl Future<Output = Done> + Send + 'static) -> Self {
+    pub fn begin(run: impl Future<Output = RunResult> + Send + 'static) -> Self {
         Self { runs: Some(tokio::spawn(run)), ended: Option::None }
     }
 
     /// When it was seen to have ended, and how.
-    pub async fn ended(&mut self, now: Moment) -> Option<&(Moment, Done)> {
+    pub async fn ended(&mut self, now: Moment) -> Option<&(Moment, RunResult)> {
         if let Some(runs) = self.runs.take_if(|runs| runs.is_finished()) {
-            let died = |error| Done::new(Some(format!("it died: {error}")), vec![]);
+            let died = |error| RunResult::new(Some(format!("it died: {error}")), vec![]);
             self.ended = Some((now, runs.await.unwrap_or_else(died)));
         }
         self.ended.as_ref()
@@ -149,7 +149,7 @@ pub trait Commands: Send + Sync {
     }
 
     /// Runs it to its end, which comes within its limit.
-    async fn run(&self, job: Job) -> Done;
+    async fn run(&self, job: Job) -> RunResult;
 }
 
 /// There are none.
@@ -161,8 +161,8 @@ impl Commands for None {
         Err(unknown(run, &[]))
     }
 
-    async fn run(&self, _: Job) -> Done {
-        Done::new(Some("there are no commands".into()), vec![])
+    async fn run(&self, _: Job) -> RunResult {
+        RunResult::new(Some("there are no commands".into()), vec![])
     }
 }
 

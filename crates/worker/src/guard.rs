@@ -43,7 +43,7 @@ pub(super) async fn run(
             continue;
         }
         for (name, cluster) in worker.clusters.iter().filter(|(_, cluster)| cluster.policy.fence) {
-            if let Err(error) = look(&worker, &hands, &beats, name, cluster, &mut stopped).await {
+            if let Err(error) = start_what_was_left(&worker, &hands, &beats, name, cluster, &mut stopped).await {
                 tracing::warn!(cluster = %name, %error, "the store takes nothing, and EC2 does not say whether a node is down");
             }
         }
@@ -56,7 +56,7 @@ fn takes_nothing(worker: &Worker, beats: &watch::Receiver<Acknowledged>, lasting
 }
 
 /// Looks at one cluster, and starts what has been stopped for a minute.
-async fn look(
+async fn start_what_was_left(
     worker: &Worker,
     hands: &Hands,
     beats: &watch::Receiver<Acknowledged>,

@@ -59,7 +59,7 @@ pub(super) async fn run(
     hands: Arc<Hands>,
     acknowledged: watch::Sender<Acknowledged>,
 ) -> Result<(), WorkerError> {
-    let mut pulse = Pulse::new(worker, hands, acknowledged);
+    let mut pulse = OwnHeartbeats::new(worker, hands, acknowledged);
     loop {
         let began = pulse.now();
         let beaten = pulse.beat().await;
@@ -82,7 +82,7 @@ pub(super) async fn run(
 }
 
 /// This worker's heartbeats.
-struct Pulse {
+struct OwnHeartbeats {
     worker: Worker,
     stream: StreamName,
     hands: Arc<Hands>,
@@ -106,7 +106,7 @@ struct Pulse {
     is_limited: bool,
 }
 
-impl Pulse {
+impl OwnHeartbeats {
     fn new(worker: Worker, hands: Arc<Hands>, acknowledged: watch::Sender<Acknowledged>) -> Self {
         Self {
             stream: worker.writer.worker.stream(),

@@ -42,7 +42,7 @@ use crate::domain::time::Moment;
 use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet, ReadError};
 use crate::update::observed::Policy;
 
-pub use commands::{AroundNode, Commands, Done, Job, Terms, unknown as unknown_command};
+pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
 pub use discovery::{StartPoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
@@ -51,11 +51,15 @@ pub use maintenance::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use neighbours::{Neighbours, neighbours};
 pub use preview::{Preview, preview, preview_among};
 pub use probe::Probe;
-pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, Waits};
+pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
 pub use reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use store::{read_all, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{survey, survey_among};
+
+// As it was released.
+#[doc(hidden)]
+pub use self::WhyQueued as Waits;
 
 /// What a worker knows of one cluster.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
 use crate::update::window::date;
 use crate::views::quoted;
 
-/// Stored type of [`Seen`].
+/// Stored type of [`AwsEventsSeen`].
 const SEEN: &str = "AwsEventsSeen";
 
 /// Something that AWS will do to a node's machine.
@@ -36,7 +36,7 @@ pub struct AwsEvent {
 
 /// All that AWS will do to the machines of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Seen {
+struct AwsEventsSeen {
     events: Vec<AwsEvent>,
 }
 
@@ -65,7 +65,7 @@ fn stream(cluster: &ClusterName) -> StreamName {
 }
 
 /// What cannot be read was written by a newer worker.
-fn read(last: Option<&StoredEvent>) -> Seen {
+fn read(last: Option<&StoredEvent>) -> AwsEventsSeen {
     let last = last.filter(|last| last.event_type == SEEN);
     last.and_then(|last| serde_json::from_value(last.data.clone()).ok()).unwrap_or_default()
 }
@@ -89,7 +89,7 @@ pub async fn events_of_aws(
 /// Why it cannot be told.
 pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> Result<Vec<AwsEvent>, String> {
     let Some(handle) = worker.clusters.get(cluster) else { return Ok(Vec::new()) };
-    let seen = Seen { events: announced(handle).await? };
+    let seen = AwsEventsSeen { events: announced(handle).await? };
     let stream = stream(cluster);
     let last = worker.log.read_last(&stream).await.map_err(|error| error.to_string())?;
     let known = read(last.as_ref());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::driver::Sights;
+use super::driver::Observations;
 use super::store::read_all;
 use super::supersede::{InLine, place_in_line};
 use super::{ClusterHandle, Neighbours};
@@ -53,7 +53,7 @@ pub async fn preview_among(
     waivers: &[Waiver],
 ) -> Preview {
     let (refused, ahead) = place(cluster, log, &**clock, request).await;
-    let (mut sights, state, since) = (Sights::default(), State::default(), clock.now());
+    let (mut sights, state, since) = (Observations::default(), State::default(), clock.now());
     loop {
         sights.look_around(cluster, neighbours, clock, Some((request, log))).await;
         sights.set_cadence(&state);

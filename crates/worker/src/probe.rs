@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::domain::ids::{Revision, StreamName};
 use crate::domain::time::Moment;
-use crate::domain::writes::Writes;
+use crate::domain::writes::ProbedWrites;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, StoredEvent};
 
 /// From one write to the next.
@@ -47,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const PROBE_WRITTEN: &str = "ProbeWritten";
 
 /// An event that was acknowledged.
-struct Written {
+struct AcknowledgedWrite {
     id: Uuid,
     revision: Revision,
     at: Moment,
@@ -55,26 +55,26 @@ struct Written {
 
 /// What it has seen.
 #[derive(Default)]
-struct Sight {
-    all: Writes,
+struct ProbeFindings {
+    all: ProbedWrites,
     /// Since it was last asked for news.
-    news: Writes,
+    news: ProbedWrites,
     /// Since when the write that is under way waits.
     waits: Option<(Moment, jiff::Timestamp)>,
     /// What is still to be found in the stream.
-    written: VecDeque<Written>,
+    written: VecDeque<AcknowledgedWrite>,
     /// What the last call met, if it failed.
     trouble: Option<String>,
 }
 
-impl Sight {
-    fn note(&mut self, add: impl Fn(&mut Writes)) {
+impl ProbeFindings {
+    fn note(&mut self, add: impl Fn(&mut ProbedWrites)) {
         add(&mut self.all);
         add(&mut self.news);
     }
 
     /// With the write that is under way, which has waited until now.
-    fn until(&self, mut seen: Writes, now: Moment) -> Writes {
+    fn until(&self, mut seen: ProbedWrites, now: Moment) -> ProbedWrites {
         if let Some((since, at)) = self.waits {
             seen.waited(now.since(since).as_secs_f64(), Some(at));
         }
@@ -110,7 +110,7 @@ struct Client {
     /// Makes the ids of its events.
     life: Uuid,
     writes_seldom: AtomicBool,
-    sight: Mutex<Sight>,
+    sight: Mutex<ProbeFindings>,
 }
 
 impl Probe {
@@ -121,7 +121,7 @@ impl Probe {
         let client = Arc::new(Client { log: cluster, clock, stream, life, writes_seldom, sight });
         let mut tasks = JoinSet::new();
         tasks.spawn(client.clone().write());
-        tasks.spawn(client.clone().look());
+        tasks.spawn(client.clone().read_back());
         Self { client, _tasks: tasks }
     }
 
@@ -131,13 +131,13 @@ impl Probe {
     }
 
     /// What it has seen so far.
-    pub fn seen(&self) -> Writes {
+    pub fn seen(&self) -> ProbedWrites {
         let sight = self.client.sight();
         sight.until(sight.all.clone(), self.client.clock.now())
     }
 
     /// What it has seen since this was asked last. A write that waits still is told of each time, with all that it has waited.
-    pub fn news(&self) -> Writes {
+    pub fn news(&self) -> ProbedWrites {
         let mut sight = self.client.sight();
         let news = std::mem::take(&mut sight.news);
         sight.until(news, self.client.clock.now())
@@ -150,7 +150,7 @@ impl Probe {
 }
 
 impl Client {
-    fn sight(&self) -> MutexGuard<'_, Sight> {
+    fn sight(&self) -> MutexGuard<'_, ProbeFindings> {
         self.sight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -220,14 +220,14 @@ impl Client {
             writes.acknowledged += 1;
             writes.waited(waited, sent);
         });
-        sight.written.push_back(Written { id, revision, at });
+        sight.written.push_back(AcknowledgedWrite { id, revision, at });
         let over = sight.written.len().saturating_sub(LOOKED_FOR);
         sight.written.drain(..over);
         revision
     }
 
     /// Looks whether what was acknowledged stands there.
-    async fn look(self: Arc<Self>) {
+    async fn read_back(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
             let asked = self.clock.now();
@@ -261,9 +261,12 @@ mod tests {
     #[test]
     fn what_was_acknowledged_must_stand_there_once() {
         let at = |seconds| Moment(Duration::from_secs(seconds));
-        let written =
-            (1..=4).map(|n| Written { id: Uuid::from_u128(n), revision: Revision(n as u64), at: at(n as u64) });
-        let mut sight = Sight { written: written.collect(), ..Sight::default() };
+        let written = (1..=4).map(|n| AcknowledgedWrite {
+            id: Uuid::from_u128(n),
+            revision: Revision(n as u64),
+            at: at(n as u64),
+        });
+        let mut sight = ProbeFindings { written: written.collect(), ..ProbeFindings::default() };
         // The third does not show, and the fourth was acknowledged after that was asked.
         sight.compare(&[stored(1), stored(2), stored(2)], at(4));
         assert_eq!((sight.all.missing, sight.all.doubled, sight.written.len()), (0, 1, 2));

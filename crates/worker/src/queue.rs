@@ -72,7 +72,7 @@ impl Place {
 
 /// Why an admitted update does not begin yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum WhyQueued {
     /// As many as may run at a time are ahead of it.
     Room {
         /// How many are ahead of it.
@@ -89,17 +89,17 @@ pub enum Waits {
     NotAdmitted,
 }
 
-impl fmt::Display for Waits {
+impl fmt::Display for WhyQueued {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Waits::Room { ahead, limit } => {
+            WhyQueued::Room { ahead, limit } => {
                 write!(f, "{ahead} updates are ahead of it, and {limit} may run at a time over all clusters")
             }
-            Waits::Failures { failed } => write!(
+            WhyQueued::Failures { failed } => write!(
                 f,
                 "the last {failed} updates failed: look at them, then `esdb-rollout resume --after-failures` lets new ones begin"
             ),
-            Waits::NotAdmitted => f.write_str("its admission does not stand"),
+            WhyQueued::NotAdmitted => f.write_str("its admission does not stand"),
         }
     }
 }
@@ -252,11 +252,11 @@ impl Queue {
         worker: &Worker,
         update: UpdateId,
         asked: u64,
-    ) -> Result<Result<(), Waits>, ReadError> {
+    ) -> Result<Result<(), WhyQueued>, ReadError> {
         let Worker { log, clock, clusters, limits, .. } = worker;
         let has_room = |queue: &Self| match queue.ahead_of(update) {
-            None => Err(Waits::NotAdmitted),
-            Some(ahead) if ahead >= limits.fleet => Err(Waits::Room { ahead, limit: limits.fleet }),
+            None => Err(WhyQueued::NotAdmitted),
+            Some(ahead) if ahead >= limits.fleet => Err(WhyQueued::Room { ahead, limit: limits.fleet }),
             Some(_) => Ok(()),
         };
         // Its admission has been seen; what is ahead of it is seen from here on.
@@ -269,7 +269,7 @@ impl Queue {
         if let Some(most) = limits.failures {
             let failed = self.failures_in_a_row(&**log, &**clock, most).await?;
             if failed >= most {
-                return Ok(Err(Waits::Failures { failed }));
+                return Ok(Err(WhyQueued::Failures { failed }));
             }
         }
         Ok(Ok(()))

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::codec::written_at;
 use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::domain::time::Moment;
-use crate::domain::writes::Writes;
+use crate::domain::writes::ProbedWrites;
 use crate::ports::{Clock, EventLog, StoredEvent};
 
 /// Stored type of a [`ProbeReport`].
@@ -37,7 +37,7 @@ pub struct ProbeReport {
     /// Its name.
     pub probe: String,
     /// What became of its writes.
-    pub writes: Writes,
+    pub writes: ProbedWrites,
     /// Whether it ends, and reports no more.
     #[serde(default)]
     pub ends: bool,
@@ -45,7 +45,7 @@ pub struct ProbeReport {
 
 impl ProbeReport {
     /// A report of the probe with this name.
-    pub fn new(probe: &str, writes: Writes, ends: bool) -> Self {
+    pub fn new(probe: &str, writes: ProbedWrites, ends: bool) -> Self {
         Self { probe: probe.to_owned(), writes, ends }
     }
 }
@@ -56,16 +56,16 @@ pub fn probe_stream(cluster: &ClusterName) -> StreamName {
 }
 
 #[derive(Default)]
-struct Heard {
+struct HeardReports {
     /// Since somebody asked last, by probe.
-    news: BTreeMap<String, Writes>,
+    news: BTreeMap<String, ProbedWrites>,
     /// When each was heard last that has not ended.
     last: BTreeMap<String, Moment>,
     /// When the stream was last read to its end.
     read: Moment,
 }
 
-impl Heard {
+impl HeardReports {
     fn take_in(&mut self, stored: &StoredEvent, now: Moment) {
         let report = serde_json::from_value::<ProbeReport>(stored.data.clone());
         let Ok(ProbeReport { probe, writes, ends }) = report.inspect_err(|error| {
@@ -83,19 +83,19 @@ impl Heard {
 }
 
 /// Hears the reports of a cluster's probes for as long as this lives.
-pub(crate) struct Ears {
-    heard: Arc<Mutex<Heard>>,
+pub(crate) struct ReportListener {
+    heard: Arc<Mutex<HeardReports>>,
     _task: JoinSet<()>,
 }
 
-fn lock(heard: &Mutex<Heard>) -> MutexGuard<'_, Heard> {
+fn lock(heard: &Mutex<HeardReports>) -> MutexGuard<'_, HeardReports> {
     heard.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Ears {
+impl ReportListener {
     /// Hears what was written since then.
     pub fn open(log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, cluster: &ClusterName, since: jiff::Timestamp) -> Self {
-        let heard = Arc::new(Mutex::new(Heard::default()));
+        let heard = Arc::new(Mutex::new(HeardReports::default()));
         let (stream, told) = (probe_stream(cluster), heard.clone());
         let mut task = JoinSet::new();
         task.spawn(async move {
@@ -124,7 +124,7 @@ impl Ears {
     }
 
     /// What they reported since this was asked last, by probe.
-    pub fn news(&self) -> BTreeMap<String, Writes> {
+    pub fn news(&self) -> BTreeMap<String, ProbedWrites> {
         std::mem::take(&mut lock(&self.heard).news)
     }
 

@@ -11,7 +11,7 @@ pub const RESERVED_PLACES: u32 = 10;
 /// A place that is to be reserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Place {
+pub struct WantedPlace {
     /// The instance that is to be started there: the reservation has its zone, platform and tenancy.
     pub instance: InstanceId,
     /// The type that it is to be started with.
@@ -22,7 +22,7 @@ pub struct Place {
     pub tag: String,
 }
 
-impl Place {
+impl WantedPlace {
     /// The place that a fact asks for.
     pub fn new(instance: InstanceId, instance_type: InstanceType, until: jiff::Timestamp, tag: String) -> Self {
         Self { instance, instance_type, until, tag }

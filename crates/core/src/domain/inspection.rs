@@ -7,6 +7,14 @@ use std::fmt;
 use super::ec2::CallClass;
 use super::ids::InstanceId;
 
+// As it was released.
+#[doc(hidden)]
+pub use self::Ec2Answer as Answer;
+
+// As it was released.
+#[doc(hidden)]
+pub use self::IamAction as Verb;
+
 /// An answer, or why there is none.
 pub type Asked<T> = Result<T, String>;
 
@@ -37,11 +45,11 @@ impl Unanswered {
 }
 
 /// An answer of EC2, or why there is none.
-pub type Answer<T> = Result<T, Unanswered>;
+pub type Ec2Answer<T> = Result<T, Unanswered>;
 
 /// A call that an update makes, as IAM names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verb {
+pub enum IamAction {
     Stop,
     Start,
     Modify,
@@ -51,23 +59,24 @@ pub enum Verb {
     Untag,
 }
 
-impl Verb {
-    pub const ALL: [Verb; 6] = [Verb::Stop, Verb::Start, Verb::Modify, Verb::Reboot, Verb::Tag, Verb::Untag];
+impl IamAction {
+    pub const ALL: [IamAction; 6] =
+        [IamAction::Stop, IamAction::Start, IamAction::Modify, IamAction::Reboot, IamAction::Tag, IamAction::Untag];
 
     /// The API's name of the call.
     pub fn action(self) -> &'static str {
         match self {
-            Verb::Stop => "StopInstances",
-            Verb::Start => "StartInstances",
-            Verb::Modify => "ModifyInstanceAttribute",
-            Verb::Reboot => "RebootInstances",
-            Verb::Tag => "CreateTags",
-            Verb::Untag => "DeleteTags",
+            IamAction::Stop => "StopInstances",
+            IamAction::Start => "StartInstances",
+            IamAction::Modify => "ModifyInstanceAttribute",
+            IamAction::Reboot => "RebootInstances",
+            IamAction::Tag => "CreateTags",
+            IamAction::Untag => "DeleteTags",
         }
     }
 }
 
-impl fmt::Display for Verb {
+impl fmt::Display for IamAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.action())
     }
@@ -100,9 +109,9 @@ impl From<Unanswered> for Right {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attributes {
     /// `disableApiStop`: whether EC2 refuses to stop it.
-    pub stop_protected: Answer<bool>,
+    pub stop_protected: Ec2Answer<bool>,
     /// `instanceInitiatedShutdownBehavior`: `stop` or `terminate`.
-    pub shutdown_behavior: Answer<String>,
+    pub shutdown_behavior: Ec2Answer<String>,
 }
 
 /// Something AWS will do to an instance.
@@ -140,10 +149,10 @@ pub struct Volume {
 pub struct Inspection {
     pub attributes: BTreeMap<InstanceId, Attributes>,
     /// By instance; one without events may be missing.
-    pub events: Option<Answer<BTreeMap<InstanceId, Vec<ScheduledEvent>>>>,
-    pub volumes: Option<Answer<Vec<Volume>>>,
+    pub events: Option<Ec2Answer<BTreeMap<InstanceId, Vec<ScheduledEvent>>>>,
+    pub volumes: Option<Ec2Answer<Vec<Volume>>>,
     /// Dry runs: the worst answer over all instances to which something is done.
-    pub rights: BTreeMap<Verb, Right>,
+    pub rights: BTreeMap<IamAction, Right>,
 }
 
 impl Inspection {

@@ -256,7 +256,7 @@ impl FirstSeen {
 
 /// The continuous projections, which run on the leader alone.
 #[derive(Clone, Debug, Default)]
-struct Projections {
+struct ProjectionsSeen {
     /// The process that leads, and what it last said of each.
     by: Option<ProcessId>,
     status: BTreeMap<String, String>,
@@ -273,7 +273,7 @@ pub struct ClusterWatch {
     heard: Option<(Moment, Moment)>,
     /// The node that is being changed.
     in_hand: Option<NodeName>,
-    projections: Projections,
+    projections: ProjectionsSeen,
 }
 
 impl ClusterWatch {

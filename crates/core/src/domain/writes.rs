@@ -9,7 +9,7 @@ stored! {
     /// What became of the writes of such clients, over some time.
     #[derive(Default)]
     #[non_exhaustive]
-    struct Writes {
+    struct ProbedWrites {
         /// Writes that were acknowledged.
         acknowledged: u64,
         /// The longest time that one waited for that, seconds.
@@ -25,9 +25,9 @@ stored! {
     }
 }
 
-impl Writes {
+impl ProbedWrites {
     /// Adds what was seen later, or by another client. Says whether a write has waited longer there.
-    pub fn add(&mut self, other: &Writes) -> bool {
+    pub fn add(&mut self, other: &ProbedWrites) -> bool {
         self.acknowledged += other.acknowledged;
         self.errors += other.errors;
         self.missing += other.missing;
@@ -69,7 +69,7 @@ pub fn at_most(seconds: f64) -> String {
     format!("{:.1} s", (seconds * 10.0 - 1e-6).ceil().max(0.0) / 10.0)
 }
 
-impl fmt::Display for Writes {
+impl fmt::Display for ProbedWrites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let waited = at_most(self.longest_gap_seconds);
         match self.acknowledged {
@@ -89,14 +89,14 @@ mod tests {
 
     #[test]
     fn what_several_saw_is_told_as_one_and_never_better_than_it_was() {
-        let mut all = Writes { acknowledged: 10, longest_gap_seconds: 0.31, ..Writes::default() };
+        let mut all = ProbedWrites { acknowledged: 10, longest_gap_seconds: 0.31, ..ProbedWrites::default() };
         assert_eq!(all.to_string(), "no write waited longer than 0.4 s");
-        let other = Writes { acknowledged: 5, longest_gap_seconds: 1.2, errors: 2, ..Writes::default() };
+        let other = ProbedWrites { acknowledged: 5, longest_gap_seconds: 1.2, errors: 2, ..ProbedWrites::default() };
         assert!(all.add(&other));
-        assert!(!all.add(&Writes { missing: 1, ..Writes::default() }));
+        assert!(!all.add(&ProbedWrites { missing: 1, ..ProbedWrites::default() }));
         assert_eq!((all.acknowledged, all.errors), (15, 2));
         assert_eq!(all.to_string(), "no write waited longer than 1.2 s; 1 ACKNOWLEDGED EVENT MISSING");
-        let none = Writes { longest_gap_seconds: 7.0, ..Writes::default() };
+        let none = ProbedWrites { longest_gap_seconds: 7.0, ..ProbedWrites::default() };
         assert_eq!(none.to_string(), "no write was acknowledged within 7.0 s");
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use async_trait::async_trait;
 
-use crate::domain::capacity::{Place, Reservation};
+use crate::domain::capacity::{Reservation, WantedPlace};
 pub use crate::domain::ec2::CallClass;
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::{Inspection, Unanswered};
@@ -94,7 +94,7 @@ pub trait Fleet: Send + Sync {
     /// Removes that tag, if it has this value.
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
     /// Reserves a place. The same call made twice reserves one.
-    async fn reserve(&self, _place: &Place) -> Result<Done, FleetError> {
+    async fn reserve(&self, _place: &WantedPlace) -> Result<Done, FleetError> {
         Err(FleetError::not_offered("CreateCapacityReservation"))
     }
     /// What is reserved for this update, by the tags of the reservations.

@@ -47,9 +47,9 @@ impl fmt::Display for Violation {
 }
 
 /// A rule: `Err` with what speaks against the call.
-type Rule = fn(&LastLook<'_>) -> Result<(), String>;
+type AuditRule = fn(&LastLook<'_>) -> Result<(), String>;
 
-const BEFORE_A_STOP: &[(&str, Rule)] = &[
+const BEFORE_A_STOP: &[(&str, AuditRule)] = &[
     ("S9", is_another_machine),
     ("S2", another_voter_leads),
     ("S3", every_other_voter_is_up),
@@ -57,9 +57,9 @@ const BEFORE_A_STOP: &[(&str, Rule)] = &[
     ("S6", can_come_back),
 ];
 
-const BEFORE_A_RESIGNATION: &[(&str, Rule)] = &[("S2", it_leads), ("S3", every_other_voter_is_up)];
+const BEFORE_A_RESIGNATION: &[(&str, AuditRule)] = &[("S2", it_leads), ("S3", every_other_voter_is_up)];
 
-const BEFORE_A_REBOOT: &[(&str, Rule)] =
+const BEFORE_A_REBOOT: &[(&str, AuditRule)] =
     &[("S9", is_another_machine), ("S6", a_reboot_is_allowed), ("S6", it_runs), ("S6", it_is_silent)];
 
 /// Everything that a rule may look at.
@@ -82,11 +82,11 @@ pub fn audit(action: &Action, state: &State, observed: &Observed<'_>, now: Momen
         return Err(vec![Violation { rule: "S5", found }]);
     };
     let look = LastLook { action, state, plan, hand, member, observed, now };
-    let by_warrant: &[(&str, Rule)] = match action.warrant {
+    let by_warrant: &[(&str, AuditRule)] = match action.warrant {
         Warrant::Intent(_) => &[("S4", is_the_newest_intent)],
         Warrant::ReturnTicket(_) => &[("S4", ticket_is_open), ("S6", is_described), ("S9", carries_no_other_tag)],
     };
-    let by_call: &[(&str, Rule)] = match action.call {
+    let by_call: &[(&str, AuditRule)] = match action.call {
         Call::StopInstance { .. } => BEFORE_A_STOP,
         Call::Resign { .. } => BEFORE_A_RESIGNATION,
         Call::RebootInstance { .. } => BEFORE_A_REBOOT,
@@ -96,7 +96,7 @@ pub fn audit(action: &Action, state: &State, observed: &Observed<'_>, now: Momen
         Call::Tag { .. } => &[("S4", tag_is_asked_for), ("S9", is_described), ("S9", nobody_else_is_at_work)],
         Call::Untag { .. } => &[("S4", tag_is_asked_for)],
     };
-    let of_all: &[(&str, Rule)] = &[("S4", holds_the_update), ("S5", is_the_planned_one)];
+    let of_all: &[(&str, AuditRule)] = &[("S4", holds_the_update), ("S5", is_the_planned_one)];
     let rules = of_all.iter().chain(by_warrant).chain(by_call);
     let found: Vec<Violation> =
         rules.filter_map(|(rule, holds)| Some(Violation { rule, found: holds(&look).err()? })).collect();

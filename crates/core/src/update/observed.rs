@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::action::CallOutcome;
 use crate::domain::ids::{Incarnation, InstanceId, InstanceType, NodeName, Revision, UpdateId};
-use crate::domain::inspection::{Answer, Asked, Inspection, Unanswered};
+use crate::domain::inspection::{Asked, Ec2Answer, Inspection, Unanswered};
 use crate::domain::instance::{Instance, InstanceState, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
@@ -77,7 +77,7 @@ pub struct Survey {
     /// The wanted types: what EC2 offers under each name (`None`: no such type).
     pub types: BTreeMap<InstanceType, Option<TypeInfo>>,
     /// The types that the instances have now, those among the wanted ones aside (`None`: no such type any more).
-    pub present_types: BTreeMap<InstanceType, Answer<Option<TypeInfo>>>,
+    pub present_types: BTreeMap<InstanceType, Ec2Answer<Option<TypeInfo>>>,
     /// What else EC2 says of the instances.
     pub inspection: Inspection,
     /// Scavenges that run, by node (`Err`: the node does not say).

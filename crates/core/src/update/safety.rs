@@ -221,10 +221,10 @@ impl<'a> Scene<'a> {
 }
 
 /// A rule: what speaks against stopping the node.
-type Rule = fn(&Scene<'_>, &NodeName) -> Vec<Blocker>;
+type SafetyRule = fn(&Scene<'_>, &NodeName) -> Vec<Blocker>;
 
 /// What must hold before a node is stopped, in the order in which people are told.
-pub const BEFORE_A_STOP: [Rule; 6] = [
+pub const BEFORE_A_STOP: [SafetyRule; 6] = [
     nobody_else_is_out_of_service,
     the_members_are_those_of_the_plan,
     the_cluster_can_spare_it,

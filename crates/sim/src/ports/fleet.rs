@@ -7,10 +7,10 @@ use async_trait::async_trait;
 use super::SimPorts;
 use crate::model::Ec2Fault;
 use crate::world::{Random, World};
-use esdb_rollout_core::domain::capacity::{Place, Reservation};
+use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
-use esdb_rollout_core::domain::inspection::{Answer, Attributes, Inspection, Right, Unanswered, Verb};
+use esdb_rollout_core::domain::inspection::{Attributes, Ec2Answer, IamAction, Inspection, Right, Unanswered};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, TypeInfo, is_fence_of};
 use esdb_rollout_core::ports::{Done, Fleet, FleetError, Wanted};
 
@@ -36,7 +36,7 @@ impl SimPorts {
         }
     }
 
-    async fn attribute(&self, id: &InstanceId, name: &str) -> Answer<String> {
+    async fn attribute(&self, id: &InstanceId, name: &str) -> Ec2Answer<String> {
         let answer = self.ec2("DescribeInstanceAttribute", |w| w.instance_attribute(id, name)).await;
         answer.map(|(value, _)| value).map_err(Unanswered::from)
     }
@@ -94,8 +94,8 @@ impl Fleet for SimPorts {
         let events = self.ec2("DescribeInstanceStatus", |w| w.scheduled_events(ids)).await;
         let volumes = self.ec2("DescribeVolumes", |w| w.volumes(ids)).await;
         let mut rights = BTreeMap::new();
-        for verb in Verb::ALL {
-            let least = if verb == Verb::Modify { 2 } else { 1 };
+        for verb in IamAction::ALL {
+            let least = if verb == IamAction::Modify { 2 } else { 1 };
             let touched: Vec<(&InstanceId, &Vec<InstanceType>)> =
                 instances.iter().filter(|(_, types)| types.len() >= least).collect();
             if touched.is_empty() {
@@ -103,8 +103,10 @@ impl Fleet for SimPorts {
             }
             let ids: Vec<InstanceId> = touched.iter().map(|(id, _)| (*id).clone()).collect();
             let types: Vec<&InstanceType> = match verb {
-                Verb::Modify => touched.iter().flat_map(|(_, types)| *types).collect(),
-                Verb::Stop | Verb::Start | Verb::Reboot | Verb::Tag | Verb::Untag => Vec::new(),
+                IamAction::Modify => touched.iter().flat_map(|(_, types)| *types).collect(),
+                IamAction::Stop | IamAction::Start | IamAction::Reboot | IamAction::Tag | IamAction::Untag => {
+                    Vec::new()
+                }
             };
             let right = match self.ec2(verb.action(), |w| w.dry_run(verb.action(), &ids, &types)).await {
                 Err(e) if e.code == "DryRunOperation" => Right::Allowed,
@@ -155,8 +157,8 @@ impl Fleet for SimPorts {
         Ok(Done { request_id })
     }
 
-    async fn reserve(&self, place: &Place) -> Result<Done, FleetError> {
-        let Place { instance, instance_type, until, tag, .. } = place;
+    async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
+        let WantedPlace { instance, instance_type, until, tag, .. } = place;
         let reserve = |w: &mut World| {
             let zone = w.zone_of(instance)?;
             w.reserve(instance_type, &zone, *until, tag, tag)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Driver;
-use super::reservations::{SHOWN_WITHIN, Standing};
+use super::reservations::{Availability, SHOWN_WITHIN};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::Moment;
@@ -133,18 +133,18 @@ impl Driver {
     fn held_among(&self, node: &NodeName, types: &[InstanceType], now: Moment) -> Result<InstanceType, Next> {
         let most = self.shared.commands.reserved_places(&self.cluster);
         let standing = |t: &InstanceType| self.reservations.standing(t, most, now);
-        if let Some(held) = types.iter().find(|t| matches!(standing(t), Standing::Held)) {
+        if let Some(held) = types.iter().find(|t| matches!(standing(t), Availability::Held)) {
             return Ok(held.clone());
         }
         let mut lacking = Vec::new();
         for t in types {
             match standing(t) {
-                Standing::Held | Standing::Awaited => {
+                Availability::Held | Availability::Awaited => {
                     let detail = format!("a place for {node} as {t} is being reserved");
                     return Err(self.not_held(node, detail, false));
                 }
-                Standing::ToAsk => return Err(self.ask_for_a_place(node, t)),
-                Standing::Lacking(why) => lacking.push(format!("none for {t}: {why}")),
+                Availability::ToAsk => return Err(self.ask_for_a_place(node, t)),
+                Availability::Lacking(why) => lacking.push(format!("none for {t}: {why}")),
             }
         }
         Err(self.capacity_lacks(node, &lacking.join("; ")))

@@ -16,13 +16,13 @@ const READ: usize = 4;
 
 /// The processes with which nodes came back from their turns, by the history of an update.
 #[derive(Default)]
-pub(super) struct Begun {
+pub(super) struct OurProcesses {
     pub processes: BTreeSet<ProcessId>,
     /// The process of the node in hand before its task. It may have run on.
     before: Option<ProcessId>,
 }
 
-impl Begun {
+impl OurProcesses {
     pub fn fold(&mut self, recorded: &Recorded) {
         let Body::Event(event) = &recorded.body else { return };
         if let Event::TaskStarted(task) = &**event {
@@ -40,7 +40,7 @@ async fn begun_lately(cluster: &ClusterName, log: &dyn EventLog) -> Result<BTree
     let mut found = BTreeSet::new();
     for update in Admissions::fold(&admissions).ever.iter().rev().take(READ) {
         let history = read_update(log, *update, Revision(0), Moment::default()).await?;
-        let mut begun = Begun::default();
+        let mut begun = OurProcesses::default();
         history.iter().for_each(|recorded| begun.fold(recorded));
         found.extend(begun.processes);
     }

@@ -10,7 +10,7 @@ use crate::domain::time::Moment;
 use crate::heartbeat::{beat_of, heartbeat_of};
 use crate::lease::{HEARTBEAT_EVERY, LEASE, Silence};
 use crate::ports::ReadError;
-use crate::queue::Waits;
+use crate::queue::WhyQueued;
 use crate::update::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
 use crate::update::react::{Next, Waiting};
 use crate::update::state::{Holder, State};
@@ -101,8 +101,8 @@ impl Driver {
                 return after;
             }
             // It is driven again when there is room.
-            Ok(Err(Waits::Room { .. } | Waits::NotAdmitted)) => return After::Leave,
-            Ok(Err(waits @ Waits::Failures { .. })) => waits.to_string(),
+            Ok(Err(WhyQueued::Room { .. } | WhyQueued::NotAdmitted)) => return After::Leave,
+            Ok(Err(waits @ WhyQueued::Failures { .. })) => waits.to_string(),
             Err(error) => error.to_string(),
         };
         self.shared.hands.let_go(self.update);

@@ -40,7 +40,7 @@ const HOOK_FAILED: &str = "hookFailed";
 
 /// How far the commands around the nodes are: the last one, and for which node it was run.
 #[derive(Default)]
-pub(super) struct Hooks(Option<((AroundNode, NodeName), Running)>);
+pub(super) struct LastHook(Option<((AroundNode, NodeName), Running)>);
 
 /// What people are told it is: of an address the host alone, since the rest may be secret.
 fn name_of(run: &Run) -> String {

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-pub(super) use self::sights::Sights;
+pub(super) use self::sights::Observations;
 use super::observer::Sight;
 use super::{ClusterHandle, Shared, Stop, Worker, asked, neighbours};
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -53,7 +53,7 @@ pub(super) struct Driver {
     state: State,
     reading: reading::Reading,
     reach: reach::Reach,
-    sights: Sights,
+    sights: Observations,
     intent: intent::Intent,
     ticket: ticket::Ticket,
     holding: holder::Holding,
@@ -63,7 +63,7 @@ pub(super) struct Driver {
     probes: probing::Probes,
     pardons: hold::Pardons,
     word: hooks::Word,
-    hooks: hooks::Hooks,
+    hooks: hooks::LastHook,
     heir: heir::Heir,
 }
 
@@ -99,7 +99,7 @@ impl Driver {
             state: State::default(),
             reading: Default::default(),
             reach: reach::Reach::since(began),
-            sights: Sights::default(),
+            sights: Observations::default(),
             intent: Default::default(),
             ticket: Default::default(),
             holding: Default::default(),

@@ -9,10 +9,10 @@ use uuid::Uuid;
 use super::Driver;
 use super::hold::{ends_a_turn, taken};
 use crate::domain::time::{Moment, lasting};
-use crate::domain::writes::Writes;
+use crate::domain::writes::ProbedWrites;
 use crate::ports::EventLog;
 use crate::probe::Probe;
-use crate::reports::Ears;
+use crate::reports::ReportListener;
 use crate::update::event::{Event, WritesProbed};
 use crate::update::probing::Probing;
 use crate::update::react::Next;
@@ -45,7 +45,7 @@ struct Own {
     name: String,
     began: Moment,
     probe: Probe,
-    ears: Ears,
+    ears: ReportListener,
 }
 
 impl Probes {
@@ -76,7 +76,7 @@ impl Probes {
         let news = std::iter::once((own.name.clone(), own.probe.news())).chain(own.ears.news());
         for (by, writes) in news.filter(|(_, writes)| !writes.is_empty()) {
             let limit_seconds = self.wish.as_ref().and_then(|wish| wish.max_write_gap).map(|gap| gap.as_secs_f64());
-            let none = || WritesProbed { by: by.clone(), writes: Writes::default(), limit_seconds };
+            let none = || WritesProbed { by: by.clone(), writes: ProbedWrites::default(), limit_seconds };
             let untold = self.untold.get_or_insert_with(none);
             if untold.writes.add(&writes) {
                 untold.by = by;
@@ -117,7 +117,7 @@ impl Driver {
         let life = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
         let since = self.probes.heard.or(self.state.accepted_at).unwrap_or_else(|| worker.clock.wall());
         let probe = Probe::start(cluster, worker.clock.clone(), &name, life);
-        let ears = Ears::open(worker.log.clone(), worker.clock.clone(), &self.cluster, since);
+        let ears = ReportListener::open(worker.log.clone(), worker.clock.clone(), &self.cluster, since);
         self.probes.own = Some(Own { name, began: now, probe, ears });
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::domain::capacity::{Place, Reservation, tag_of};
+use crate::domain::capacity::{Reservation, WantedPlace, tag_of};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
@@ -20,9 +20,9 @@ const SETTLES: Duration = Duration::from_secs(5);
 const FRESH: Duration = Duration::from_secs(4);
 
 /// A place that a fact asks for.
-struct Asked {
+struct AskedPlace {
     revision: Revision,
-    place: Place,
+    place: WantedPlace,
     /// Whether EC2 has shown its reservation, and whether that was cancelled.
     is_shown: bool,
     is_cancelled: bool,
@@ -33,7 +33,7 @@ struct Asked {
 }
 
 /// How it stands with a type.
-pub(super) enum Standing {
+pub(super) enum Availability {
     /// A place is free.
     Held,
     /// One may come, or is about to be taken.
@@ -51,7 +51,7 @@ pub(super) struct Reservations {
     pub node: Option<NodeName>,
     /// When that node was last to be taken, or stopped; `None` once its turn is over.
     pub wanted: Option<Moment>,
-    asked: Vec<Asked>,
+    asked: Vec<AskedPlace>,
     /// The last fact that announces that all is cancelled, how many there were, and when it was seen.
     pub release: Option<(Revision, u32, Moment)>,
     /// The last fact of this process that announces a call, and when it was first sent. A call is made once, or never.
@@ -70,9 +70,9 @@ impl Reservations {
         if let Event::CapacityRequested(e) = &**event {
             let tag = tag_of(update, recorded.revision);
             self.node = Some(e.node.clone());
-            self.asked.push(Asked {
+            self.asked.push(AskedPlace {
                 revision: recorded.revision,
-                place: Place::new(e.instance.clone(), e.instance_type.clone(), e.until, tag),
+                place: WantedPlace::new(e.instance.clone(), e.instance_type.clone(), e.until, tag),
                 is_shown: false,
                 is_cancelled: false,
                 until: recorded.seen.after(TAKE_OVER_QUIET + SHOWN_WITHIN),
@@ -96,7 +96,7 @@ impl Reservations {
     }
 
     /// The place whose call is to be made now.
-    pub fn take_place(&mut self, now: Moment) -> Option<Place> {
+    pub fn take_place(&mut self, now: Moment) -> Option<WantedPlace> {
         let (revision, sent) = self.announced?;
         let asked = self.asked.iter().find(|asked| asked.revision == revision)?;
         self.announced = None;
@@ -110,7 +110,7 @@ impl Reservations {
     }
 
     /// What came of a call: until when its reservation may still appear, or why there is none.
-    pub fn came_of(&mut self, place: &Place, until: Moment, refused: Option<(String, Moment)>) {
+    pub fn came_of(&mut self, place: &WantedPlace, until: Moment, refused: Option<(String, Moment)>) {
         for asked in self.asked.iter_mut().filter(|asked| asked.place == *place) {
             (asked.until, asked.refused) = (until, refused.clone());
         }
@@ -151,20 +151,20 @@ impl Reservations {
     }
 
     /// How it stands with a type for which `most` places may be reserved.
-    pub fn standing(&self, t: &InstanceType, most: u32, now: Moment) -> Standing {
+    pub fn standing(&self, t: &InstanceType, most: u32, now: Moment) -> Availability {
         if let Some(since) = self.free_since.get(t) {
-            return if now.since(*since) >= SETTLES { Standing::Held } else { Standing::Awaited };
+            return if now.since(*since) >= SETTLES { Availability::Held } else { Availability::Awaited };
         }
         let of_type = || self.asked.iter().filter(|asked| asked.place.instance_type == *t);
         if of_type().any(|asked| !asked.is_shown && asked.refused.is_none() && now < asked.until) {
-            return Standing::Awaited;
+            return Availability::Awaited;
         }
         match of_type().next_back().and_then(|asked| asked.refused.as_ref()) {
-            Some((why, again)) if now < *again => Standing::Lacking(why.clone()),
+            Some((why, again)) if now < *again => Availability::Lacking(why.clone()),
             Some(_) | None if self.places(t) >= most => {
-                Standing::Lacking(format!("instances that run take all {most} places that may be reserved"))
+                Availability::Lacking(format!("instances that run take all {most} places that may be reserved"))
             }
-            Some(_) | None => Standing::ToAsk,
+            Some(_) | None => Availability::ToAsk,
         }
     }
 
@@ -184,7 +184,7 @@ impl Reservations {
 
     /// Whether nothing is reserved any more, nor will be.
     pub fn are_gone(&self, now: Moment) -> bool {
-        let is_gone = |asked: &Asked| asked.is_cancelled || asked.refused.is_some() || now >= asked.until;
+        let is_gone = |asked: &AskedPlace| asked.is_cancelled || asked.refused.is_some() || now >= asked.until;
         self.fresh(now).is_some_and(<[Reservation]>::is_empty) && self.asked.iter().all(is_gone)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::earlier::Begun;
+use super::earlier::OurProcesses;
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
@@ -29,7 +29,7 @@ const SURVEY_EVERY: Duration = Duration::from_secs(2);
 
 /// What was seen, and the eyes that see it.
 #[derive(Default)]
-pub(crate) struct Sights {
+pub(crate) struct Observations {
     eyes: Option<Observer>,
     pub watch: ClusterWatch,
     pub instances: BTreeMap<InstanceId, InstanceSeen>,
@@ -37,7 +37,7 @@ pub(crate) struct Sights {
     /// The instance that this worker runs on, if it is one of the cluster's.
     pub own_instance: Option<InstanceId>,
     /// The processes with which nodes came back from their turns: by this update's doing they are young.
-    begun: Begun,
+    begun: OurProcesses,
     /// The same of earlier updates, once that was looked up.
     pub earlier: Option<BTreeSet<ProcessId>>,
     /// The disks on which nodes had their databases before their stops.
@@ -48,7 +48,7 @@ pub(crate) struct Sights {
     asking: JoinSet<Survey>,
 }
 
-impl Sights {
+impl Observations {
     /// Looks at these from now on.
     pub fn open_eyes(
         &mut self,

@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_worker::{Commands, Done, Job, Terms, unknown_command};
+use esdb_rollout_worker::{Commands, Job, RunResult, Terms, unknown_command};
 use tokio::time::sleep;
 
 use super::ports::Wired;
@@ -21,7 +21,7 @@ impl Commands for Wired {
         if run.command == UPGRADE { Ok(Terms::new(LIMIT, true)) } else { Err(unknown_command(run, &[UPGRADE])) }
     }
 
-    async fn run(&self, job: Job) -> Done {
+    async fn run(&self, job: Job) -> RunResult {
         self.may_die("before a command").await;
         let (me, call) = (self.life.incarnation, Call::RebootInstance { instance: job.instance.clone() });
         // It may take the node out of service, so the rules are those of a stop.
@@ -40,6 +40,6 @@ impl Commands for Wired {
         });
         self.may_die("while a command runs").await;
         runs.await.expect("it does not panic");
-        self.back(Done::default()).await
+        self.back(RunResult::default()).await
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::capacity::{Place, Reservation};
+use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
@@ -995,7 +995,7 @@ impl Fleet for Wired {
         }
     }
 
-    async fn reserve(&self, place: &Place) -> Result<Done, FleetError> {
+    async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         let (fleet, place) = (self.fleet.clone(), place.clone());
         let what = format!("reserve a place for {} as {}", place.instance, place.instance_type);
         self.capacity_call(what, || async move { fleet.reserve(&place).await }).await

@@ -10,7 +10,7 @@ use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, ProcessId, Revision, UpdateId};
-use esdb_rollout_core::domain::inspection::{Inspection, ScheduledEvent, Unanswered, Verb, Volume};
+use esdb_rollout_core::domain::inspection::{IamAction, Inspection, ScheduledEvent, Unanswered, Volume};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, Instance, InstanceDetails, TypeDetails, TypeInfo};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Fleet, FleetError, NodeError, Wanted};
@@ -1056,7 +1056,7 @@ async fn what_ec2_leaves_unanswered_is_asked_again_and_then_unknown_and_whatever
         }
         i.events = Some(Err(error("DescribeInstanceStatus")));
         i.volumes = Some(Err(error("DescribeVolumes")));
-        i.rights.insert(Verb::Stop, error("StopInstances").into());
+        i.rights.insert(IamAction::Stop, error("StopInstances").into());
     }
     type Say = fn(u32, &mut Inspection);
     let table: [(Say, &[&str], &str); 4] = [
@@ -1075,12 +1075,12 @@ async fn what_ec2_leaves_unanswered_is_asked_again_and_then_unknown_and_whatever
             "completed",
         ),
         (
-            |_, i| _ = i.rights.insert(Verb::Stop, error("StopInstances", "AccessDenied").into()),
+            |_, i| _ = i.rights.insert(IamAction::Stop, error("StopInstances", "AccessDenied").into()),
             &["stopDenied"],
             "rejected",
         ),
         (
-            |_, i| _ = i.rights.insert(Verb::Start, error("StartInstances", "ExpiredToken").into()),
+            |_, i| _ = i.rights.insert(IamAction::Start, error("StartInstances", "ExpiredToken").into()),
             &["startDenied"],
             "rejected",
         ),

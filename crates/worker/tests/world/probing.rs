@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Revision;
-use esdb_rollout_core::domain::writes::Writes;
+use esdb_rollout_core::domain::writes::ProbedWrites;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{Event, RetryRequested, WritesProbed};
 use esdb_rollout_core::update::probing::Probing;
@@ -48,7 +48,7 @@ async fn a_healthy_cluster_passes_and_each_node_says_what_it_cost() {
     assert_eq!((truth.check(), outline(&history).matches("UpdateParked").count()), (vec![1; 4], 0), "{shown}");
     let probed = probed(&history);
     assert_eq!(probed.len(), 4, "{shown}");
-    let mut all = Writes::default();
+    let mut all = ProbedWrites::default();
     probed.iter().for_each(|probed| _ = all.add(&probed.writes));
     assert!(all.acknowledged > 100 && all.longest_gap_seconds < 5.0, "{all:?}");
     assert_eq!((all.missing, all.doubled), (0, 0), "{all:?}");
@@ -81,7 +81,7 @@ async fn writes_that_stop_while_every_node_is_healthy_hold_the_next_node_until_a
 
 /// What a probe elsewhere says.
 async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
-    let mut writes = Writes::default();
+    let mut writes = ProbedWrites::default();
     (writes.acknowledged, writes.longest_gap_seconds) = (50, gap);
     let event = NewEvent {
         id: Uuid::from_u128(0x9e00 + u128::from(revision)),

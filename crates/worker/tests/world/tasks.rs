@@ -13,7 +13,9 @@ use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::{Run, Task};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_worker::{AroundNode, Commands, Done, Job, StartPoint, Stop, Terms, WorkerError, unknown_command};
+use esdb_rollout_worker::{
+    AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, unknown_command,
+};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -53,14 +55,14 @@ impl Commands for Played {
         self.around[at].map(Run::of)
     }
 
-    async fn run(&self, job: Job) -> Done {
+    async fn run(&self, job: Job) -> RunResult {
         self.jobs.lock().unwrap().push(job.clone());
         tokio::time::sleep(Duration::from_secs(60)).await;
         if job.run.command == "upgrade" {
             self.world.with(|w| w.reboot_instance(&job.instance)).unwrap();
         }
         let failed = (job.run.command == "fails").then(|| "exit code 3".to_owned());
-        Done::new(failed, vec!["first".into(), "the disk is full".into()])
+        RunResult::new(failed, vec!["first".into(), "the disk is full".into()])
     }
 }
 

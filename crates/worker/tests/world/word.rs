@@ -10,7 +10,7 @@ use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, lines, outline, request, world};
-use esdb_rollout_worker::{AroundNode, Commands, Done, Job, StartPoint, Stop, Terms, unknown_command};
+use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, unknown_command};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -36,8 +36,8 @@ impl Commands for Alarm {
         (when == AroundNode::WhileOut).then(|| Run::of("alarm"))
     }
 
-    async fn run(&self, _: Job) -> Done {
-        Done::new(self.0.load(Ordering::SeqCst).then(|| "exit code 1".to_owned()), vec!["it rings".into()])
+    async fn run(&self, _: Job) -> RunResult {
+        RunResult::new(self.0.load(Ordering::SeqCst).then(|| "exit code 1".to_owned()), vec!["it rings".into()])
     }
 }
 

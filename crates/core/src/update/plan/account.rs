@@ -1,40 +1,40 @@
 //! Rights and quotas of the account.
 
-use super::check::{Scene, Verdict, to_be_done, untold};
+use super::check::{CheckInput, CheckVerdict, to_be_done, untold};
 use crate::domain::ids::InstanceType;
-use crate::domain::inspection::{Right, Verb};
+use crate::domain::inspection::{IamAction, Right};
 use crate::domain::words::count;
 use crate::update::event::OnSilentNode;
 
-pub(super) fn right(scene: &Scene<'_>, verb: Verb) -> Verdict {
+pub(super) fn right(scene: &CheckInput<'_>, verb: IamAction) -> CheckVerdict {
     if scene.survey.members.iter().all(|(node, m)| !to_be_done(scene.request, node, &m.instance)) {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
     match scene.survey.inspection.rights.get(&verb) {
-        None => Verdict::Unknown(format!("{verb} was not tried")),
-        Some(Right::Allowed) => Verdict::Passed(format!("a dry run of {verb} is allowed")),
-        Some(Right::Denied(why)) => Verdict::Failed(why.clone()),
+        None => CheckVerdict::Unknown(format!("{verb} was not tried")),
+        Some(Right::Allowed) => CheckVerdict::Passed(format!("a dry run of {verb} is allowed")),
+        Some(Right::Denied(why)) => CheckVerdict::Failed(why.clone()),
         Some(Right::Unknown(error)) => scene.unanswered(error),
     }
 }
 
-pub(super) fn modify_denied(scene: &Scene<'_>) -> Verdict {
+pub(super) fn modify_denied(scene: &CheckInput<'_>) -> CheckVerdict {
     let changes = scene.members.iter().any(|m| scene.order.contains(&m.node) && m.old_type != m.new_type);
-    if changes { right(scene, Verb::Modify) } else { Verdict::NotApplicable }
+    if changes { right(scene, IamAction::Modify) } else { CheckVerdict::NotApplicable }
 }
 
-pub(super) fn reboot_denied(scene: &Scene<'_>) -> Verdict {
+pub(super) fn reboot_denied(scene: &CheckInput<'_>) -> CheckVerdict {
     match scene.request.on_silent_node {
-        Some(OnSilentNode::Reboot) => right(scene, Verb::Reboot),
-        Some(OnSilentNode::Hold) | None => Verdict::NotApplicable,
+        Some(OnSilentNode::Reboot) => right(scene, IamAction::Reboot),
+        Some(OnSilentNode::Hold) | None => CheckVerdict::NotApplicable,
     }
 }
 
-pub(super) fn tag_denied(scene: &Scene<'_>) -> Verdict {
+pub(super) fn tag_denied(scene: &CheckInput<'_>) -> CheckVerdict {
     if !scene.observed.policy.fence {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
-    Verdict::worst([right(scene, Verb::Tag), right(scene, Verb::Untag)])
+    CheckVerdict::worst([right(scene, IamAction::Tag), right(scene, IamAction::Untag)])
 }
 
 /// The quota of running on-demand instances against which a type counts, by the letters of its family: most share one, G and VT share one,
@@ -50,7 +50,7 @@ fn quota(t: &InstanceType) -> &str {
 }
 
 /// The quota itself is a matter of another service than EC2; what it must leave room for can be said.
-pub(super) fn vcpu_quota(scene: &Scene<'_>) -> Verdict {
+pub(super) fn vcpu_quota(scene: &CheckInput<'_>) -> CheckVerdict {
     let mut more: u64 = 0;
     for node in scene.order.iter().filter_map(|n| scene.planned(n)) {
         let Some(member) = scene.survey.members.get(&node.node) else { continue };
@@ -61,7 +61,7 @@ pub(super) fn vcpu_quota(scene: &Scene<'_>) -> Verdict {
         for info in others.filter_map(|t| scene.survey.types.get(t).and_then(Option::as_ref)) {
             let wanted = &info.instance_type;
             if quota(wanted) != quota(&node.old_type) {
-                return Verdict::Unknown(format!(
+                return CheckVerdict::Unknown(format!(
                     "{wanted} counts against another quota than {}, and the quota cannot be asked of EC2",
                     node.old_type
                 ));
@@ -74,9 +74,9 @@ pub(super) fn vcpu_quota(scene: &Scene<'_>) -> Verdict {
         more += most;
     }
     if more == 0 {
-        Verdict::Passed("no more vCPUs than now, of the same quota".into())
+        CheckVerdict::Passed("no more vCPUs than now, of the same quota".into())
     } else {
         let vcpus = count(usize::try_from(more).unwrap_or(usize::MAX), "vCPU");
-        Verdict::Unknown(format!("up to {vcpus} more than now, and the quota cannot be asked of EC2"))
+        CheckVerdict::Unknown(format!("up to {vcpus} more than now, and the quota cannot be asked of EC2"))
     }
 }

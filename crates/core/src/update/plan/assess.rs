@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, reason};
-use super::check::{Check, Find, OneNode, Scene, Verdict, chosen, to_be_done};
+use super::check::{Check, CheckInput, CheckVerdict, Find, OneNode, chosen, to_be_done};
 use super::digest::digest;
 use super::outlook::exposure;
 use super::remedy;
@@ -28,7 +28,7 @@ pub enum Planning {
 
 /// One step, as far as it can be foretold.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Step {
+pub struct ForetoldStep {
     pub node: NodeName,
     pub elections: u32,
     /// Predicted time out of service, seconds; absent where nothing is known to predict it from.
@@ -46,7 +46,7 @@ pub struct Assessment {
     pub missing: Vec<String>,
     /// The plan, as far as members have been seen.
     pub plan: Option<UpdatePlanned>,
-    pub steps: Vec<Step>,
+    pub steps: Vec<ForetoldStep>,
     /// Canonical id of the cluster.
     pub cluster_id: String,
 }
@@ -113,7 +113,7 @@ pub fn assess(
     let mut cluster: Vec<String> = scene.members.iter().map(|m| m.address.to_string()).collect();
     cluster.sort();
     let steps = steps(&scene);
-    let Scene { members, order, .. } = scene;
+    let CheckInput { members, order, .. } = scene;
     let plan = survey.voters.filter(|_| !members.is_empty()).map(|voters| UpdatePlanned {
         voters,
         members,
@@ -146,16 +146,16 @@ fn scene<'a>(
     since: Moment,
     now: Moment,
     missing: &mut Vec<String>,
-) -> Scene<'a> {
+) -> CheckInput<'a> {
     let members = members(request, survey, observed, now, missing);
     let order = order(request, &members);
-    Scene { request, survey, observed, now, since, voters: survey.voters, members, order }
+    CheckInput { request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 
 /// Makes these checks. What the survey found against the update need not be looked for again.
 fn make(
     these: fn(&Check) -> bool,
-    scene: &Scene<'_>,
+    scene: &CheckInput<'_>,
     waivers: &[Waiver],
     missing: &mut Vec<String>,
 ) -> Vec<PlannedCheck> {
@@ -163,7 +163,7 @@ fn make(
     let mut checks: Vec<PlannedCheck> =
         surveyed.iter().filter(|r| catalogue::find(&r.code).is_none_or(these)).map(refused).collect();
     for check in CATALOGUE.iter().filter(|c| these(c) && !surveyed.iter().any(|r| r.code == c.code)) {
-        look(check, scene, &mut checks, missing);
+        make_check(check, scene, &mut checks, missing);
     }
     checks.iter_mut().for_each(|check| waive(check, waivers, scene.observed.wall));
     // Several checks miss the same.
@@ -242,14 +242,14 @@ fn order(request: &UpdateRequested, members: &[PlannedMember]) -> Vec<NodeName> 
     order.into_iter().map(|m| m.node.clone()).collect()
 }
 
-fn steps(scene: &Scene<'_>) -> Vec<Step> {
+fn steps(scene: &CheckInput<'_>) -> Vec<ForetoldStep> {
     let predicted = exposure(scene.survey, &scene.order);
     let step = |node: &NodeName| {
         let planned = scene.planned(node)?;
         let instance = &scene.survey.members.get(node)?.instance;
         let already = scene.request.strategy.change(scene.request, node, instance, &planned.old_type).already;
         let leads = planned.role == Role::Leader && scene.voters.is_some_and(|v| v.0 > 1);
-        Some(Step {
+        Some(ForetoldStep {
             node: node.clone(),
             elections: u32::from(leads && already.is_none()),
             out_of_service: if already.is_some() { Some(0.0) } else { predicted.get(node).copied() },
@@ -259,7 +259,7 @@ fn steps(scene: &Scene<'_>) -> Vec<Step> {
     scene.order.iter().filter_map(step).collect()
 }
 
-fn request_checks(scene: &Scene<'_>) -> Vec<PlannedCheck> {
+fn request_checks(scene: &CheckInput<'_>) -> Vec<PlannedCheck> {
     let resumed = || scene.request.resumes.iter().flatten();
     let left_lowered = resumed().filter(|r| r.done).filter_map(|r| {
         let (now, was) = (scene.planned(&r.node)?.priority, r.original_priority?);
@@ -315,11 +315,11 @@ fn waive(check: &mut PlannedCheck, waivers: &[Waiver], wall: jiff::Timestamp) {
 }
 
 /// Makes one check, of the cluster or of each node.
-fn look(check: &Check, scene: &Scene<'_>, into: &mut Vec<PlannedCheck>, missing: &mut Vec<String>) {
-    let found: Vec<(Option<&NodeName>, Verdict)> = match check.find {
+fn make_check(check: &Check, scene: &CheckInput<'_>, into: &mut Vec<PlannedCheck>, missing: &mut Vec<String>) {
+    let found: Vec<(Option<&NodeName>, CheckVerdict)> = match check.find {
         Find::Elsewhere => return,
         Find::Survey if scene.survey.members.is_empty() => return,
-        Find::Survey => vec![(None, Verdict::Passed(check.holds.into()))],
+        Find::Survey => vec![(None, CheckVerdict::Passed(check.holds.into()))],
         Find::Cluster(find) => vec![(None, find(scene))],
         Find::Member(find) => each_node(scene, find, |_| true),
         Find::Node(find) => each_node(scene, find, |n| n.to_be_done),
@@ -328,18 +328,18 @@ fn look(check: &Check, scene: &Scene<'_>, into: &mut Vec<PlannedCheck>, missing:
     let mut passed: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
     for (node, verdict) in found {
         let (outcome, severity, text) = match verdict {
-            Verdict::NotApplicable => continue,
-            Verdict::Pending(what) => {
+            CheckVerdict::NotApplicable => continue,
+            CheckVerdict::Pending(what) => {
                 missing.push(what);
                 continue;
             }
-            Verdict::Passed(text) => {
+            CheckVerdict::Passed(text) => {
                 passed.entry(text).or_default().extend(node);
                 continue;
             }
-            Verdict::Unknown(text) => (CheckOutcome::Unknown, check.severity.max(Severity::Warn), text),
-            Verdict::Warned(text) => (CheckOutcome::Failed, check.severity.max(Severity::Warn), text),
-            Verdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
+            CheckVerdict::Unknown(text) => (CheckOutcome::Unknown, check.severity.max(Severity::Warn), text),
+            CheckVerdict::Warned(text) => (CheckOutcome::Failed, check.severity.max(Severity::Warn), text),
+            CheckVerdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
         };
         into.push(PlannedCheck {
             code: check.code.into(),
@@ -373,10 +373,10 @@ fn told(passed: &BTreeMap<String, Vec<&NodeName>>) -> String {
 }
 
 fn each_node<'a>(
-    scene: &'a Scene<'_>,
-    find: fn(&Scene<'_>, &OneNode<'_>) -> Verdict,
+    scene: &'a CheckInput<'_>,
+    find: fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict,
     keep: impl Fn(&OneNode<'_>) -> bool,
-) -> Vec<(Option<&'a NodeName>, Verdict)> {
+) -> Vec<(Option<&'a NodeName>, CheckVerdict)> {
     let nodes = scene.survey.members.iter().map(|(name, member)| {
         let instance = &member.instance;
         let change = scene.request.strategy.change(scene.request, name, instance, &instance.instance_type);

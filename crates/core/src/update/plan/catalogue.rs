@@ -3,7 +3,7 @@
 use super::check::Find::{self, Changed, Cluster, Elsewhere, Member, Node, Survey};
 use super::check::{Check, Theme};
 use super::{account, cluster, instance, mapping, outlook, types};
-use crate::domain::inspection::Verb;
+use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
 
@@ -200,9 +200,9 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Account, "ec2Denied", Refuse, A, Survey, ["instances and types can be described",
         "credentials that may describe, stop, modify and start the cluster's instances",
         "give the worker a profile, a role or environment credentials for this cluster, and ask again"]),
-    check(Theme::Account, "stopDenied", Refuse, A, Cluster(|scene| account::right(scene, Verb::Stop)), ["instances may be stopped",
+    check(Theme::Account, "stopDenied", Refuse, A, Cluster(|scene| account::right(scene, IamAction::Stop)), ["instances may be stopped",
         "the right to ec2:StopInstances", IAM]),
-    check(Theme::Account, "startDenied", Refuse, A, Cluster(|scene| account::right(scene, Verb::Start)), ["instances may be started",
+    check(Theme::Account, "startDenied", Refuse, A, Cluster(|scene| account::right(scene, IamAction::Start)), ["instances may be started",
         "the right to ec2:StartInstances", IAM]),
     check(Theme::Account, "modifyDenied", Refuse, A, Cluster(account::modify_denied), ["types may be changed",
         "the right to ec2:ModifyInstanceAttribute", IAM]),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::inspection::{Answer, Unanswered, Volume};
+use crate::domain::inspection::{Ec2Answer, Unanswered, Volume};
 use crate::domain::instance::{Instance, InstanceState, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
@@ -48,7 +48,7 @@ impl fmt::Display for Theme {
 
 /// What came of looking.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum CheckVerdict {
     /// Not to be asked here.
     NotApplicable,
     /// As wanted.
@@ -63,39 +63,39 @@ pub enum Verdict {
     Pending(String),
 }
 
-impl Verdict {
+impl CheckVerdict {
     /// Failed if so, else passed.
     pub(super) fn failed_if(bad: bool, found: impl Into<String>) -> Self {
-        if bad { Verdict::Failed(found.into()) } else { Verdict::Passed(found.into()) }
+        if bad { CheckVerdict::Failed(found.into()) } else { CheckVerdict::Passed(found.into()) }
     }
 
     /// Failed for what was found, if anything was.
     pub(super) fn unless(found: Option<String>, passed: &str) -> Self {
-        found.map_or_else(|| Verdict::Passed(passed.to_owned()), Verdict::Failed)
+        found.map_or_else(|| CheckVerdict::Passed(passed.to_owned()), CheckVerdict::Failed)
     }
 
     /// The worst of several; what is said alike is said once.
-    pub(super) fn worst(all: impl IntoIterator<Item = Verdict>) -> Verdict {
-        all.into_iter().max().unwrap_or(Verdict::NotApplicable)
+    pub(super) fn worst(all: impl IntoIterator<Item = CheckVerdict>) -> CheckVerdict {
+        all.into_iter().max().unwrap_or(CheckVerdict::NotApplicable)
     }
 }
 
 /// It could not be told, since EC2 leaves it out.
-pub(super) fn untold(what: String) -> Verdict {
-    Verdict::Unknown(format!("EC2 does not say {what}"))
+pub(super) fn untold(what: String) -> CheckVerdict {
+    CheckVerdict::Unknown(format!("EC2 does not say {what}"))
 }
 
 /// Who looks.
 #[derive(Clone, Copy)]
 pub(super) enum Find {
     /// At the cluster as a whole.
-    Cluster(fn(&Scene<'_>) -> Verdict),
+    Cluster(fn(&CheckInput<'_>) -> CheckVerdict),
     /// At each node that something will be done to ([`to_be_done`]).
-    Node(fn(&Scene<'_>, &OneNode<'_>) -> Verdict),
+    Node(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
     /// At each of those that may get another type.
-    Changed(fn(&Scene<'_>, &OneNode<'_>) -> Verdict),
+    Changed(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
     /// At every member.
-    Member(fn(&Scene<'_>, &OneNode<'_>) -> Verdict),
+    Member(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
     /// The survey, which found a reason or else that it holds.
     Survey,
     /// Whoever handles the request: where a plan is made, it has passed, and need not be mentioned.
@@ -128,7 +128,7 @@ impl fmt::Debug for Check {
 }
 
 /// Everything a check may look at.
-pub(super) struct Scene<'a> {
+pub(super) struct CheckInput<'a> {
     pub request: &'a UpdateRequested,
     pub survey: &'a Survey,
     pub observed: &'a Observed<'a>,
@@ -142,7 +142,7 @@ pub(super) struct Scene<'a> {
     pub order: Vec<NodeName>,
 }
 
-impl Scene<'_> {
+impl CheckInput<'_> {
     pub fn planned(&self, node: &NodeName) -> Option<&PlannedMember> {
         self.members.iter().find(|m| &m.node == node)
     }
@@ -158,30 +158,35 @@ impl Scene<'_> {
     }
 
     /// What is not healthy yet: worth another look for a while, and then what the check makes of it.
-    pub fn unless_patient(&self, found: String, verdict: fn(String) -> Verdict) -> Verdict {
-        if self.is_patient() { Verdict::Pending(found) } else { verdict(found) }
+    pub fn unless_patient(&self, found: String, verdict: fn(String) -> CheckVerdict) -> CheckVerdict {
+        if self.is_patient() { CheckVerdict::Pending(found) } else { verdict(found) }
     }
 
     /// What EC2 left unanswered: worth asking again for as long as a survey may take, and then unknown.
-    pub fn unanswered(&self, error: &Unanswered) -> Verdict {
+    pub fn unanswered(&self, error: &Unanswered) -> CheckVerdict {
         if error.may_pass() && self.now.since(self.since) <= SURVEY_TIMEOUT {
-            Verdict::Pending(error.why.clone())
+            CheckVerdict::Pending(error.why.clone())
         } else {
-            Verdict::Unknown(error.why.clone())
+            CheckVerdict::Unknown(error.why.clone())
         }
     }
 
     /// Judges an answer of EC2. `who` was asked about, or was not: `i-0abc was`.
-    pub fn answered<T>(&self, answer: Option<&Answer<T>>, who: &str, judge: impl FnOnce(&T) -> Verdict) -> Verdict {
+    pub fn answered<T>(
+        &self,
+        answer: Option<&Ec2Answer<T>>,
+        who: &str,
+        judge: impl FnOnce(&T) -> CheckVerdict,
+    ) -> CheckVerdict {
         match answer {
-            None => Verdict::Unknown(format!("{who} not asked about")),
+            None => CheckVerdict::Unknown(format!("{who} not asked about")),
             Some(Err(error)) => self.unanswered(error),
             Some(Ok(said)) => judge(said),
         }
     }
 
     /// Judges the volumes of a node.
-    pub fn volumes_of(&self, node: &OneNode<'_>, judge: impl FnOnce(&[&Volume]) -> Verdict) -> Verdict {
+    pub fn volumes_of(&self, node: &OneNode<'_>, judge: impl FnOnce(&[&Volume]) -> CheckVerdict) -> CheckVerdict {
         self.answered(self.survey.inspection.volumes.as_ref(), &format!("the volumes of {} were", node.name), |all| {
             judge(&all.iter().filter(|v| v.instance == node.instance.id).collect::<Vec<_>>())
         })
@@ -230,8 +235,8 @@ impl fmt::Display for OneNode<'_> {
 
 impl OneNode<'_> {
     /// Judges each type it may be started with that EC2 knows, beside the one it has.
-    pub fn each_type(&self, scene: &Scene<'_>, judge: impl Fn(&TypeInfo) -> Verdict) -> Verdict {
+    pub fn each_type(&self, scene: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> CheckVerdict) -> CheckVerdict {
         let known = self.new_types.iter().filter_map(|t| scene.survey.types.get(t).and_then(Option::as_ref));
-        Verdict::worst(known.map(judge))
+        CheckVerdict::worst(known.map(judge))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::check::{OneNode, Scene, Verdict};
+use super::check::{CheckInput, CheckVerdict, OneNode};
 use crate::domain::agreement::{self, Agreement};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::disk::{Disk, gigabytes};
@@ -22,7 +22,7 @@ enum Health {
     Down(String),
 }
 
-fn health(scene: &Scene<'_>, node: &NodeName) -> Health {
+fn health(scene: &CheckInput<'_>, node: &NodeName) -> Health {
     let Some(track) = scene.observed.watch.node(node) else {
         return Health::Unseen(format!("{node} has not been asked"));
     };
@@ -49,32 +49,32 @@ fn health(scene: &Scene<'_>, node: &NodeName) -> Health {
 }
 
 /// Whether a member is down for others as well, and not just out of this worker's reach.
-pub(super) fn is_down_for_all(scene: &Scene<'_>, node: &NodeName) -> bool {
+pub(super) fn is_down_for_all(scene: &CheckInput<'_>, node: &NodeName) -> bool {
     let address = scene.planned(node).map(|m| &m.address);
     let views = || scene.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(scene.now));
     let mut said = views().filter_map(|view| view.member(address?)).peekable();
     matches!(health(scene, node), Health::Down(_)) && said.peek().is_some() && said.all(|entry| !entry.is_alive)
 }
 
-pub(super) fn member_down(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn member_down(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match health(scene, node.name) {
-        Health::Ready | Health::NotLevel(_) => Verdict::Passed("it answers".into()),
+        Health::Ready | Health::NotLevel(_) => CheckVerdict::Passed("it answers".into()),
         // The members must be seen for there to be a plan at all.
-        Health::Unseen(why) => Verdict::Pending(why),
-        Health::Down(why) => Verdict::Failed(why),
+        Health::Unseen(why) => CheckVerdict::Pending(why),
+        Health::Down(why) => CheckVerdict::Failed(why),
     }
 }
 
-pub(super) fn not_caught_up(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn not_caught_up(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match health(scene, node.name) {
-        Health::Ready => Verdict::Passed("level with the leader".into()),
-        Health::Unseen(why) => scene.unless_patient(why, Verdict::Unknown),
-        Health::NotLevel(why) => scene.unless_patient(why, Verdict::Failed),
-        Health::Down(_) => Verdict::NotApplicable,
+        Health::Ready => CheckVerdict::Passed("level with the leader".into()),
+        Health::Unseen(why) => scene.unless_patient(why, CheckVerdict::Unknown),
+        Health::NotLevel(why) => scene.unless_patient(why, CheckVerdict::Failed),
+        Health::Down(_) => CheckVerdict::NotApplicable,
     }
 }
 
-pub(super) fn leader_not_agreed(scene: &Scene<'_>) -> Verdict {
+pub(super) fn leader_not_agreed(scene: &CheckInput<'_>) -> CheckVerdict {
     let expected: BTreeSet<NodeName> = scene.survey.members.keys().cloned().collect();
     // A voter that has yet to fetch what the leader holds has no say in who leads, as one that is down.
     let fetches = |n: &NodeName| scene.observed.watch.node(n).is_some_and(|t| t.fetches(scene.now));
@@ -88,147 +88,152 @@ pub(super) fn leader_not_agreed(scene: &Scene<'_>) -> Verdict {
         down.iter().copied().filter(|n| is_taken_first(n) || !(is_replica(n) || only_replicas)).cloned().collect();
     let sole_voter_down = scene.voters.is_some_and(|v| v.0 == 1) && scene.voting().any(|m| excepted.contains(&m.node));
     if expected.is_empty() || sole_voter_down {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
     let agreement = agreement::judge(scene.observed.watch, &expected, &excepted, scene.now);
     match &agreement {
-        Agreement::Yes { node, .. } => Verdict::Passed(format!("every node names {node}")),
+        Agreement::Yes { node, .. } => CheckVerdict::Passed(format!("every node names {node}")),
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
             let doubts: Vec<String> = doubts.iter().map(ToString::to_string).collect();
             // Whoever is left out may have been all that could lead.
             let found = if doubts.is_empty() { "nobody leads".to_owned() } else { doubts.join(", ") };
-            scene.unless_patient(found, Verdict::Failed)
+            scene.unless_patient(found, CheckVerdict::Failed)
         }
     }
 }
 
 /// Before a voter is stopped every other must be up and level. One that is not is taken first, if it is to be taken at all.
-pub(super) fn quorum_margin(scene: &Scene<'_>) -> Verdict {
+pub(super) fn quorum_margin(scene: &CheckInput<'_>) -> CheckVerdict {
     let voting: Vec<&NodeName> = scene.voting().map(|m| &m.node).collect();
     if !voting.iter().any(|n| scene.order.contains(*n)) {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
     let mut not_ready = Vec::new();
     for node in &voting {
         match health(scene, node) {
             Health::Ready => {}
-            Health::Unseen(why) | Health::NotLevel(why) if scene.is_patient() => return Verdict::Pending(why),
+            Health::Unseen(why) | Health::NotLevel(why) if scene.is_patient() => return CheckVerdict::Pending(why),
             Health::Unseen(why) | Health::NotLevel(why) | Health::Down(why) => not_ready.push((*node, why)),
         }
     }
     let others = voting.len().saturating_sub(1);
     match not_ready.as_slice() {
-        [] => Verdict::Passed(format!(
+        [] => CheckVerdict::Passed(format!(
             "{} up and level: {others} stay while one is stopped",
             count(voting.len(), "voter")
         )),
         [(node, _)] if scene.order.contains(node) => {
             let verb = if others == 1 { "is" } else { "are" };
-            Verdict::Passed(format!("{node} is taken first; the other {} {verb} up and level", count(others, "voter")))
+            CheckVerdict::Passed(format!(
+                "{node} is taken first; the other {} {verb} up and level",
+                count(others, "voter")
+            ))
         }
         [(_, why)] => {
-            Verdict::Failed(format!("{why}, and is not among the nodes to be done: no other voter can be stopped"))
+            CheckVerdict::Failed(format!("{why}, and is not among the nodes to be done: no other voter can be stopped"))
         }
         several => {
             let texts: Vec<&str> = several.iter().map(|(_, why)| why.as_str()).collect();
-            Verdict::Failed(texts.join(", "))
+            CheckVerdict::Failed(texts.join(", "))
         }
     }
 }
 
-pub(super) fn voters_differ(scene: &Scene<'_>) -> Verdict {
-    let Some(voters) = scene.voters else { return Verdict::NotApplicable };
+pub(super) fn voters_differ(scene: &CheckInput<'_>) -> CheckVerdict {
+    let Some(voters) = scene.voters else { return CheckVerdict::NotApplicable };
     if scene.members.len() < scene.survey.members.len() || scene.members.is_empty() {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
     let voting = scene.voting().count();
-    Verdict::failed_if(voting != voters.0 as usize, format!("{voting} voting members, {} configured", voters.0))
+    CheckVerdict::failed_if(voting != voters.0 as usize, format!("{voting} voting members, {} configured", voters.0))
 }
 
-pub(super) fn too_few_voters(scene: &Scene<'_>) -> Verdict {
-    let Some(voters) = scene.voters else { return Verdict::NotApplicable };
+pub(super) fn too_few_voters(scene: &CheckInput<'_>) -> CheckVerdict {
+    let Some(voters) = scene.voters else { return CheckVerdict::NotApplicable };
     let found = format!("{} voters", voters.0);
     match (voters.0 < 3, scene.request.accept_downtime) {
-        (false, _) => Verdict::Passed(found),
-        (true, Some(true)) => Verdict::Warned(format!("{found}; the downtime is accepted by the request")),
-        (true, Some(false) | None) => Verdict::Failed(found),
+        (false, _) => CheckVerdict::Passed(found),
+        (true, Some(true)) => CheckVerdict::Warned(format!("{found}; the downtime is accepted by the request")),
+        (true, Some(false) | None) => CheckVerdict::Failed(found),
     }
 }
 
-pub(super) fn even_voters(scene: &Scene<'_>) -> Verdict {
-    let Some(voters) = scene.voters else { return Verdict::NotApplicable };
-    Verdict::failed_if(voters.0.is_multiple_of(2), format!("{} voters", voters.0))
+pub(super) fn even_voters(scene: &CheckInput<'_>) -> CheckVerdict {
+    let Some(voters) = scene.voters else { return CheckVerdict::NotApplicable };
+    CheckVerdict::failed_if(voters.0.is_multiple_of(2), format!("{} voters", voters.0))
 }
 
-pub(super) fn unknown_member(scene: &Scene<'_>) -> Verdict {
+pub(super) fn unknown_member(scene: &CheckInput<'_>) -> CheckVerdict {
     let expected: BTreeSet<_> = scene.survey.members.values().map(|m| &m.address).collect();
     if let Some((name, address)) = scene.observed.watch.stranger(&expected, scene.now) {
-        return Verdict::Failed(format!("{name} sees a living member {address} that was not found before"));
+        return CheckVerdict::Failed(format!("{name} sees a living member {address} that was not found before"));
     }
-    Verdict::Passed(format!("{}, no other seen", count(expected.len(), "member")))
+    CheckVerdict::Passed(format!("{}, no other seen", count(expected.len(), "member")))
 }
 
-pub(super) fn missing_member(scene: &Scene<'_>) -> Verdict {
+pub(super) fn missing_member(scene: &CheckInput<'_>) -> CheckVerdict {
     if scene.survey.members.is_empty() {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
     match scene.survey.absent.as_slice() {
-        [] => Verdict::Passed("every configured seed and node is a member".into()),
-        absent => Verdict::Failed(absent.join("; ")),
+        [] => CheckVerdict::Passed("every configured seed and node is a member".into()),
+        absent => CheckVerdict::Failed(absent.join("; ")),
     }
 }
 
-pub(super) fn mixed_versions(scene: &Scene<'_>) -> Verdict {
+pub(super) fn mixed_versions(scene: &CheckInput<'_>) -> CheckVerdict {
     let mut versions: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
     for m in &scene.members {
         versions.entry(m.version.as_deref()).or_default().push(m.node.as_str());
     }
     let mut told = versions.keys();
     match (told.next(), told.next()) {
-        (None, _) => Verdict::NotApplicable,
-        (Some(Some(version)), None) => Verdict::Passed((*version).to_owned()),
-        (Some(None), None) => Verdict::Unknown("the nodes' gossip does not tell their version (before 23.10)".into()),
+        (None, _) => CheckVerdict::NotApplicable,
+        (Some(Some(version)), None) => CheckVerdict::Passed((*version).to_owned()),
+        (Some(None), None) => {
+            CheckVerdict::Unknown("the nodes' gossip does not tell their version (before 23.10)".into())
+        }
         (Some(_), Some(_)) => {
             let said = |(version, nodes): (&Option<&str>, &Vec<&str>)| {
                 format!("{} on {}", version.unwrap_or("an untold version"), nodes.join(", "))
             };
-            Verdict::Failed(versions.iter().map(said).collect::<Vec<_>>().join("; "))
+            CheckVerdict::Failed(versions.iter().map(said).collect::<Vec<_>>().join("; "))
         }
     }
 }
 
-pub(super) fn scavenge_running(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn scavenge_running(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match scene.survey.scavenges.get(node.name) {
-        None => Verdict::NotApplicable,
-        Some(Ok(None)) => Verdict::Passed("no scavenge runs".into()),
-        Some(Ok(Some(id))) => Verdict::Failed(format!("scavenge {id} runs on {}", node.name)),
-        Some(Err(why)) => Verdict::Unknown(why.clone()),
+        None => CheckVerdict::NotApplicable,
+        Some(Ok(None)) => CheckVerdict::Passed("no scavenge runs".into()),
+        Some(Ok(Some(id))) => CheckVerdict::Failed(format!("scavenge {id} runs on {}", node.name)),
+        Some(Err(why)) => CheckVerdict::Unknown(why.clone()),
     }
 }
 
 /// The disk on which a node says its database lies.
-fn disk<'a>(scene: &Scene<'a>, node: &OneNode<'_>) -> Option<&'a Disk> {
+fn disk<'a>(scene: &CheckInput<'a>, node: &OneNode<'_>) -> Option<&'a Disk> {
     scene.observed.watch.node(node.name)?.disk()
 }
 
-pub(super) fn disk_nearly_full(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
-    let Some(disk) = disk(scene, node) else { return Verdict::NotApplicable };
+pub(super) fn disk_nearly_full(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+    let Some(disk) = disk(scene, node) else { return CheckVerdict::NotApplicable };
     if disk.is_nearly_full() {
-        Verdict::Failed(format!("{} has {} left on {disk}", node.name, gigabytes(disk.available)))
+        CheckVerdict::Failed(format!("{} has {} left on {disk}", node.name, gigabytes(disk.available)))
     } else {
-        Verdict::Passed("a tenth or more is free".into())
+        CheckVerdict::Passed("a tenth or more is free".into())
     }
 }
 
-pub(super) fn disk_unknown(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn disk_unknown(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let answers = scene.observed.watch.node(node.name).is_some_and(|track| track.own(scene.now).is_some());
     match disk(scene, node) {
-        Some(_) => Verdict::Passed("it says so".into()),
-        None if answers => Verdict::Unknown(format!("{} does not say on which disk its database lies", node.name)),
-        None => Verdict::NotApplicable,
+        Some(_) => CheckVerdict::Passed("it says so".into()),
+        None if answers => CheckVerdict::Unknown(format!("{} does not say on which disk its database lies", node.name)),
+        None => CheckVerdict::NotApplicable,
     }
 }
 
-pub(super) fn restart_policy(_: &Scene<'_>) -> Verdict {
-    Verdict::Unknown("what restarts the nodes' processes cannot be seen from here".into())
+pub(super) fn restart_policy(_: &CheckInput<'_>) -> CheckVerdict {
+    CheckVerdict::Unknown("what restarts the nodes' processes cannot be seen from here".into())
 }

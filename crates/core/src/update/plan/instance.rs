@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 
-use super::check::{OneNode, Scene, Verdict, untold};
-use crate::domain::inspection::{Answer, Attributes, ScheduledEvent};
+use super::check::{CheckInput, CheckVerdict, OneNode, untold};
+use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 
 /// An event that AWS may begin within this time, beside the rests that are asked for, is as good as begun: an update of a few nodes takes
@@ -15,69 +15,75 @@ const EVENT_IS_NEAR: SignedDuration = SignedDuration::from_hours(24);
 /// An update of one node has stopped and started it by then.
 const MOVES_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
-pub(super) fn instance_state(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn instance_state(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let found = format!("{node} is {}", node.instance.state);
     match node.instance.state {
-        InstanceState::Running => Verdict::Passed("running".into()),
+        InstanceState::Running => CheckVerdict::Passed("running".into()),
         // A node that is down is taken before every other.
-        InstanceState::Stopped | InstanceState::Pending | InstanceState::Stopping => Verdict::Warned(found),
-        InstanceState::ShuttingDown | InstanceState::Terminated | InstanceState::Unrecognized => Verdict::Failed(found),
-    }
-}
-
-pub(super) fn instance_store_root(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
-    match node.instance.root_device.as_deref() {
-        None => untold(format!("what the root device of {} is", node.instance.id)),
-        Some("instance-store") => Verdict::Failed(format!("{node} has an instance-store root")),
-        Some(other) => Verdict::Passed(other.to_owned()),
-    }
-}
-
-pub(super) fn instance_store_data(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
-    let present = &node.instance.instance_type;
-    match scene.present_type(node.instance).and_then(|t| t.details.instance_storage) {
-        None => untold(format!("whether {present} has disks of its own")),
-        Some(false) => Verdict::Passed("no disks of its own".into()),
-        Some(true) => {
-            Verdict::Failed(format!("{present} of {} has disks of its own, which are empty after a stop", node.name))
+        InstanceState::Stopped | InstanceState::Pending | InstanceState::Stopping => CheckVerdict::Warned(found),
+        InstanceState::ShuttingDown | InstanceState::Terminated | InstanceState::Unrecognized => {
+            CheckVerdict::Failed(found)
         }
     }
 }
 
+pub(super) fn instance_store_root(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+    match node.instance.root_device.as_deref() {
+        None => untold(format!("what the root device of {} is", node.instance.id)),
+        Some("instance-store") => CheckVerdict::Failed(format!("{node} has an instance-store root")),
+        Some(other) => CheckVerdict::Passed(other.to_owned()),
+    }
+}
+
+pub(super) fn instance_store_data(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+    let present = &node.instance.instance_type;
+    match scene.present_type(node.instance).and_then(|t| t.details.instance_storage) {
+        None => untold(format!("whether {present} has disks of its own")),
+        Some(false) => CheckVerdict::Passed("no disks of its own".into()),
+        Some(true) => CheckVerdict::Failed(format!(
+            "{present} of {} has disks of its own, which are empty after a stop",
+            node.name
+        )),
+    }
+}
+
 fn attribute<T>(
-    scene: &Scene<'_>,
+    scene: &CheckInput<'_>,
     node: &OneNode<'_>,
-    pick: fn(&Attributes) -> &Answer<T>,
-    judge: impl FnOnce(&T) -> Verdict,
-) -> Verdict {
+    pick: fn(&Attributes) -> &Ec2Answer<T>,
+    judge: impl FnOnce(&T) -> CheckVerdict,
+) -> CheckVerdict {
     let attributes = scene.survey.inspection.attributes.get(&node.instance.id);
     scene.answered(attributes.map(pick), &format!("{} was", node.instance.id), judge)
 }
 
-pub(super) fn stop_protection(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
-    let judge = |protected: &bool| Verdict::unless(protected.then(|| format!("{node} is protected")), "off");
+pub(super) fn stop_protection(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+    let judge = |protected: &bool| CheckVerdict::unless(protected.then(|| format!("{node} is protected")), "off");
     attribute(scene, node, |a| &a.stop_protected, judge)
 }
 
-pub(super) fn terminate_on_shutdown(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn terminate_on_shutdown(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let judge = |behavior: &String| {
-        Verdict::unless((behavior != "stop").then(|| format!("{node} is set to {behavior}")), behavior)
+        CheckVerdict::unless((behavior != "stop").then(|| format!("{node} is set to {behavior}")), behavior)
     };
     attribute(scene, node, |a| &a.shutdown_behavior, judge)
 }
 
-pub(super) fn spot_instance(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn spot_instance(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let lifecycle = node.instance.lifecycle.as_deref().unwrap_or("on-demand");
-    Verdict::unless((lifecycle == "spot").then(|| format!("{node} is a Spot instance")), lifecycle)
+    CheckVerdict::unless((lifecycle == "spot").then(|| format!("{node} is a Spot instance")), lifecycle)
 }
 
-pub(super) fn hibernation(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn hibernation(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let found = node.instance.hibernation.then(|| format!("{node} has hibernation configured"));
-    Verdict::unless(found, "not configured")
+    CheckVerdict::unless(found, "not configured")
 }
 
-pub(super) fn auto_scaling_group(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
-    Verdict::unless(node.instance.auto_scaling_group.as_ref().map(|group| format!("{node} belongs to {group}")), "none")
+pub(super) fn auto_scaling_group(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+    CheckVerdict::unless(
+        node.instance.auto_scaling_group.as_ref().map(|group| format!("{node} belongs to {group}")),
+        "none",
+    )
 }
 
 /// How the keys of tags begin that a manager of machines puts on its own.
@@ -93,15 +99,15 @@ const MANAGER_TAGS: [(&str, &str); 9] = [
     ("spotinst:", "Spot by Flexera"),
 ];
 
-pub(super) fn cluster_manager(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn cluster_manager(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let manager = |key: &String| MANAGER_TAGS.iter().find(|(begins, _)| key.starts_with(begins)).map(|(_, by)| *by);
     let mut tags = node.instance.details.tags.keys();
     let found = tags.find_map(|key| Some(format!("{node} is managed by {}, as its tag {key} says", manager(key)?)));
-    Verdict::unless(found, "no tag of one")
+    CheckVerdict::unless(found, "no tag of one")
 }
 
 /// Until when the update may go on; `None` where a window or a gate may hold it for any time.
-fn may_last_until(scene: &Scene<'_>) -> Option<jiff::Timestamp> {
+fn may_last_until(scene: &CheckInput<'_>) -> Option<jiff::Timestamp> {
     let request = scene.request;
     if request.window.is_some() || request.gates.as_ref().is_some_and(|gates| !gates.is_empty()) {
         return None;
@@ -113,70 +119,73 @@ fn may_last_until(scene: &Scene<'_>) -> Option<jiff::Timestamp> {
 }
 
 /// Of every member: what AWS does to another voter than the one in hand costs the quorum as well.
-pub(super) fn scheduled_event(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn scheduled_event(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let is_alone = node.to_be_done && scene.order.len() == 1;
     let judge = |e: &ScheduledEvent| {
         let when = e.not_before.map_or("at a time not told".into(), |at| format!("not before {at}"));
         let left_alone = if node.to_be_done { "" } else { ", to which nothing is to be done" };
         let found = format!("{node}: {} {when}{left_alone}", e.code);
         match (e.not_before, may_last_until(scene)) {
-            (Some(at), Some(until)) if at > until => Verdict::Warned(found),
+            (Some(at), Some(until)) if at > until => CheckVerdict::Warned(found),
             // Its stop and start move it to another host before, and no other node is touched meanwhile.
             (Some(at), Some(_)) if is_alone && at.duration_since(scene.observed.wall) > MOVES_WITHIN => {
-                Verdict::Warned(found)
+                CheckVerdict::Warned(found)
             }
-            (Some(_) | None, _) => Verdict::Failed(found),
+            (Some(_) | None, _) => CheckVerdict::Failed(found),
         }
     };
     scene.answered(scene.survey.inspection.events.as_ref(), &format!("{} was", node.instance.id), |events| {
         let live = events.get(&node.instance.id).into_iter().flatten().filter(|e| !e.is_over()).map(judge);
-        Verdict::worst(live.chain([Verdict::Passed("none".into())]))
+        CheckVerdict::worst(live.chain([CheckVerdict::Passed("none".into())]))
     })
 }
 
-pub(super) fn fence(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn fence(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     if !scene.observed.policy.fence {
-        return Verdict::NotApplicable;
+        return CheckVerdict::NotApplicable;
     }
     let anothers = node.instance.fence().filter(|_| node.instance.fenced_by_another(scene.observed.update));
-    Verdict::unless(anothers.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")), "no tag of another update")
+    CheckVerdict::unless(
+        anothers.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")),
+        "no tag of another update",
+    )
 }
 
-pub(super) fn hold_tag(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn hold_tag(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let (name, id) = (node.name, &node.instance.id);
     let stays = "so it stays stopped for ten minutes, or until you remove the tag";
     let found = node.instance.is_held().then(|| format!("{name} ({id}) carries the tag {HOLD_TAG}, {stays}"));
-    Verdict::unless(found, "no such tag")
+    CheckVerdict::unless(found, "no such tag")
 }
 
-pub(super) fn placement_group(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn placement_group(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let group = node.instance.details.placement_group.as_ref();
-    Verdict::unless(group.map(|group| format!("{node} is in {group}")), "none")
+    CheckVerdict::unless(group.map(|group| format!("{node} is in {group}")), "none")
 }
 
-pub(super) fn dedicated_host(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn dedicated_host(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match node.instance.details.tenancy.as_deref() {
-        Some("host") => Verdict::Failed(format!("{node} runs on a dedicated host")),
-        Some(other) => Verdict::Passed(other.to_owned()),
+        Some("host") => CheckVerdict::Failed(format!("{node} runs on a dedicated host")),
+        Some(other) => CheckVerdict::Passed(other.to_owned()),
         None => untold(format!("the tenancy of {}", node.instance.id)),
     }
 }
 
-pub(super) fn capacity_reservation(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn capacity_reservation(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let target = node.instance.details.capacity_reservation.as_ref();
-    Verdict::unless(target.map(|target| format!("{node} is bound to {target}")), "none")
+    CheckVerdict::unless(target.map(|target| format!("{node} is bound to {target}")), "none")
 }
 
 /// Credits of T3 and later are kept for a week.
-pub(super) fn credits_lost(_: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn credits_lost(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     let loses = present.as_str().starts_with("t2.");
     let found = loses.then(|| format!("{} is {present}: a stop takes the credits that it has earned", node.name));
-    Verdict::unless(found, "none that a stop takes")
+    CheckVerdict::unless(found, "none that a stop takes")
 }
 
 /// A change of the type sets CPU options to what the new one has, and so does the way back.
-pub(super) fn cpu_options(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn cpu_options(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     let details = &node.instance.details;
     let usual = scene.present_type(node.instance).map(|t| &t.details);
@@ -188,13 +197,13 @@ pub(super) fn cpu_options(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
                 "{} has {cores} cores with {threads} threads each, {present} by itself {usual_cores} with {usual_threads}",
                 node.name
             );
-            Verdict::failed_if((cores, threads) != (usual_cores, usual_threads), found)
+            CheckVerdict::failed_if((cores, threads) != (usual_cores, usual_threads), found)
         }
         (None, _) | (_, None) => untold(format!("the processor cores of {} and {present}", node.instance.id)),
     }
 }
 
-pub(super) fn encrypted_volumes(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn encrypted_volumes(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     scene.volumes_of(node, |volumes| {
         let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for v in volumes {
@@ -203,9 +212,13 @@ pub(super) fn encrypted_volumes(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdic
             }
         }
         if keys.is_empty() {
-            return Verdict::Passed("no encrypted volume".into());
+            return CheckVerdict::Passed("no encrypted volume".into());
         }
         let by_key = keys.iter().map(|(key, volumes)| format!("{} with {key}", volumes.join(" and ")));
-        Verdict::Unknown(format!("volumes of {} are encrypted: {}", node.name, by_key.collect::<Vec<_>>().join(", ")))
+        CheckVerdict::Unknown(format!(
+            "volumes of {} are encrypted: {}",
+            node.name,
+            by_key.collect::<Vec<_>>().join(", ")
+        ))
     })
 }

@@ -16,9 +16,13 @@ mod request;
 mod types;
 mod waiver;
 
-pub use assess::{Assessment, Planning, Step, assess, check_again, plan, rank};
+pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan, rank};
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme, to_be_done};
 pub use outlook::foretold;
 pub use request::{check_request, matches_pattern};
 pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
+
+// As it was released.
+#[doc(hidden)]
+pub use self::ForetoldStep as Step;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::check::{Scene, Verdict};
+use super::check::{CheckInput, CheckVerdict};
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::UpdatePlanned;
@@ -33,16 +33,18 @@ pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
     minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
 }
 
-pub(super) fn exposure_unknown(scene: &Scene<'_>) -> Verdict {
+pub(super) fn exposure_unknown(scene: &CheckInput<'_>) -> CheckVerdict {
     let past = match &scene.survey.past {
-        Err(why) => return Verdict::Unknown(why.clone()),
-        Ok(past) if past.is_empty() => return Verdict::Unknown("no past update of this cluster in the store".into()),
+        Err(why) => return CheckVerdict::Unknown(why.clone()),
+        Ok(past) if past.is_empty() => {
+            return CheckVerdict::Unknown("no past update of this cluster in the store".into());
+        }
         Ok(past) => past,
     };
     let predicted = exposure(scene.survey, &scene.order);
     let all: f64 = predicted.values().sum();
     let longest = predicted.values().copied().fold(0.0, f64::max);
-    Verdict::Passed(format!(
+    CheckVerdict::Passed(format!(
         "{SHORT_FOR}{:.1} minutes in all, {:.1} at the longest, as in {} before",
         all / 60.0,
         longest / 60.0,
@@ -71,7 +73,7 @@ fn maker(key: &str, value: &str) -> Option<String> {
 }
 
 /// What a tag says of members, with their names; `none` where no tag does.
-fn tagged(scene: &Scene<'_>, says: impl Fn(&str, &str) -> Option<String>, none: &str) -> Verdict {
+fn tagged(scene: &CheckInput<'_>, says: impl Fn(&str, &str) -> Option<String>, none: &str) -> CheckVerdict {
     let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (name, member) in &scene.survey.members {
         if let Some(said) = member.instance.details.tags.iter().find_map(|(key, value)| says(key, value)) {
@@ -79,10 +81,10 @@ fn tagged(scene: &Scene<'_>, says: impl Fn(&str, &str) -> Option<String>, none: 
         }
     }
     let texts: Vec<String> = found.iter().map(|(said, nodes)| format!("{} {said}", nodes.join(", "))).collect();
-    Verdict::unless((!texts.is_empty()).then(|| texts.join("; ")), none)
+    CheckVerdict::unless((!texts.is_empty()).then(|| texts.join("; ")), none)
 }
 
-pub(super) fn infrastructure_as_code(scene: &Scene<'_>) -> Verdict {
+pub(super) fn infrastructure_as_code(scene: &CheckInput<'_>) -> CheckVerdict {
     tagged(scene, |key, value| Some(format!("by {}", maker(key, value)?)), "no tag names any")
 }
 
@@ -100,7 +102,7 @@ fn schedules(key: &str, value: &str) -> bool {
 }
 
 /// Of every member: one that is stopped by a schedule costs the quorum beside the node in hand, and one that is started is not changed.
-pub(super) fn instance_scheduler(scene: &Scene<'_>) -> Verdict {
+pub(super) fn instance_scheduler(scene: &CheckInput<'_>) -> CheckVerdict {
     let says = |key: &str, value: &str| schedules(key, value).then(|| format!("tagged {key} = {value}"));
     tagged(scene, says, "no tag of a scheduler")
 }

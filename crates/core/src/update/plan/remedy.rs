@@ -1,13 +1,13 @@
 //! What to do about a finding, where that depends on what was found: with the command to copy, where there is one.
 
-use super::check::{Check, Scene};
+use super::check::{Check, CheckInput};
 use super::cluster::is_down_for_all;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG};
 use crate::update::event::PlannedMember;
 
 /// The remedy of a check that has not passed, of the cluster or of one node.
-pub(super) fn of(check: &Check, scene: &Scene<'_>, node: Option<&NodeName>) -> String {
+pub(super) fn of(check: &Check, scene: &CheckInput<'_>, node: Option<&NodeName>) -> String {
     let instance = node.and_then(|node| scene.survey.members.get(node)).map(|member| &member.instance.id);
     let found = match check.code {
         "quorumMargin" => without_quorum(scene),
@@ -22,7 +22,7 @@ pub(super) fn of(check: &Check, scene: &Scene<'_>, node: Option<&NodeName>) -> S
 }
 
 /// The command that does what a check's remedy says.
-fn command(code: &str, scene: &Scene<'_>, node: &NodeName, id: &InstanceId) -> Option<String> {
+fn command(code: &str, scene: &CheckInput<'_>, node: &NodeName, id: &InstanceId) -> Option<String> {
     let modify = format!("aws ec2 modify-instance-attribute --instance-id {id}");
     let untag = |tag| format!("aws ec2 delete-tags --resources {id} --tags Key={tag}");
     // What EC2 changes of a stopped instance alone is changed while a restart by this program keeps it stopped.
@@ -47,7 +47,7 @@ fn command(code: &str, scene: &Scene<'_>, node: &NodeName, id: &InstanceId) -> O
 }
 
 /// So many voters are down that the cluster serves nobody: then there is nothing to protect, and what is to cure them is done by hand.
-fn without_quorum(scene: &Scene<'_>) -> Option<String> {
+fn without_quorum(scene: &CheckInput<'_>) -> Option<String> {
     let down: Vec<&PlannedMember> = scene.voting().filter(|m| is_down_for_all(scene, &m.node)).collect();
     let up = scene.voting().count() - down.len();
     if down.is_empty() || scene.voters?.is_majority(up) {
@@ -71,7 +71,7 @@ fn without_quorum(scene: &Scene<'_>) -> Option<String> {
 }
 
 /// More vote than are configured: whoever is too many may be a stranger, and is not to be adopted unseen.
-fn too_many_voters(scene: &Scene<'_>) -> Option<String> {
+fn too_many_voters(scene: &CheckInput<'_>) -> Option<String> {
     let addresses: Vec<String> = scene.voting().map(|m| m.address.to_string()).collect();
     (addresses.len() > scene.voters?.0 as usize).then(|| {
         format!(

@@ -1,107 +1,111 @@
 //! The wanted types: whether each instance will start with them, and serve as well as before.
 
-use super::check::{OneNode, Scene, Verdict, untold};
+use super::check::{CheckInput, CheckVerdict, OneNode, untold};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::Volume;
 use crate::domain::instance::{TypeDetails, TypeInfo, UEFI_PREFERRED};
 
-pub(super) fn unknown_type(scene: &Scene<'_>) -> Verdict {
+pub(super) fn unknown_type(scene: &CheckInput<'_>) -> CheckVerdict {
     let (known, unknown): (Vec<_>, Vec<_>) = scene.survey.types.iter().partition(|(_, info)| info.is_some());
     let names =
         |of: &[(&InstanceType, &Option<TypeInfo>)]| of.iter().map(|(t, _)| t.as_str()).collect::<Vec<_>>().join(", ");
     match (known.is_empty(), unknown.is_empty()) {
-        (true, true) => Verdict::NotApplicable,
-        (_, false) => Verdict::Failed(format!("EC2 knows no type {} here", names(&unknown))),
-        (false, true) => Verdict::Passed(names(&known)),
+        (true, true) => CheckVerdict::NotApplicable,
+        (_, false) => CheckVerdict::Failed(format!("EC2 knows no type {} here", names(&unknown))),
+        (false, true) => CheckVerdict::Passed(names(&known)),
     }
 }
 
 /// Whether a type is offered in the zone of a node.
-fn offered(node: &OneNode<'_>, t: &TypeInfo) -> Verdict {
+fn offered(node: &OneNode<'_>, t: &TypeInfo) -> CheckVerdict {
     let Some(zone) = &node.instance.zone else {
         return untold(format!("in which zone {} is", node.name));
     };
     if t.zones.is_empty() {
         untold(format!("where {} is offered", t.instance_type))
     } else if t.zones.contains(zone) {
-        Verdict::Passed(format!("{} in {zone}", t.instance_type))
+        CheckVerdict::Passed(format!("{} in {zone}", t.instance_type))
     } else {
-        Verdict::Failed(format!("{} is not offered in {zone}, where {} is", t.instance_type, node.name))
+        CheckVerdict::Failed(format!("{} is not offered in {zone}, where {} is", t.instance_type, node.name))
     }
 }
 
-pub(super) fn not_offered(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn not_offered(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     node.each_type(scene, |t| offered(node, t))
 }
 
 /// The type it has is what an instance is started with in the end, and all that one which is only restarted is started with.
-pub(super) fn present_not_offered(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn present_not_offered(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     match scene.offered_as_present(node.instance) {
-        None => Verdict::Unknown(format!("{present} of {} was not asked about", node.name)),
+        None => CheckVerdict::Unknown(format!("{present} of {} was not asked about", node.name)),
         Some(Err(error)) => scene.unanswered(error),
-        Some(Ok(None)) => Verdict::Failed(format!("EC2 offers no {present} any more, which {} has", node.name)),
+        Some(Ok(None)) => CheckVerdict::Failed(format!("EC2 offers no {present} any more, which {} has", node.name)),
         Some(Ok(Some(t))) => offered(node, t),
     }
 }
 
 /// A property of the instance that the type must list.
 fn must_list(
-    scene: &Scene<'_>,
+    scene: &CheckInput<'_>,
     node: &OneNode<'_>,
     what: &str,
     has: Option<&str>,
     supported: impl Fn(&TypeInfo) -> &[String],
-) -> Verdict {
+) -> CheckVerdict {
     node.each_type(scene, |t| {
         let list = supported(t);
         match has {
             _ if list.is_empty() => untold(format!("the {what} of {}", t.instance_type)),
             None => untold(format!("the {what} of {}", node.instance.id)),
-            Some(has) if list.iter().any(|s| s == has) => Verdict::Passed(has.to_owned()),
-            Some(has) => Verdict::Failed(format!("{} is {}, {} is {has}", t.instance_type, list.join("/"), node.name)),
+            Some(has) if list.iter().any(|s| s == has) => CheckVerdict::Passed(has.to_owned()),
+            Some(has) => {
+                CheckVerdict::Failed(format!("{} is {}, {} is {has}", t.instance_type, list.join("/"), node.name))
+            }
         }
     })
 }
 
-pub(super) fn architecture(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn architecture(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     must_list(scene, node, "architecture", node.instance.architecture.as_deref(), |t| &t.architectures)
 }
 
-pub(super) fn virtualization(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn virtualization(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     must_list(scene, node, "virtualization", node.instance.details.virtualization.as_deref(), |t| {
         &t.details.virtualization
     })
 }
 
-pub(super) fn boot_mode(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn boot_mode(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let mode = node.instance.details.boot_mode.as_deref();
     // An image that only prefers UEFI boots either way; one that says nothing boots as x86 always did.
     if mode == Some(UEFI_PREFERRED) {
-        return node.each_type(scene, |_| Verdict::Passed(UEFI_PREFERRED.into()));
+        return node.each_type(scene, |_| CheckVerdict::Passed(UEFI_PREFERRED.into()));
     }
     let arm = node.instance.architecture.as_deref() == Some("arm64");
     let mode = mode.or(Some(if arm { "uefi" } else { "legacy-bios" }));
     must_list(scene, node, "boot modes", mode, |t| &t.details.boot_modes)
 }
 
-pub(super) fn ena(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn ena(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     node.each_type(scene, |t| match (t.details.ena.as_deref(), node.instance.details.ena) {
         (None, _) => untold(format!("whether {} needs ENA", t.instance_type)),
-        (Some("required"), Some(true)) => Verdict::Passed("enabled".into()),
-        (Some("required"), Some(false)) => Verdict::Failed(format!("{} needs ENA, {node} has it not", t.instance_type)),
+        (Some("required"), Some(true)) => CheckVerdict::Passed("enabled".into()),
+        (Some("required"), Some(false)) => {
+            CheckVerdict::Failed(format!("{} needs ENA, {node} has it not", t.instance_type))
+        }
         (Some("required"), None) => untold(format!("whether ENA is enabled for {}", node.instance.id)),
-        (Some(_), _) => Verdict::Passed(format!("{} needs none", t.instance_type)),
+        (Some(_), _) => CheckVerdict::Passed(format!("{} needs none", t.instance_type)),
     })
 }
 
-pub(super) fn ebs_optimized(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn ebs_optimized(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     node.each_type(scene, |t| match (node.instance.details.ebs_optimized, t.details.ebs_optimized.as_deref()) {
-        (Some(false), _) => Verdict::Passed("not set".into()),
+        (Some(false), _) => CheckVerdict::Passed("not set".into()),
         (Some(true), Some("unsupported")) => {
-            Verdict::Failed(format!("{node} is set to be EBS-optimized, {} does not support it", t.instance_type))
+            CheckVerdict::Failed(format!("{node} is set to be EBS-optimized, {} does not support it", t.instance_type))
         }
-        (_, Some(support)) if support != "unsupported" => Verdict::Passed(support.to_owned()),
+        (_, Some(support)) if support != "unsupported" => CheckVerdict::Passed(support.to_owned()),
         (Some(true) | None, _) => untold(format!(
             "whether {} is set to be EBS-optimized, or whether {} supports it",
             node.instance.id, t.instance_type
@@ -116,22 +120,22 @@ fn names_disks_as(t: &TypeInfo) -> Option<&str> {
 }
 
 /// Another hypervisor names disks otherwise, and disks of the type's own are counted among the others'.
-pub(super) fn hypervisor(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn hypervisor(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = scene.present_type(node.instance);
     node.each_type(scene, |t| {
         let types = format!("{} and {}", node.instance.instance_type, t.instance_type);
         let own_disks = |t: &TypeInfo| t.details.instance_storage;
         match (present.and_then(names_disks_as), names_disks_as(t)) {
-            (Some(from), Some(to)) if from != to => Verdict::Failed(format!(
+            (Some(from), Some(to)) if from != to => CheckVerdict::Failed(format!(
                 "{types} name disks as {from} and {to}: those of {} change their names",
                 node.name
             )),
             (Some(_), Some(to)) => match (present.and_then(own_disks), own_disks(t)) {
-                (Some(before), Some(after)) if before != after => Verdict::Failed(format!(
+                (Some(before), Some(after)) if before != after => CheckVerdict::Failed(format!(
                     "one of {types} has disks of its own: names of those of {} may change",
                     node.name
                 )),
-                (Some(_), Some(_)) => Verdict::Passed(format!("as {to}")),
+                (Some(_), Some(_)) => CheckVerdict::Passed(format!("as {to}")),
                 (None, _) | (_, None) => untold(format!("which of {types} has disks of its own")),
             },
             (None, _) | (_, None) => untold(format!("the hypervisors of {types}")),
@@ -141,16 +145,16 @@ pub(super) fn hypervisor(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
 
 /// NVMe names disks in the order in which they answer, anew at each start: with another type as with the same. Where that is so already, each
 /// start up to now has shown that they are found.
-pub(super) fn disk_names(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn disk_names(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let disks = node.instance.details.volumes.len();
     let present = scene.present_type(node.instance);
     let judge = |t: &TypeInfo| match (names_disks_as(t), present.and_then(names_disks_as)) {
-        _ if disks < 2 => Verdict::Passed("a single one".into()),
-        (Some("xen"), _) => Verdict::Passed("as attached".into()),
+        _ if disks < 2 => CheckVerdict::Passed("a single one".into()),
+        (Some("xen"), _) => CheckVerdict::Passed("as attached".into()),
         (Some(as_nvme), Some(now)) if as_nvme == now => {
-            Verdict::Passed("their names may swap at any start, as up to now: mount them by UUID or label".into())
+            CheckVerdict::Passed("their names may swap at any start, as up to now: mount them by UUID or label".into())
         }
-        (Some(_), _) => Verdict::Unknown(format!(
+        (Some(_), _) => CheckVerdict::Unknown(format!(
             "{} has {disks} disks, whose names may swap at any start from now on; how they are mounted cannot be seen from here",
             node.name
         )),
@@ -163,23 +167,23 @@ pub(super) fn disk_names(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
 }
 
 /// Whether a type takes all that is attached to a node: `what` it counts, and what the node has of that.
-fn takes_all(node: &OneNode<'_>, t: &TypeInfo, most: Option<u32>, what: &str, has: (u32, &str)) -> Verdict {
+fn takes_all(node: &OneNode<'_>, t: &TypeInfo, most: Option<u32>, what: &str, has: (u32, &str)) -> CheckVerdict {
     let (has, attached) = has;
     match most {
         None => untold(format!("how many {what} {} takes", t.instance_type)),
         Some(most) => {
             let found = || format!("{} has {has} {attached}, {} takes {most}", node.name, t.instance_type);
-            Verdict::unless((has > most).then(found), &format!("{has} of {most}"))
+            CheckVerdict::unless((has > most).then(found), &format!("{has} of {most}"))
         }
     }
 }
 
-pub(super) fn too_many_interfaces(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn too_many_interfaces(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let has = (node.instance.details.interfaces, "network interfaces");
     node.each_type(scene, |t| takes_all(node, t, t.details.max_interfaces, "interfaces", has))
 }
 
-pub(super) fn too_many_volumes(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn too_many_volumes(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let details = &node.instance.details;
     let volumes = u32::try_from(details.volumes.len()).unwrap_or(u32::MAX);
     node.each_type(scene, |t| {
@@ -189,12 +193,12 @@ pub(super) fn too_many_volumes(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict
     })
 }
 
-pub(super) fn ebs_iops(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn ebs_iops(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     scene.volumes_of(node, |volumes| {
         let sum = |of: fn(&Volume) -> Option<u32>| volumes.iter().filter_map(|v| of(v)).fold(0, u32::saturating_add);
         let (iops, throughput) = (sum(|v| v.iops), sum(|v| v.throughput));
         node.each_type(scene, |t| {
-            Verdict::worst([
+            CheckVerdict::worst([
                 sustained(scene, node, t, "IOPS", iops, |t| t.baseline_iops),
                 sustained(scene, node, t, "MB/s", throughput, |t| t.baseline_throughput),
             ])
@@ -204,44 +208,44 @@ pub(super) fn ebs_iops(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
 
 /// Whether a type sustains what the volumes of a node are provisioned with, or at least what the present type does.
 fn sustained(
-    scene: &Scene<'_>,
+    scene: &CheckInput<'_>,
     node: &OneNode<'_>,
     t: &TypeInfo,
     unit: &str,
     provisioned: u32,
     of: fn(&TypeDetails) -> Option<u32>,
-) -> Verdict {
+) -> CheckVerdict {
     let present = &node.instance.instance_type;
     let unknown = |t: &InstanceType| untold(format!("how many {unit} {t} sustains"));
     match (of(&t.details), scene.present_type(node.instance).and_then(|p| of(&p.details))) {
-        _ if provisioned == 0 => Verdict::Passed(format!("no {unit} are provisioned")),
+        _ if provisioned == 0 => CheckVerdict::Passed(format!("no {unit} are provisioned")),
         (None, _) => unknown(&t.instance_type),
-        (Some(after), _) if after >= provisioned => Verdict::Passed(format!("{provisioned} of {after} {unit}")),
+        (Some(after), _) if after >= provisioned => CheckVerdict::Passed(format!("{provisioned} of {after} {unit}")),
         (Some(_), None) => unknown(present),
         (Some(after), Some(before)) => {
             let found = format!(
                 "the volumes of {} are provisioned with {provisioned} {unit}, {present} sustains {before}, {} {after}",
                 node.name, t.instance_type
             );
-            Verdict::failed_if(after < before, found)
+            CheckVerdict::failed_if(after < before, found)
         }
     }
 }
 
-pub(super) fn burstable(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn burstable(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     node.each_type(scene, |t| match t.details.burstable {
         None => untold(format!("whether {} is burstable", t.instance_type)),
-        Some(true) => Verdict::Failed(format!("{} earns and spends processor credits", t.instance_type)),
-        Some(false) => Verdict::Passed("no".into()),
+        Some(true) => CheckVerdict::Failed(format!("{} earns and spends processor credits", t.instance_type)),
+        Some(false) => CheckVerdict::Passed("no".into()),
     })
 }
 
-pub(super) fn memory_shrinks(scene: &Scene<'_>, node: &OneNode<'_>) -> Verdict {
+pub(super) fn memory_shrinks(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let before = scene.present_type(node.instance).and_then(|t| t.details.memory_mib);
     node.each_type(scene, |t| match (before, t.details.memory_mib) {
         (Some(before), Some(after)) => {
             let found = format!("{before} MiB to {after} MiB");
-            Verdict::failed_if(after < before, found)
+            CheckVerdict::failed_if(after < before, found)
         }
         (None, _) | (_, None) => {
             untold(format!("the memory of {} and {}", node.instance.instance_type, t.instance_type))

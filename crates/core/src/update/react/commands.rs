@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use super::super::event::*;
 use super::super::plan::answer_waiver;
-use super::super::state::{State, Unanswered};
+use super::super::state::{State, UnansweredCommand};
 
 /// The fact that answers the oldest command that needs one now.
 pub fn answer_command(state: &State) -> Option<Event> {
@@ -18,7 +18,7 @@ pub(super) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
 
 /// `None`: what the update does next is the answer.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only commands wait for an answer")]
-fn answer_to(unanswered: &Unanswered, state: &State, id: &dyn Display) -> Option<Event> {
+fn answer_to(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) -> Option<Event> {
     let command = || CommandRef { type_name: unanswered.type_name.clone(), revision: unanswered.revision };
     let refuse = |code: &str, found: &str, wanted: &str, remedy: &str| -> Option<Event> {
         let reasons = vec![Reason::new(code, found, wanted, remedy)];

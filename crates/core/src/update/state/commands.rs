@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::super::event::*;
 use super::super::plan::Waiver;
-use super::{AwaitedApproval, Recorded, State, UNANSWERED_HELD, Unanswered};
+use super::{AwaitedApproval, Recorded, State, UNANSWERED_HELD, UnansweredCommand};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
@@ -22,7 +22,7 @@ impl State {
         let held = self.unanswered.len() < UNANSWERED_HELD;
         if held {
             let (revision, type_name) = (recorded.revision, type_name.to_owned());
-            self.unanswered.push(Unanswered { revision, type_name, command });
+            self.unanswered.push(UnansweredCommand { revision, type_name, command });
         } else {
             self.break_at(recorded, format!("more than {UNANSWERED_HELD} unanswered commands"));
         }

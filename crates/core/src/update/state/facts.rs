@@ -2,7 +2,7 @@
 
 use super::super::event::*;
 use super::{
-    AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, Failure, ForeignChange, Holder, InHand, PRIORITY_LOST,
+    AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, PRIORITY_LOST,
     PROJECTIONS_STOPPED, Recorded, SERVER_UPGRADED, SERVER_VERSION, State, Step, WINDOW_CLOSED,
 };
 use crate::domain::ids::{NodeName, Revision};
@@ -176,7 +176,7 @@ impl State {
     }
 
     pub(super) fn fail(&mut self, code: &str, remedy: &str, revision: Revision) {
-        self.failure.get_or_insert(Failure { code: code.to_owned(), remedy: remedy.to_owned(), revision });
+        self.failure.get_or_insert(FirstFailure { code: code.to_owned(), remedy: remedy.to_owned(), revision });
     }
 
     pub(super) fn settle(&mut self, node: &NodeName, result: NodeResult, left_in: Option<String>) {

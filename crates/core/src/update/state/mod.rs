@@ -24,6 +24,14 @@ pub use in_hand::*;
 pub use recorded::*;
 pub use step::Step;
 
+// As it was released.
+#[doc(hidden)]
+pub use self::FirstFailure as Failure;
+
+// As it was released.
+#[doc(hidden)]
+pub use self::UnansweredCommand as Unanswered;
+
 /// With more unanswered commands than this a node that is down is brought back before they are answered: somebody appends in a loop.
 pub const UNANSWERED_MAX: usize = 100;
 
@@ -74,7 +82,7 @@ pub enum End {
 
 /// A command that has not been answered.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Unanswered {
+pub struct UnansweredCommand {
     pub revision: Revision,
     pub type_name: String,
     /// What it says; `Err` with the problem if it cannot be read.
@@ -83,7 +91,7 @@ pub struct Unanswered {
 
 /// The first failure: the update ends with it once every node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct FirstFailure {
     pub code: String,
     pub remedy: String,
     pub revision: Revision,
@@ -127,7 +135,7 @@ pub struct State {
     /// The type each node was last seen with by a fact.
     pub types: BTreeMap<NodeName, InstanceType>,
     pub in_hand: Option<InHand>,
-    pub unanswered: Vec<Unanswered>,
+    pub unanswered: Vec<UnansweredCommand>,
     /// Waivers that came before the plan, for the plan to take.
     pub waivers: Vec<Waiver>,
     pub paused: Option<UpdatePaused>,
@@ -145,7 +153,7 @@ pub struct State {
     pub parked: Option<UpdateParked>,
     /// Revision of the fact that parked it.
     pub parked_at: Option<Revision>,
-    pub failure: Option<Failure>,
+    pub failure: Option<FirstFailure>,
     /// Whether the nodes done so far shall be brought back, and the command that says so.
     pub rollback: Option<RollbackRequested>,
     /// Where that stands.

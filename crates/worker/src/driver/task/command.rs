@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::upkeep::Upkeep;
-use crate::commands::{Done, Running};
+use crate::commands::{RunResult, Running};
 use crate::domain::cluster::MemberEntry;
 use crate::driver::Driver;
 use crate::update::event::{PlannedMember, Reason};
@@ -27,7 +27,7 @@ impl Upkeep for Run {
         Ok(driver.shared.commands.terms(&driver.cluster, self)?.limit + ENDED_WITHIN)
     }
 
-    fn restarts_within(&self, driver: &Driver, _: &Done) -> Duration {
+    fn restarts_within(&self, driver: &Driver, _: &RunResult) -> Duration {
         let restarts = driver.shared.commands.terms(&driver.cluster, self).is_ok_and(|terms| terms.restarts);
         if restarts { RESTARTS_WITHIN } else { Duration::ZERO }
     }

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use self::upkeep::Upkeep;
 use super::Driver;
-use crate::commands::{Done, Running};
+use crate::commands::{RunResult, Running};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::update::action::{Action, Call, Warrant};
@@ -41,7 +41,7 @@ fn kind_of(task: &Task) -> Option<&dyn Upkeep> {
 const REFUSED_REST: Duration = Duration::from_secs(10);
 
 /// A run that this process began.
-struct Begun {
+struct OwnRun {
     /// By which intent.
     intent: Revision,
     run: Running,
@@ -53,7 +53,7 @@ struct Begun {
 #[derive(Default)]
 pub(super) struct Work {
     pub task: Option<Task>,
-    begun: Option<Begun>,
+    begun: Option<OwnRun>,
     /// When the last run was announced, by its writer's calendar.
     announced: Option<jiff::Timestamp>,
     /// Why the task of the node in hand failed.
@@ -184,7 +184,7 @@ impl Driver {
         let run = kind.begin(self, member, run_id(self.update, &hand), is_put_off);
         tracing::info!(task = name, %node, "begins");
         self.intent.note_call(now);
-        self.work.begun = Some(Begun { intent: open, run, put_off: Some(put_off) });
+        self.work.begun = Some(OwnRun { intent: open, run, put_off: Some(put_off) });
         so_far(waiting, format!("{name} begins on {node}"))
     }
 
@@ -195,7 +195,15 @@ impl Driver {
     }
 
     /// The run is over: the node is looked at before that is written down.
-    fn ended(&self, task: &Task, kind: &dyn Upkeep, hand: &InHand, at: Moment, done: Done, waiting: Waiting) -> Next {
+    fn ended(
+        &self,
+        task: &Task,
+        kind: &dyn Upkeep,
+        hand: &InHand,
+        at: Moment,
+        done: RunResult,
+        waiting: Waiting,
+    ) -> Next {
         let (name, node, rested) = (task.name(), &hand.node, self.now().since(at));
         if done.failed.as_deref() == Some(NOT_BEGUN) && rested < REFUSED_REST {
             let said = done.said.join(" ");

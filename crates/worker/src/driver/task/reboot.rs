@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::upkeep::Upkeep;
-use crate::commands::{Done, Running};
+use crate::commands::{RunResult, Running};
 use crate::domain::ids::NodeName;
 use crate::driver::Driver;
 use crate::perform::perform;
@@ -25,15 +25,17 @@ impl Upkeep for Reboot {
         let call = Call::RebootInstance { instance: member.instance.clone() };
         Running::begin(async move {
             match perform(&call, &*admin, &*fleet).await {
-                CallOutcome::Refused { code, message, again: Again::Never } => Done::new(Some(code), vec![message]),
-                CallOutcome::Refused { code, .. } => Done::new(Some(NOT_BEGUN.into()), vec![code]),
+                CallOutcome::Refused { code, message, again: Again::Never } => {
+                    RunResult::new(Some(code), vec![message])
+                }
+                CallOutcome::Refused { code, .. } => RunResult::new(Some(NOT_BEGUN.into()), vec![code]),
                 // Whether it was made, the node will tell.
-                CallOutcome::Accepted { .. } | CallOutcome::Unknown { .. } => Done::default(),
+                CallOutcome::Accepted { .. } | CallOutcome::Unknown { .. } => RunResult::default(),
             }
         })
     }
 
-    fn restarts_within(&self, _: &Driver, done: &Done) -> Duration {
+    fn restarts_within(&self, _: &Driver, done: &RunResult) -> Duration {
         if done.failed.is_none() { REBOOTS_WITHIN } else { Duration::ZERO }
     }
 

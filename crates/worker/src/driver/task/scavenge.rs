@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::upkeep::Upkeep;
-use crate::commands::{Done, Running};
+use crate::commands::{RunResult, Running};
 use crate::domain::ids::Address;
 use crate::domain::scavenge::{Scavenge, Scavenged};
 use crate::domain::time::lasting;
@@ -60,7 +60,7 @@ struct Order {
 }
 
 /// Begins it, and follows it to its end. It is stopped where `put_off` says so.
-async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Receiver<()>) -> Done {
+async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Receiver<()>) -> RunResult {
     let node = &order.node;
     let id = match begun(admin, &order).await {
         Ok(id) => id,
@@ -75,7 +75,7 @@ async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Rece
     let stop = tokio::select! {
         answers = is_over(admin, node, &id) => {
             if !answers {
-                return Done::new(Some("the node stopped answering".to_owned()), vec![]);
+                return RunResult::new(Some("the node stopped answering".to_owned()), vec![]);
             }
             None
         }
@@ -86,7 +86,7 @@ async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Rece
         stop_it(admin, node, &id).await;
     }
     let Some(ended) = how_it_ended(admin, node, &id).await else {
-        return Done::new(stop, vec!["the node does not say how its scavenge ended; its log does".to_owned()]);
+        return RunResult::new(stop, vec!["the node does not say how its scavenge ended; its log does".to_owned()]);
     };
     let won = ended.won();
     let failed = stop.or_else(|| match ended.result.as_str() {
@@ -94,11 +94,11 @@ async fn scavenge(admin: &dyn ClusterAdmin, order: Order, put_off: oneshot::Rece
         "Stopped" => Some("somebody stopped it".to_owned()),
         other => Some(ended.error.unwrap_or_else(|| other.to_owned())),
     });
-    Done::new(failed, vec![won])
+    RunResult::new(failed, vec![won])
 }
 
 /// The id of the node's scavenge. One that runs already is as good as a new one: a worker that is gone may have begun it.
-async fn begun(admin: &dyn ClusterAdmin, order: &Order) -> Result<String, Done> {
+async fn begun(admin: &dyn ClusterAdmin, order: &Order) -> Result<String, RunResult> {
     let asked = timeout(NODE_CALL_TIMEOUT, admin.start_scavenge(&order.node, &order.how, order.sync_only)).await;
     let why = match asked {
         Ok(Ok(id)) => return Ok(id),
@@ -110,7 +110,7 @@ async fn begun(admin: &dyn ClusterAdmin, order: &Order) -> Result<String, Done> 
     }
     let is_refused = matches!(why, NodeError::Status { status: 401 | 403 | 404, .. });
     let code = if is_refused { "it was refused" } else { NOT_BEGUN };
-    Err(Done::new(Some(code.to_owned()), vec![why.to_string()]))
+    Err(RunResult::new(Some(code.to_owned()), vec![why.to_string()]))
 }
 
 /// Waits until the node does not run that scavenge any more. `false`: the node does not answer.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use crate::commands::{Done, Running};
+use crate::commands::{RunResult, Running};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
 use crate::driver::Driver;
@@ -23,7 +23,7 @@ pub(super) trait Upkeep: Sync {
     }
 
     /// For how long the node's restart is waited for after a run that ended so.
-    fn restarts_within(&self, _: &Driver, _: &Done) -> Duration {
+    fn restarts_within(&self, _: &Driver, _: &RunResult) -> Duration {
         Duration::ZERO
     }
 

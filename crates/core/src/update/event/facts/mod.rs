@@ -10,7 +10,7 @@ use super::commands::{Gate, UpdateRequested};
 use crate::domain::ids::{Incarnation, NodeName, Revision, WorkerName};
 use crate::domain::stored::stored;
 use crate::domain::words::counted;
-use crate::domain::writes::{Writes, at_most};
+use crate::domain::writes::{ProbedWrites, at_most};
 
 pub use ends::*;
 pub use plan::*;
@@ -110,7 +110,7 @@ stored! {
         /// The probe whose write waited longest.
         by: String,
         /// What became of the writes of all, since the fact of this type before.
-        writes: Writes,
+        writes: ProbedWrites,
         /// How long a write may wait, as the request says, seconds.
         limit_seconds?: f64,
     }
@@ -166,7 +166,7 @@ impl fmt::Display for Reason {
 impl WritesProbed {
     /// What was worse than the request allows.
     pub fn too_much(&self) -> Option<String> {
-        let Writes { longest_gap_seconds: waited, longest_gap_since: since, .. } = &self.writes;
+        let ProbedWrites { longest_gap_seconds: waited, longest_gap_since: since, .. } = &self.writes;
         let limit = self.limit_seconds.filter(|limit| waited > limit);
         let since = since.map(|at| format!(" from {} UTC on", at.strftime("%H:%M:%S"))).unwrap_or_default();
         let gap = limit.map(|limit| {
