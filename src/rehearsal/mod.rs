@@ -326,7 +326,7 @@ async fn on_stage(
         speed: options.wishes.speed,
         elections,
         wall,
-        waits: Waits::of(&changed(options, stage.world.with(|w| w.config().clone())), wall),
+        waits: Waits::of(&changed(options, beside, stage.world.with(|w| w.config().clone())), wall),
         writes: Writes::compare(seen, &stored),
         timed_out,
     };
@@ -345,8 +345,11 @@ fn derived(seed: u64, what: &str) -> Uuid {
     Uuid::new_v5(&NAMESPACE, format!("{seed}\n{what}").as_bytes())
 }
 
-/// The world without the nodes that keep their type, where only some get another.
-fn changed(options: &Options, mut world: WorldConfig) -> WorldConfig {
+/// The world without the nodes that keep their type, where only some get another; and without stops, where a task takes their place.
+fn changed(options: &Options, beside: &Beside, mut world: WorldConfig) -> WorldConfig {
+    if beside.task.as_ref().is_some_and(Task::replaces_the_stop) {
+        (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
+    }
     let wanted = wanted_types(options.wishes.target_type.as_str()).into_iter().map(|(node, _)| node);
     if let Some(nodes) = wanted.collect::<Option<BTreeSet<NodeName>>>()
         && options.strategy == Strategy::Ec2InstanceTypeUpdate

@@ -215,6 +215,20 @@ impl Report {
         (self.wall_seconds / self.waits.unavoidable_seconds * 100.0).round() / 100.0
     }
 
+    /// The wall time. It is compared only where instances were stopped: nobody knows beforehand how long a task takes.
+    fn wall_time(&self) -> String {
+        let (wall, times) = (self.wall_seconds, self.times_unavoidable());
+        if self.nodes.iter().flat_map(|node| &node.seconds).all(|seconds| seconds.stop == 0.0) {
+            return format!("{wall:.1} s");
+        }
+        let Waits { unavoidable_seconds, gates_seconds, ratio } = self.waits;
+        format!(
+            "{wall:.1} s, {times:.2} × what EC2, boots, catching up and one election take ({unavoidable_seconds:.1} s)\n\
+             {:18}{ratio:.2} × that and this program's own safety checks ({gates_seconds:.1} s)",
+            ""
+        )
+    }
+
     /// The report as JSON, with the figures that follow from others.
     pub fn json(&self) -> serde_json::Result<Value> {
         let mut report = serde_json::to_value(self)?;
@@ -229,8 +243,6 @@ impl Report {
             text.push_str(&columns(&self.rows()));
             text.push('\n');
         }
-        let Waits { unavoidable_seconds, gates_seconds, ratio } = self.waits;
-        let times = self.times_unavoidable();
         let Writes { acknowledged, lost, duplicated, longest_gap_ms, longest_gap_at } = self.writes;
         let figures = [
             ("verdict", self.verdict.name().to_owned()),
@@ -243,14 +255,7 @@ impl Report {
                     longest_gap_at.as_secs_f64()
                 ),
             ),
-            (
-                "wall time",
-                format!(
-                    "{:.1} s, {times:.2} × what EC2, boots, catching up and one election take ({unavoidable_seconds:.1} s)",
-                    self.wall_seconds
-                ),
-            ),
-            ("", format!("{ratio:.2} × that and this program's own safety checks ({gates_seconds:.1} s)")),
+            ("wall time", self.wall_time()),
             ("to repeat", format!("--seed {} --speed {}", self.seed, self.speed)),
         ];
         for (name, value) in figures {
@@ -388,6 +393,11 @@ mod tests {
             serde_json::to_string(&node).unwrap(),
             r#"{"name":"esdb-1","roleAtSelection":"Follower","fromType":"m6i.large","toType":null,"seconds":{},"result":"failed"}"#
         );
+        for (stop, told) in [(0.0, "61.2 s\n"), (4.5, "61.2 s, 1.77 ×")] {
+            let node = NodeReport { seconds: Some(PhaseSeconds { stop, ..PhaseSeconds::default() }), ..node.clone() };
+            let text = Report { nodes: vec![node], ..report.clone() }.text();
+            assert!(text.contains(told), "{text}");
+        }
     }
 
     #[test]
