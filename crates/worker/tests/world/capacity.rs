@@ -5,8 +5,8 @@ use std::time::Duration;
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested, UpdateRequested};
-use esdb_rollout_core::update::state::{End, fold};
+use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
+use esdb_rollout_core::update::state::{Body, End};
 use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use esdb_rollout_sim::world::World;
@@ -125,12 +125,15 @@ async fn the_way_back_of_a_node_that_was_resized_by_hand_is_the_type_that_it_has
             tokio::time::sleep(Duration::from_secs(60)).await;
             rig.append(ResumeRequested::default().into(), resume).await;
         }
-        rig.until("InstanceStopRequested", 2).await;
-        let history = rig.history().await;
-        let hand = fold(&history).in_hand.unwrap();
-        assert_eq!((hand.instance, hand.return_types), (id, vec![NEW.into(), BY_HAND.into()]), "{}", lines(&history));
         let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        let shown = lines(&history);
+        let types = history.iter().find_map(|recorded| {
+            let Body::Event(event) = &recorded.body else { return None };
+            let Event::InstanceStopRequested(stop) = &**event else { return None };
+            (stop.instance == id).then(|| stop.return_types.clone())
+        });
+        assert_eq!(types, Some(vec![NEW.into(), BY_HAND.into()]), "{shown}");
+        assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
         worker.abort();
     }
 }

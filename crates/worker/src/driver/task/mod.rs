@@ -33,6 +33,8 @@ fn kind_of(task: &Task) -> Option<&dyn Upkeep> {
         Task::Reboot => Some(&reboot::Reboot),
         Task::Command(run) => Some(run),
         Task::Scavenge(how) => Some(how),
+        // The compiler cannot ask for a row: `Task` is another crate's, and may grow.
+        _ if task.replaces_the_stop() => unreachable!("the task {} has no row", task.name()),
         _ => None,
     }
 }
