@@ -17,6 +17,9 @@ use super::watch::{ANSWER_MAX_AGE, FirstSeen, NodeTrack, Sent, keep};
 /// Samples kept of a leader: 15 minutes at the 2 s of its gossip. A node further behind than that is "at least" so far behind.
 const SAMPLES_KEPT: usize = 450;
 
+/// A leader that has not been heard leading for so long may have taken its epoch with it: no other node need have got that.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+
 /// Refreshes in a row within the limit that make "caught up": one may be luck, two may be one gossip round.
 pub const REFRESHES_NEEDED: usize = 3;
 
@@ -118,10 +121,11 @@ impl LeaderSamples {
     }
 
     /// Takes the own entry of a node that says it leads. True if it is another leader or epoch: older samples are forgotten.
-    /// A leader of an older epoch (one that woke up, and does not know yet) is ignored.
+    /// A leader of an older epoch (one that woke up, and does not know yet) is ignored, unless the newer one has not led for a minute.
     pub fn absorb(&mut self, own: &MemberEntry, at: Moment) -> bool {
         let of = (own.process, own.epoch);
-        if self.of.is_some_and(|(process, epoch)| process != own.process && own.epoch < epoch) {
+        let is_recent = self.writer.back().is_some_and(|last| at.since(last.until) <= FORGOTTEN_AFTER);
+        if is_recent && self.of.is_some_and(|(process, epoch)| process != own.process && own.epoch < epoch) {
             return false;
         }
         let reset = self.of != Some(of);
@@ -428,13 +432,15 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_of_an_older_epoch_that_wakes_up_changes_nothing() {
+    fn a_leader_of_an_older_epoch_that_wakes_up_changes_nothing_unless_the_newer_one_is_gone() {
         let (mut watch, node, now) = watched(NodeState::Follower, 4, 0);
         let mut frozen = entry(2, NodeState::Leader, 3, 99, 77);
         frozen.process = ProcessId(Uuid::from_u128(9));
         let view = View { server: frozen.address.clone(), members: vec![frozen] };
-        watch.absorb(&node, now, Answer::View { view, live: Some(true) });
+        watch.absorb(&node, now, Answer::View { view: view.clone(), live: Some(true) });
         assert_eq!(watch.samples().leader(), Some((ProcessId(Uuid::from_u128(1)), 4)));
+        watch.absorb(&node, now.after(Duration::from_secs(61)), Answer::View { view, live: Some(true) });
+        assert_eq!(watch.samples().leader(), Some((ProcessId(Uuid::from_u128(9)), 3)));
     }
 
     /// A follower that was level goes on being it under the next leader, as soon as it is measured against that one; what it goes through in between
