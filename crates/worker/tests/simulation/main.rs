@@ -188,6 +188,18 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
     assert!(played.trace.contains("InstanceStarted") && !played.trace.contains("Reboot"), "{}", played.trace);
 }
 
+#[test]
+fn a_calendar_that_is_set_back_does_not_hold_up_the_task_of_a_dead_worker() {
+    let mut s = Scenario::calm(5);
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Scavenge" });
+    s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(-7200))];
+    s.heal_at = Duration::from_secs(60);
+    s.ends_within = Duration::from_secs(1800);
+    let played = play(&s, None);
+    assert!(played.breaches.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
+}
+
 /// Whoever has found a holder silent does not begin to listen anew because the store did not answer.
 #[test]
 fn a_take_over_that_got_lost_is_tried_again_at_once() {

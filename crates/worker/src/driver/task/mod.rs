@@ -245,7 +245,8 @@ impl Driver {
         };
         let wall = self.worker.clock.wall();
         let until = self.work.announced.unwrap_or(wall) + ACT_WINDOW + limit;
-        if wall < until {
+        // A calendar may be set back by hours: this process's own clock ends the wait as well.
+        if wall < until && self.now().since(hand.step_seen) < ACT_WINDOW + limit {
             let (name, node, at) = (task.name(), &hand.node, until.strftime("%H:%M:%S"));
             let detail = format!(
                 "a worker that is gone may have begun {name} on {node}, and it may still run; at {at} UTC it is begun again, with the same id"
