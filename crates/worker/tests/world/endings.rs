@@ -769,6 +769,29 @@ async fn a_reboot_that_was_throttled_is_asked_for_again() {
     );
 }
 
+/// It keeps ending, so that a cancellation is to bring it back as it was. EC2 refuses that stop, and the node recovers.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_not_stopped_a_second_time_is_waited_for_until_it_has_caught_up() {
+    let mut rig = Rig::new(quick_world(71));
+    let ec2 = Between::put(&mut rig, &[]);
+    let meddles = async {
+        rig.until("NodeRejoined", 1).await;
+        ec2.stops.lock().unwrap().push(("OperationNotPermitted", false));
+        rig.append(cancel(), 2).await;
+        for _ in 0..4 {
+            rig.world.with(|w| w.kill(3));
+            while rig.world.with(|w| w.reachability(3)) != Reachability::Answers {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+    };
+    let found = play(&rig, request(TARGET), meddles).await;
+    let shown = lines(&found.0);
+    let times = ["InstanceStopRequested", "CaughtUp"].map(|fact| outline(&found.0).matches(fact).count());
+    assert_eq!((ended_as(&found).as_str(), times), ("cancelled, 0 down", [2, 1]), "{shown}");
+}
+
 /// EC2 is busy each time that the reboot is asked for, and meanwhile somebody else sees to the node.
 #[tokio::test(start_paused = true)]
 async fn a_reboot_that_is_not_needed_any_more_is_not_announced_again() {

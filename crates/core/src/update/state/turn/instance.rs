@@ -134,8 +134,9 @@ impl InHand {
                 self.fence_refused = Some(e.found.clone());
                 self.reach(Step::Selected, recorded);
             }
-            // It was to be brought back, and runs on as it did.
+            // It was to be brought back, and runs on as it did: the process that was to be stopped is the one that has to catch up.
             STOP_NOT_DONE if self.step == Step::Stopping && self.started_type.is_some() => {
+                self.process_before = None;
                 self.stop_refused = (e.found != TURNED_BACK).then(|| e.found.clone());
                 self.reach(Step::Started, recorded);
             }
