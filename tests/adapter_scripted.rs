@@ -28,6 +28,7 @@ type Responses<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send
 #[derive(Clone, Debug)]
 enum Step {
     Fails(Status),
+    NotReadyAfter(Duration),
     Hangs,
     Conflicts,
     Succeeds(u64),
@@ -107,6 +108,10 @@ impl Streams for Script {
         let result = match step {
             None => return Err(Status::unavailable("Server Is Not Ready")),
             Some(Step::Fails(status)) => return Err(status),
+            Some(Step::NotReadyAfter(time)) => {
+                sleep(time).await;
+                return Err(Status::unavailable("Server Is Not Ready"));
+            }
             Some(Step::Hangs) => std::future::pending().await,
             Some(Step::Succeeds(at)) => append_resp::Result::Success(append_resp::Success {
                 current_revision_option: Some(append_resp::success::CurrentRevisionOption::CurrentRevision(at)),
@@ -230,6 +235,12 @@ async fn scripted_answers() {
     // A hung call is given up by our own time-out, and sent again by another client.
     let (result, tries, _) = run(vec![Step::Hangs, Step::Succeeds(5)], Held::Nothing).await;
     assert_eq!((result, tries), (Ok(5), 2));
+    // After 4.4 s a fourth try could not be answered in time. It is not made, so the outcome and its reason stay known.
+    let (result, tries, _) = run(vec![Step::NotReadyAfter(Duration::from_millis(1360)); 4], Held::Nothing).await;
+    assert!(
+        matches!(&result, Err(AppendError::Unavailable { found, .. }) if found.contains("Not Ready")) && tries == 3,
+        "{result:?} after {tries} tries"
+    );
     // Nothing but "not ready": nothing was written, and that is said when time is over.
     let (result, tries, took) = run(vec![], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Unavailable { .. })), "{result:?}");

@@ -32,6 +32,9 @@ use esdb_rollout_core::ports::{
 const CALL_BUDGET: Duration = Duration::from_secs(5);
 /// Time for one try. A server without quorum says so after 2.2 s; waiting longer only waits for the dead.
 const TRY_TIME: Duration = Duration::from_millis(2500);
+/// A call is not tried again with less time left than this. A try that is cut short has an unknown outcome, hides what the server said
+/// before, and costs a client that works.
+const SHORTEST_TRY: Duration = Duration::from_millis(500);
 /// Pause between tries with the same client: half of the quickest election.
 const RETRY_PAUSE: Duration = Duration::from_millis(150);
 /// Tries with one client that answers but will not serve (no leader, not ready), after which another is made: the crate stays
@@ -87,7 +90,7 @@ impl LeaderCalls {
         self.target.credentials.as_ref().map(to_crate)
     }
 
-    /// Tries until a try succeeds, is refused, or `deadline` comes.
+    /// Tries until a try succeeds, is refused, or `deadline` is too near for another.
     async fn persist<T, F, Fut>(&self, deadline: Instant, call: F) -> Result<T, GivenUp>
     where
         F: Fn(Client) -> Fut,
@@ -100,8 +103,9 @@ impl LeaderCalls {
         let mut last = None;
         // Asked beside the tries, so that no try waits for it.
         let mut diagnosis = JoinSet::new();
+        let last_start = deadline - SHORTEST_TRY;
         loop {
-            let generation = match timeout_at(deadline, self.generations.current()).await {
+            let generation = match timeout_at(last_start, self.generations.current()).await {
                 Ok(Ok(generation)) => generation,
                 Ok(Err(fault)) => return Err(GivenUp { verdict: fault.verdict(), unknown }),
                 Err(_) => return Err(explained(out_of_time(last, unknown), &mut diagnosis)),
@@ -140,7 +144,7 @@ impl LeaderCalls {
             }
             last = Some(verdict);
             let next = Instant::now() + RETRY_PAUSE;
-            if next >= deadline {
+            if next >= last_start {
                 return Err(explained(out_of_time(last, unknown), &mut diagnosis));
             }
             sleep_until(next).await;
