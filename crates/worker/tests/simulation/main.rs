@@ -200,6 +200,27 @@ fn a_calendar_that_is_set_back_does_not_hold_up_the_task_of_a_dead_worker() {
     assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
 }
 
+#[test]
+fn a_node_that_somebody_stops_and_resizes_during_its_task_is_started_as_it_is() {
+    let mut s = Scenario::calm(5);
+    s.store_elsewhere = true;
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
+    let unseen = Act::CutOff(0, Side::Ec2, Duration::from_secs(20));
+    let acts = [
+        (3, unseen),
+        (3, Act::PersonStops(3)),
+        // With a voter down the old type is preferred, and no stop of ours has named it.
+        (10, Act::PersonStops(2)),
+        (15, Act::PersonModifies(3, "m6i.2xlarge")),
+    ];
+    s.acts = acts.map(|(at, act)| (Duration::from_secs(at), act)).into();
+    s.heal_at = Duration::from_secs(120);
+    s.steered = true;
+    let played = play(&s, None);
+    assert!(played.breaches.is_empty(), "{}", played.trace);
+    assert!(played.trace.contains("InstanceStartRequested esdb-4 type=m6i.2xlarge"), "{}", played.trace);
+}
+
 /// Whoever has found a holder silent does not begin to listen anew because the store did not answer.
 #[test]
 fn a_take_over_that_got_lost_is_tried_again_at_once() {

@@ -126,11 +126,14 @@ impl Hand<'_> {
             return next;
         }
         let ((node, _, instance), observed) = (self.about(), self.ec2_evidence(seen));
-        if seen.instance.instance_type == wanted {
-            let (attempt, instance_type) = (self.starts_so_far() + 1, wanted);
+        let (has, is_named) = (&seen.instance.instance_type, self.hand.return_types.contains(&wanted));
+        // A type that no stop has named may be given only after a start has failed. A task names none.
+        let may_be_given = is_named || self.hand.step == Step::StartFailed;
+        if *has == wanted || !may_be_given {
+            let (attempt, instance_type) = (self.starts_so_far() + 1, has.clone());
             return record(InstanceStartRequested { node, attempt, instance, instance_type, observed });
         }
-        if self.hand.return_types.contains(&wanted) {
+        if is_named {
             let (attempt, instance_type) = (self.hand.next_attempt(Step::Modifying), wanted);
             return record(TypeModificationRequested { node, attempt, instance, instance_type, observed });
         }
