@@ -12,6 +12,7 @@ use esdb_rollout::sim::wire::{
     ADMINS, Certificates, Hardening, OPS, Options, Security, User, WireCluster, serve, serve_with,
 };
 use esdb_rollout::sim::world::{SimWorld, World};
+use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 /// Longest that a test waits for something that must come.
@@ -23,7 +24,10 @@ pub fn free_addresses(count: usize) -> Vec<Address> {
     let free = || {
         let at = 10_000 + (std::process::id() * 97 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
         let port = u16::try_from(at).unwrap();
-        std::net::TcpListener::bind(("127.0.0.1", port)).ok().map(|_| Address::new("127.0.0.1", port))
+        // It must not listen: a process that another test starts just now holds a copy of it for a moment, and would keep the port.
+        let probe = TcpSocket::new_v4().unwrap();
+        probe.set_reuseaddr(true).unwrap();
+        probe.bind(([127, 0, 0, 1], port).into()).ok().map(|()| Address::new("127.0.0.1", port))
     };
     std::iter::repeat_with(free).flatten().take(count).collect()
 }
