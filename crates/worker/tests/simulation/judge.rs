@@ -23,6 +23,8 @@ const LEVEL_KNOWABLE: Duration = Duration::from_secs(12);
 /// Both where nothing keeps a worker from hearing the nodes.
 const KNOWABLE_AT_BEST: Duration = Duration::from_secs(3);
 const LEVEL_KNOWABLE_AT_BEST: Duration = Duration::from_secs(8);
+/// A node that hangs refuses no call: that shows only when the next one has timed out, or its last answer is believed no more.
+const HANG_KNOWABLE: Duration = Duration::from_secs(4);
 /// A voter that restarted by itself within this may do so again while the next one is down.
 const STEADY: Duration = Duration::from_secs(300);
 /// Unless it began with the cluster, within two minutes of the others: what a node says of its clock may be two seconds old.
@@ -328,6 +330,11 @@ impl Judge {
             calendar: vec![(Duration::ZERO, 0)],
             free_at: BTreeMap::new(),
         }
+    }
+
+    /// For how long a node may be gone before that must be known.
+    fn loss_knowable(&self, w: &World, n: usize) -> Duration {
+        if w.reachability(n) == Reachability::Silent { self.knowable.max(HANG_KNOWABLE) } else { self.knowable }
     }
 
     /// Nothing keeps the workers from hearing the nodes.
@@ -1182,8 +1189,9 @@ impl Judge {
             let beside = (0..self.nodes.len())
                 .filter(|m| *m != n && !alone && (n >= self.voters || *m >= self.voters))
                 .filter(planned);
-            let silent =
-                |m: &usize| self.nodes[*m].silent_since.filter(|since| now.saturating_sub(*since) >= self.knowable);
+            let silent = |m: &usize| {
+                self.nodes[*m].silent_since.filter(|since| now.saturating_sub(*since) >= self.loss_knowable(w, *m))
+            };
             let silent: Vec<(usize, Duration)> = beside.filter_map(|m| Some((m, silent(&m)?))).collect();
             for (m, since) in silent {
                 let for_ = now.saturating_sub(since).as_secs_f64();
@@ -1198,7 +1206,7 @@ impl Judge {
         if takes && n < self.voters && !halved {
             for m in (0..self.voters).filter(|m| *m != n) {
                 if let Some(since) = self.nodes[m].lost_since
-                    && now.saturating_sub(since) >= self.knowable
+                    && now.saturating_sub(since) >= self.loss_knowable(w, m)
                 {
                     let what = format!(
                         "{call}, while voter {} has been {} for {:.1} s",
