@@ -2,6 +2,7 @@
 //!
 //! Pure inside, I/O at the rim; dependencies point inwards. `ARCHITECTURE.md` has the map, `tests/architecture.rs` keeps it true.
 
+use esdb_rollout_core::aggregate;
 pub use esdb_rollout_core::{codec, domain, lease, ports, update};
 #[cfg(feature = "ec2")]
 pub use esdb_rollout_ec2 as ec2;

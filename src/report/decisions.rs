@@ -10,7 +10,7 @@ use crate::domain::ids::Revision;
 use crate::update::event::{Event, Gate, Reason};
 use crate::update::state::{Body, Recorded};
 
-struct Decision<'a> {
+struct DecisionRow<'a> {
     at: Timestamp,
     /// Who and what, or what the update asked for.
     what: Markup,
@@ -78,7 +78,7 @@ fn asked(event: &Event, was_to_pause: bool) -> Option<(Markup, Option<&str>)> {
     }
 }
 
-fn all(history: &[Recorded]) -> Vec<Decision<'_>> {
+fn all(history: &[Recorded]) -> Vec<DecisionRow<'_>> {
     let events = || {
         history.iter().filter_map(|recorded| match &recorded.body {
             Body::Event(event) => Some((recorded, &**event)),
@@ -116,7 +116,7 @@ fn all(history: &[Recorded]) -> Vec<Decision<'_>> {
             }
             Body::Unreadable { .. } | Body::Newer { .. } => None,
         };
-        decisions.extend(found.map(|(what, why)| Decision { at: recorded.at, what, why, refused }));
+        decisions.extend(found.map(|(what, why)| DecisionRow { at: recorded.at, what, why, refused }));
     }
     decisions
 }
@@ -130,7 +130,7 @@ pub fn decisions(history: &[Recorded], began: Timestamp) -> Markup {
                 p { "Nobody paused, approved, waived or stopped anything." }
             } @else {
                 ol.rows {
-                    @for Decision { at, what, why, refused } in &decisions {
+                    @for DecisionRow { at, what, why, refused } in &decisions {
                         li {
                             span.label { (since(began, *at)) }
                             div {

@@ -3,6 +3,7 @@
 
 #![expect(missing_docs, reason = "a comment says what a name does not")]
 
+pub mod aggregate;
 pub mod codec;
 pub mod domain;
 pub mod lease;

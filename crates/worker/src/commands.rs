@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
+use crate::aggregate::{CommandTerms, DeclaredRestart, OnRestartTimeout, RestartKind};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::time::Moment;
@@ -22,12 +23,48 @@ pub struct Terms {
     pub limit: Duration,
     /// Whether the node's process or its machine is expected to restart with it.
     pub restarts: bool,
+    restart_kind: RestartKind,
+    restart_wait: Duration,
+    on_restart_timeout: OnRestartTimeout,
 }
 
 impl Terms {
-    /// Of a command that runs for so long at most.
+    /// How long a declared restart is waited for, unless the configuration says otherwise.
+    pub const RESTART_WAIT: Duration = Duration::from_secs(600);
+
+    /// Of a command that runs for so long at most, and restarts the node's process or nothing.
     pub fn new(limit: Duration, restarts: bool) -> Self {
-        Self { limit, restarts }
+        Self {
+            limit,
+            restarts,
+            restart_kind: RestartKind::Process,
+            restart_wait: Self::RESTART_WAIT,
+            on_restart_timeout: OnRestartTimeout::Continue,
+        }
+    }
+
+    /// The command restarts the machine: only a restart that begins after it has ended counts.
+    #[must_use]
+    pub fn restarting_the_machine(self) -> Self {
+        Self { restarts: true, restart_kind: RestartKind::Machine, ..self }
+    }
+
+    /// The restart is waited for this long after the command.
+    #[must_use]
+    pub fn with_restart_wait(self, restart_wait: Duration) -> Self {
+        Self { restart_wait, ..self }
+    }
+
+    /// The update parks if the restart is not seen in time. By default it continues with a warning.
+    #[must_use]
+    pub fn parking_on_restart_timeout(self) -> Self {
+        Self { on_restart_timeout: OnRestartTimeout::Park, ..self }
+    }
+
+    /// As they are recorded.
+    pub fn recorded(&self) -> CommandTerms {
+        let restart = DeclaredRestart::new(self.restart_kind, self.restart_wait, self.on_restart_timeout);
+        CommandTerms::new(self.limit, self.restarts.then_some(restart))
     }
 }
 
@@ -76,12 +113,28 @@ pub struct RunResult {
     pub failed: Option<String>,
     /// The last that it said.
     pub said: Vec<String>,
+    /// Its exit code, if it has one.
+    pub exit_code: Option<i32>,
+    /// Whether the command has signalled that no restart is pending.
+    pub no_restart_pending: bool,
 }
 
 impl RunResult {
     /// It succeeded, or failed for that reason.
     pub fn new(failed: Option<String>, said: Vec<String>) -> Self {
-        Self { failed, said }
+        Self { failed, said, ..Self::default() }
+    }
+
+    /// The same, with an exit code.
+    #[must_use]
+    pub fn with_exit_code(self, exit_code: Option<i32>) -> Self {
+        Self { exit_code, ..self }
+    }
+
+    /// The same, of a command that has signalled that no restart is pending.
+    #[must_use]
+    pub fn without_pending_restart(self) -> Self {
+        Self { no_restart_pending: true, ..self }
     }
 
     /// Why it failed, with the last that it said.

@@ -3,7 +3,7 @@
 //! Knows every pure room and the ports; no adapter by name. A wake-up carries no input: whatever woke a driver, it reads on, looks,
 //! and decides anew.
 
-use esdb_rollout_core::{codec, domain, lease, ports, update};
+use esdb_rollout_core::{aggregate, codec, domain, lease, ports, update};
 use esdb_rollout_views as views;
 
 mod commands;
@@ -53,7 +53,7 @@ pub use preview::{Preview, preview, preview_among};
 pub use probe::Probe;
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
 pub use reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
-pub use store::{read_all, read_update};
+pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{survey, survey_among};
 

@@ -1,5 +1,6 @@
 //! Reading the store.
 
+use crate::aggregate::{Entry, History};
 use crate::codec::{decode, task_of};
 use crate::domain::ids::{Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
@@ -83,4 +84,19 @@ pub async fn read_update(
     seen: Moment,
 ) -> Result<Vec<Recorded>, ReadError> {
     Ok(read_all(log, &update.stream(), from).await?.iter().map(|e| decode(e, seen)).collect())
+}
+
+/// The events of an update from `from` on, with the added fields and types, as first seen at `seen`.
+pub async fn read_entries(
+    log: &dyn EventLog,
+    update: UpdateId,
+    from: Revision,
+    seen: Moment,
+) -> Result<Vec<Entry>, ReadError> {
+    Ok(read_all(log, &update.stream(), from).await?.iter().map(|stored| Entry::decode(stored, seen)).collect())
+}
+
+/// All events of an update, and their fold.
+pub async fn read_history(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<History, ReadError> {
+    Ok(read_entries(log, update, Revision(0), seen).await?.into_iter().collect())
 }

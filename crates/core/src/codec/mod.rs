@@ -1,5 +1,6 @@
 //! Between events and what the store holds: type, JSON data, JSON metadata, and ids that are derived from all of it.
 
+mod entry;
 mod meant;
 #[cfg(test)]
 mod schema;
@@ -13,6 +14,7 @@ use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateI
 use crate::domain::time::Moment;
 use crate::ports::{NewEvent, Position, StoredEvent};
 use crate::update::event::{AdmissionEvent, CancelRequested, Event, Kind};
+use crate::update::spec::Spec;
 use crate::update::state::{Body, Recorded};
 use crate::update::task::Task;
 
@@ -128,15 +130,26 @@ pub fn encode_facts(
     writer: &Writer,
     at: jiff::Timestamp,
 ) -> Result<Vec<NewEvent>, EncodeError> {
+    encode_chain(update, facts.iter().map(|fact| (fact.type_name(), event_data(fact))), last, writer, at)
+}
+
+/// Gives each type and data its id, and makes each the cause of the next.
+fn encode_chain(
+    update: UpdateId,
+    facts: impl Iterator<Item = (&'static str, Result<Value, EncodeError>)>,
+    last: Option<(Revision, Uuid)>,
+    writer: &Writer,
+    at: jiff::Timestamp,
+) -> Result<Vec<NewEvent>, EncodeError> {
     let stream = update.stream();
     let mut revision = last.map_or(Revision(0), |(r, _)| r.next());
     let mut cause = last.map(|(_, id)| id);
-    let mut events = Vec::with_capacity(facts.len());
-    for fact in facts {
-        let data = event_data(fact)?;
-        let id = fact_id(&stream, revision, fact.type_name(), writer.incarnation, &data);
+    let mut events = Vec::new();
+    for (type_name, data) in facts {
+        let data = data?;
+        let id = fact_id(&stream, revision, type_name, writer.incarnation, &data);
         let metadata = metadata(Some(update), cause, writer, at);
-        events.push(NewEvent { id, event_type: fact.type_name().to_owned(), data, metadata });
+        events.push(NewEvent { id, event_type: type_name.to_owned(), data, metadata });
         cause = Some(id);
         revision = revision.next();
     }
@@ -265,8 +278,13 @@ fn body(stored: &StoredEvent) -> Body {
             return unreadable(format!("it has {size} bytes, and {most} are the most that is read"));
         }
     }
-    if stored.event_type == "UpdateRequested"
-        && let Err(problem) = Task::take(&mut data)
+    let request = match stored.event_type.as_str() {
+        "UpdateRequested" => Some(&mut data),
+        "UpdateAccepted" => data.get_mut("request"),
+        _ => None,
+    };
+    if let Some(Err(problem)) = request.map(Spec::take)
+        && kind == Kind::Command
     {
         return unreadable(problem);
     }

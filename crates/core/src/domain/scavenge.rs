@@ -6,6 +6,7 @@ use super::disk::gigabytes;
 
 /// How a node is to scavenge. What is absent is as the server has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Scavenge {

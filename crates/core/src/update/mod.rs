@@ -15,6 +15,7 @@ pub mod plan;
 pub mod probing;
 pub mod react;
 pub mod safety;
+pub(crate) mod spec;
 pub mod state;
 pub mod strategy;
 pub mod task;

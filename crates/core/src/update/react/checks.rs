@@ -6,6 +6,7 @@ use super::super::event::{Event, TagRequested, UpdateRequested};
 use super::super::limits::{LASTING, SURVEY_TIMEOUT};
 use super::super::observed::Observed;
 use super::super::plan;
+use super::super::spec::Spec;
 use super::super::state::{State, Step};
 use super::person::parked;
 use super::{Next, delayed, wait};
@@ -40,6 +41,17 @@ pub fn left_to_do(state: &State) -> Option<UpdateRequested> {
 /// What the update waits for before it touches a node. `None`: the checks pass. `observed.survey` is what EC2 said within the last minute, and
 /// `asked_for` is for how long it has left some of it unanswered.
 pub fn held_by_checks(state: &State, observed: &Observed<'_>, asked_for: Duration, now: Moment) -> Option<Next> {
+    held_by_checks_for(state, &super::released_spec(state), observed, asked_for, now)
+}
+
+/// The same, with the checks of this spec.
+pub(crate) fn held_by_checks_for(
+    state: &State,
+    _spec: &Spec,
+    observed: &Observed<'_>,
+    asked_for: Duration,
+    now: Moment,
+) -> Option<Next> {
     let request = left_to_do(state)?;
     let Some(survey) = observed.survey else {
         return Some(wait(state, "surveying", "the plan's checks are made again before a node is touched", vec![]));

@@ -28,6 +28,7 @@ use super::action::Action;
 use super::event::*;
 use super::observed::Observed;
 use super::safety::Scene;
+use super::spec::Spec;
 use super::state::{End, State, UNANSWERED_MAX, round_ms};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -95,6 +96,16 @@ impl From<Waiting> for StepDelayed {
 
 /// Decides what comes next.
 pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
+    react_for(state, &released_spec(state), observed, now)
+}
+
+/// The spec as far as the released state knows it: a resize or a restart.
+fn released_spec(state: &State) -> Spec {
+    state.request.as_ref().map(|request| request.strategy.into()).unwrap_or_default()
+}
+
+/// The next step of the node lifecycle. The plan follows `spec`.
+pub(crate) fn react_for(state: &State, spec: &Spec, observed: &Observed<'_>, now: Moment) -> Next {
     let Some(holder) = &state.holder else {
         return wait(state, "notAssigned", "no worker holds the update", vec![]);
     };
@@ -135,7 +146,7 @@ pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
             held_for_long(described_before_the_end(next, &situation), state, now)
         }
         (Some(next), None) => next,
-        (None, None) => before_plan(state, observed, now),
+        (None, None) => before_plan(state, spec, observed, now),
     }
 }
 

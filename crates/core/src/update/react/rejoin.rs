@@ -200,7 +200,7 @@ impl Hand<'_> {
 
     fn judge_data(&self, track: &NodeTrack) -> DataJudgement {
         let (first, samples) = (self.first_seen(), self.observed.watch.samples());
-        if self.hand.ran_on() {
+        if self.hand.ran_on() && self.own().map(|own| own.process) == self.hand.process_before {
             return DataJudgement { kept: DataKept::Yes, how: "its process ran on".into() };
         }
         match self.volume_missing() {

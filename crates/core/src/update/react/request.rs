@@ -4,6 +4,7 @@ use super::super::event::*;
 use super::super::limits::SURVEY_TIMEOUT;
 use super::super::observed::Observed;
 use super::super::plan::{self, Planning};
+use super::super::spec::Spec;
 use super::super::state::State;
 use super::{Next, record, wait};
 use crate::domain::time::Moment;
@@ -22,7 +23,7 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     }
 }
 
-pub(super) fn before_plan(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
+pub(super) fn before_plan(state: &State, _spec: &Spec, observed: &Observed<'_>, now: Moment) -> Next {
     let reject = |reasons: Vec<Reason>| record(UpdateRejected { reasons });
     let Some(request) = &state.request else {
         return reject(state.bad_request.clone().into_iter().collect());

@@ -78,11 +78,19 @@ impl Hand<'_> {
         if let Some(next) = self.unheard() {
             return next;
         }
-        let refused = self.hand.reboot_refused.is_some() || self.hand.stop_refused.is_some();
+        // After a task the node may serve for a while before it restarts.
+        let since = if self.hand.ran_on() { since.min(self.silent_for()) } else { since };
+        let refused = self.hand.reboot_refused.is_some() && !self.hand.ran_on() || self.hand.stop_refused.is_some();
         if since > self.observed.policy.first_answer_timeout || refused {
             return self.silent(seen, since);
         }
         self.wait("nodeBooting", BOOTING, vec![number("seconds", since.as_secs_f64())])
+    }
+
+    /// For how long the node has not answered this worker.
+    fn silent_for(&self) -> Duration {
+        let since = self.observed.watch.node(&self.hand.node).and_then(|track| track.silent_since);
+        since.map_or(Duration::ZERO, |since| self.now.since(since))
     }
 
     /// Its instance runs and its process has been silent for too long: one reboot where the request allows it, back to what it was where nobody wants
@@ -98,7 +106,10 @@ impl Hand<'_> {
         }
         let tried = match (&self.hand.stop_refused, &self.hand.reboot_refused) {
             (Some(code), _) => format!("; EC2 refused to stop it: {code}"),
-            (None, Some(_)) if self.hand.ran_on() => "; its task ended before that".to_owned(),
+            // A task took the place of the stop, so nothing was tried.
+            (None, _) if !self.hand.marks.contains_key(&Step::Starting) && self.hand.return_types.is_empty() => {
+                String::new()
+            }
             (None, Some(code)) => format!("; EC2 refused to reboot it: {code}"),
             (None, None) if self.hand.rebooted => ", not even after another start".to_owned(),
             (None, None) => String::new(),

@@ -59,6 +59,8 @@ pub const TASK_RUNS: &str = "taskRuns";
 pub const NOT_RESTARTED: &str = "notRestarted";
 /// Code of a task that was not begun, since something spoke against it once it was announced, or the store was too slow.
 pub const NOT_BEGUN: &str = "notBegun";
+/// Code of a task whose outcome is unknown, and which is run again with the same id.
+pub(crate) const INTERRUPTED: &str = "interrupted";
 /// Code of a task that was stopped on its way, since the update is not to go on now: it is taken up again from there.
 pub const PUT_OFF: &str = "putOff";
 /// What an update waits with until a place is reserved, and free, for each type that the next node may need.

@@ -1,7 +1,7 @@
 //! How the next event changes the state of an update.
 
 use super::super::event::*;
-use super::{Body, End, Recorded, State, node_of};
+use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
@@ -25,6 +25,7 @@ impl State {
             return;
         }
         match &recorded.body {
+            Body::Newer { type_name } if ADDED_TYPES.contains(&type_name.as_str()) => {}
             Body::Newer { type_name } => self.break_at(recorded, format!("{type_name} was written by a newer worker")),
             Body::Unreadable { type_name, problem } => {
                 self.hold(recorded, type_name, Err(problem.clone()));

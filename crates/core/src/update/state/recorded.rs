@@ -6,6 +6,20 @@ use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::{ApprovalAwaited, Event, StepDelayed};
 
+/// Event types that `aggregate` folds. They do not change the node lifecycle.
+pub(crate) const ADDED_TYPES: &[&str] = &[
+    "HookStarted",
+    "HookEnded",
+    "HookSkipped",
+    "HealthChanged",
+    "RestartAwaited",
+    "RestartSeen",
+    "RestartNotSeen",
+    "ScavengeStarted",
+    "TaskStopRequested",
+    "CapacityReserved",
+];
+
 /// An event of the stream, as it was read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Recorded {
@@ -25,7 +39,7 @@ pub enum Body {
     Event(Box<Event>),
     /// Somebody's that cannot be read: to be answered by a refusal.
     Unreadable { type_name: String, problem: String },
-    /// Written by a worker newer than this one.
+    /// Of a type that [`Event`] lacks: one that was added since, which the fold passes over, or one of a newer worker.
     Newer { type_name: String },
 }
 

@@ -4,17 +4,26 @@ use super::super::super::event::*;
 use super::super::{
     CANCELLED, FOREIGN_CHANGE, FOREIGN_TYPE, ForeignChange, InHand, ROLLED_BACK, Recorded, State, Step,
 };
-use crate::domain::ids::Revision;
+use crate::domain::ids::{ProcessId, Revision};
 
 impl InHand {
     pub(super) fn rejoin(&mut self, e: &NodeRejoined, recorded: &Recorded) {
+        self.note_process(e.instance_id_of_process);
         self.rejoined.get_or_insert_with(|| e.clone());
         self.reach(Step::Rejoined, recorded);
     }
 
     pub(super) fn catch_up(&mut self, e: &CaughtUp, recorded: &Recorded) {
+        self.note_process(e.instance_id_of_process);
         self.caught_up = Some(e.clone());
         self.reach(Step::CaughtUp, recorded);
+    }
+
+    /// A task may end before the restart that it causes.
+    fn note_process(&mut self, process: ProcessId) {
+        if self.ran_on() && self.process_before != Some(process) {
+            self.reboot_refused = None;
+        }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::super::super::event::*;
 use super::super::{
-    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, InHand, NODE_ANSWERS, NOT_BEGUN, NOT_RESTARTED,
-    NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
+    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, INTERRUPTED, InHand, NODE_ANSWERS, NOT_BEGUN,
+    NOT_RESTARTED, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
 };
 use crate::domain::ec2::{lacks_capacity, may_pass};
 use crate::domain::ids::{InstanceId, InstanceType};
@@ -113,7 +113,7 @@ impl InHand {
             // It may have worked all night: the node's time limit is for what comes before.
             self.selected_seen = self.selected_seen.after(recorded.seen.since(self.step_seen));
         }
-        if matches!(e.code.as_deref(), Some(NOT_BEGUN | PUT_OFF)) {
+        if matches!(e.code.as_deref(), Some(NOT_BEGUN | PUT_OFF | INTERRUPTED)) {
             return self.reach(Step::Selected, recorded);
         }
         // Whoever rebooted it, or ran a command on it, has done what a reboot would do for a silent node.

@@ -1,0 +1,22 @@
+//! Codes of waits, parks and failures that tasks and hooks add to those of `update::state`. They are stored, so none is ever renamed.
+
+/// A hook is running, or a dead worker's may be.
+pub const HOOK_RUNS: &str = "hookRuns";
+/// A hook fails.
+pub const HOOK_FAILED: &str = "hookFailed";
+/// The worker's configuration lacks a hook that the update needs.
+pub const HOOKS_MISSING: &str = "hooksMissing";
+/// The update continued although a hook has not succeeded.
+pub const HOOK_SKIPPED: &str = "hookSkipped";
+/// The restart that a command declares is outstanding.
+pub const RESTART_AWAITED: &str = "restartAwaited";
+/// That restart was not seen in time.
+pub const RESTART_NOT_SEEN: &str = "restartNotSeen";
+/// The instance is stopped while a command runs that may restart the machine.
+pub const INSTANCE_STOPPED: &str = "instanceStopped";
+/// The task of a node failed, or its outcome is unknown.
+pub const TASK_FAILED: &str = "taskFailed";
+/// The worker's configuration lacks the command.
+pub const COMMAND_UNKNOWN: &str = "commandUnknown";
+/// A task's outcome is unknown, and it is run again with the same id.
+pub const INTERRUPTED: &str = crate::update::state::INTERRUPTED;

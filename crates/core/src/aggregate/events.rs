@@ -1,0 +1,497 @@
+//! The event types and fields that were added after [`Event`] was released.
+//!
+//! **A storage contract**, like `update::event`: types and fields may be added, and none is renamed or reused.
+
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
+use crate::domain::stored::stored;
+use crate::update::event::Event;
+use crate::update::spec::Spec;
+use crate::update::state::Recorded;
+
+stored! {
+    /// How a side effect ended.
+    #[non_exhaustive]
+    enum Outcome {
+        /// It was done.
+        Succeeded,
+        /// It was attempted, and failed.
+        Failed,
+        /// It was stopped on request, and can be continued.
+        Suspended,
+        /// It certainly did not start.
+        NotStarted,
+        /// It may or may not have been done.
+        Unknown,
+    }
+
+    /// When a hook runs.
+    #[non_exhaustive]
+    enum Hook {
+        /// Before a node is selected.
+        BeforeNode,
+        /// After a node's turn, or when the node is not selected after all.
+        AfterNode,
+        /// Repeatedly, as a health check.
+        WhileOut,
+    }
+
+    /// A condition that blocks the update. `RetryRequested` overrides only the one for which the update is parked.
+    #[non_exhaustive]
+    enum GateName {
+        /// The cluster is frozen. It cannot be overridden.
+        Freeze,
+        /// A check of the plan fails. It cannot be overridden.
+        Checks,
+        /// The worker lacks a hook that the plan names.
+        HooksMissing,
+        /// A write waited too long, or write availability is unknown.
+        WriteGap,
+        /// The `while_out` hook fails.
+        WhileOut,
+        /// Capacity is not reserved, or not released. It cannot be overridden.
+        Capacity,
+        /// The `before_node` hook fails.
+        BeforeNode,
+        /// The `after_node` hook fails.
+        AfterNode,
+        /// The restart that a command declares has not been seen.
+        Restart,
+    }
+
+    /// What a command restarts.
+    #[non_exhaustive]
+    enum RestartKind {
+        /// The server process. A restart counts from the start of the command.
+        Process,
+        /// The machine. Only a restart that begins after the command has ended counts.
+        Machine,
+    }
+
+    /// What follows when a declared restart is not seen in time.
+    #[non_exhaustive]
+    enum OnRestartTimeout {
+        /// The update continues, with a warning.
+        Continue,
+        /// The update parks.
+        Park,
+    }
+
+    /// The restart that a command declares.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    struct DeclaredRestart {
+        /// What restarts.
+        kind: RestartKind,
+        /// How long it is waited for after the command, seconds.
+        wait_seconds: f64,
+        /// What follows then.
+        on_timeout: OnRestartTimeout,
+    }
+
+    /// The hooks of an update: the name of a command, or the host of an address.
+    #[derive(Default, Eq)]
+    #[non_exhaustive]
+    struct HookNames {
+        /// Runs before each node.
+        before_node?: String,
+        /// Runs after each node.
+        after_node?: String,
+        /// Is polled while a node is out of service.
+        while_out?: String,
+    }
+
+    /// Added to `UpdateAccepted`.
+    #[non_exhaustive]
+    struct AcceptedFields {
+        /// The operation and its options.
+        spec: Spec,
+    }
+
+    /// Added to `UpdatePlanned`.
+    #[non_exhaustive]
+    struct PlannedFields {
+        /// The hooks that a worker needs for this update.
+        hooks: HookNames,
+    }
+
+    /// Added to `TaskStarted` of a command.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    struct CommandTerms {
+        /// The command is killed after this, seconds.
+        timeout_seconds: f64,
+        /// The restart that it declares.
+        restart?: DeclaredRestart,
+    }
+
+    /// Added to `TaskEnded`.
+    #[non_exhaustive]
+    struct TaskResult {
+        /// How the run ended.
+        outcome: Outcome,
+        /// The command's exit code.
+        exit_code?: i32,
+        /// The server's id of the scavenge.
+        scavenge_id?: String,
+        /// What the scavenge reclaimed, bytes. It is negative where the new files are larger.
+        bytes_freed?: i64,
+        /// The restart that is outstanding: the node is out of service until `RestartSeen` or `RestartNotSeen`.
+        restart_pending?: DeclaredRestart,
+    }
+
+    /// Added to `UpdateParked` at a gate.
+    #[non_exhaustive]
+    struct ParkedFields {
+        /// The gate.
+        gate: GateName,
+    }
+
+    /// Added to `WritesProbed`: when the worker's own probe was writing.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    struct ProbeInterval {
+        /// From.
+        measured_from: jiff::Timestamp,
+        /// Until.
+        measured_until: jiff::Timestamp,
+    }
+
+    /// Intent: run a hook. From here on `after_node` is due for the node.
+    #[non_exhaustive]
+    struct HookStarted {
+        /// The node.
+        node: NodeName,
+        /// Which hook.
+        hook: Hook,
+        /// The name of its command, or the host of its address.
+        command: String,
+        /// Its `ESDB_ROLLOUT_RUN_ID`: the same in every attempt.
+        run: Uuid,
+        /// The attempt, from 1.
+        attempt: u32,
+        /// It is killed after this, seconds.
+        timeout_seconds: f64,
+    }
+
+    /// An attempt of a hook has ended.
+    #[non_exhaustive]
+    struct HookEnded {
+        /// The node.
+        node: NodeName,
+        /// Which hook.
+        hook: Hook,
+        /// The name of its command, or the host of its address.
+        command: String,
+        /// Its `ESDB_ROLLOUT_RUN_ID`.
+        run: Uuid,
+        /// How it ended.
+        outcome: Outcome,
+        /// Its exit code.
+        exit_code?: i32,
+        /// Why it did not succeed.
+        reason?: String,
+        /// Its last lines of output.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        output: Vec<String>,
+    }
+
+    /// The update continues although a hook has not succeeded for a node.
+    #[non_exhaustive]
+    struct HookSkipped {
+        /// The node.
+        node: NodeName,
+        /// Which hook.
+        hook: Hook,
+        /// Why.
+        reason: String,
+    }
+
+    /// The answer of the `while_out` hook has changed.
+    #[non_exhaustive]
+    struct HealthChanged {
+        /// The node for which it was polled.
+        node: NodeName,
+        /// The name of its command, or the host of its address.
+        command: String,
+        /// Whether it succeeds.
+        healthy: bool,
+        /// Why it fails.
+        reason?: String,
+    }
+
+    /// This process serves after a command that restarts the machine. Only its replacement counts as that restart.
+    #[non_exhaustive]
+    struct RestartAwaited {
+        /// The node.
+        node: NodeName,
+        /// The process.
+        process: ProcessId,
+    }
+
+    /// The restart that a command declared has happened.
+    #[non_exhaustive]
+    struct RestartSeen {
+        /// The node.
+        node: NodeName,
+        /// The new process.
+        process: ProcessId,
+    }
+
+    /// The restart that a command declared was not seen, and the update continues.
+    #[non_exhaustive]
+    struct RestartNotSeen {
+        /// The node.
+        node: NodeName,
+        /// The command.
+        task: String,
+        /// How long it was waited for, seconds.
+        waited_seconds: f64,
+    }
+
+    /// The node runs the scavenge that `TaskStarted` announced.
+    #[non_exhaustive]
+    struct ScavengeStarted {
+        /// The node.
+        node: NodeName,
+        /// The server's id of the scavenge.
+        scavenge_id: String,
+        /// Whether it was found running, and not started by an answered call.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        adopted: bool,
+    }
+
+    /// Why a task is stopped.
+    #[non_exhaustive]
+    enum StopReason {
+        /// The update is paused, cancelled or rolled back, or its window has closed.
+        Suspended,
+        /// The node's time limit has passed.
+        TimeLimit,
+    }
+
+    /// Intent: stop a node's scavenge.
+    #[non_exhaustive]
+    struct TaskStopRequested {
+        /// The node.
+        node: NodeName,
+        /// The attempt, from 1.
+        attempt: u32,
+        /// The server's id of the scavenge.
+        scavenge_id: String,
+        /// Why.
+        reason: StopReason,
+    }
+
+    /// The outcome of a `CapacityRequested`.
+    #[non_exhaustive]
+    struct CapacityReserved {
+        /// The node.
+        node: NodeName,
+        /// Revision of the request.
+        request: Revision,
+        /// The instance type.
+        #[serde(rename = "type")]
+        instance_type: InstanceType,
+        /// Whether there is a reservation.
+        outcome: Outcome,
+        /// EC2's id of it.
+        reservation_id?: String,
+        /// Why EC2 refused it.
+        reason?: String,
+        /// Whether the refusal says nothing about the type, as with throttling.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        transient: bool,
+    }
+}
+
+macro_rules! extensions {
+    (fields { $($variant:ident($fields:ident): $stored:literal if $key:literal,)* } types { $($name:ident)* }) => {
+        /// What an event says beyond the released [`Event`]: added fields, or all of an added type.
+        #[derive(Clone, Debug, PartialEq)]
+        #[non_exhaustive]
+        pub enum Extension {
+            $($variant($fields),)*
+            $($name($name),)*
+        }
+
+        impl Extension {
+            /// The added event types.
+            pub const TYPES: &'static [&'static str] = &[$(stringify!($name)),*];
+
+            /// The stored type of its event.
+            pub fn type_name(&self) -> &'static str {
+                match self {
+                    $(Self::$variant(_) => $stored,)*
+                    $(Self::$name(_) => stringify!($name),)*
+                }
+            }
+
+            /// The node that an added event type is about.
+            pub fn node(&self) -> Option<&NodeName> {
+                match self {
+                    $(Self::$variant(_))|* => None,
+                    $(Self::$name(event) => Some(&event.node),)*
+                }
+            }
+
+            /// Reads it from the data of a stored event, if there is one.
+            pub(crate) fn read(type_name: &str, data: &Value) -> serde_json::Result<Option<Self>> {
+                Ok(Some(match type_name {
+                    $($stored if data.get($key).is_some() => Self::$variant(serde::Deserialize::deserialize(data)?),)*
+                    $(stringify!($name) => Self::$name(serde::Deserialize::deserialize(data)?),)*
+                    _ => return Ok(None),
+                }))
+            }
+
+            /// Its fields, as stored.
+            pub(crate) fn data(&self) -> serde_json::Result<Value> {
+                match self {
+                    $(Self::$variant(fields) => serde_json::to_value(fields),)*
+                    $(Self::$name(event) => serde_json::to_value(event),)*
+                }
+            }
+        }
+
+        $(impl From<$name> for NewEntry {
+            fn from(event: $name) -> Self {
+                Self::Added(Extension::$name(event))
+            }
+        })*
+    };
+}
+
+extensions! {
+    fields {
+        Accepted(AcceptedFields): "UpdateAccepted" if "spec",
+        Planned(PlannedFields): "UpdatePlanned" if "hooks",
+        TaskStarted(CommandTerms): "TaskStarted" if "timeoutSeconds",
+        TaskEnded(TaskResult): "TaskEnded" if "outcome",
+        Parked(ParkedFields): "UpdateParked" if "gate",
+        Probed(ProbeInterval): "WritesProbed" if "measuredFrom",
+    }
+    types {
+        HookStarted HookEnded HookSkipped HealthChanged
+        RestartAwaited RestartSeen RestartNotSeen
+        ScavengeStarted TaskStopRequested CapacityReserved
+    }
+}
+
+/// An event that a worker is about to append.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum NewEntry {
+    /// One of a released type, with the fields that were added to it.
+    Released(Box<Event>, Option<Extension>),
+    /// One of an added type.
+    Added(Extension),
+}
+
+impl NewEntry {
+    pub(super) fn extended(event: impl Into<Event>, extension: Extension) -> Self {
+        Self::Released(Box::new(event.into()), Some(extension))
+    }
+
+    /// Its stored type.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            Self::Released(event, _) => event.type_name(),
+            Self::Added(extension) => extension.type_name(),
+        }
+    }
+
+    /// The event, if its type is a released one.
+    pub fn event(&self) -> Option<&Event> {
+        match self {
+            Self::Released(event, _) => Some(event),
+            Self::Added(_) => None,
+        }
+    }
+
+    /// What it says beyond a released event.
+    pub fn extension(&self) -> Option<&Extension> {
+        match self {
+            Self::Released(_, extension) => extension.as_ref(),
+            Self::Added(extension) => Some(extension),
+        }
+    }
+}
+
+impl From<Event> for NewEntry {
+    fn from(event: Event) -> Self {
+        Self::Released(Box::new(event), None)
+    }
+}
+
+/// An event as it was read from an update's stream.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// As the released `decode` reads it. An added type is `Body::Newer` there.
+    pub recorded: Recorded,
+    /// What it says beyond that.
+    pub extension: Option<Extension>,
+    /// What it asks for, if it is the request at revision 0.
+    pub spec: Option<Spec>,
+}
+
+impl DeclaredRestart {
+    /// A restart that is waited for this long.
+    pub fn new(kind: RestartKind, wait: std::time::Duration, on_timeout: OnRestartTimeout) -> Self {
+        Self { kind, wait_seconds: wait.as_secs_f64(), on_timeout }
+    }
+}
+
+impl CommandTerms {
+    /// The terms of a command that is killed after `timeout`.
+    pub fn new(timeout: std::time::Duration, restart: Option<DeclaredRestart>) -> Self {
+        Self { timeout_seconds: timeout.as_secs_f64(), restart }
+    }
+}
+
+impl Hook {
+    /// Its key in the configuration.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::BeforeNode => "before_node",
+            Self::AfterNode => "after_node",
+            Self::WhileOut => "while_out",
+        }
+    }
+}
+
+impl HookNames {
+    /// The name that is recorded for a hook. Of an address that is the host alone, since the rest may be secret.
+    pub fn display_name(command: &str) -> String {
+        let Some((_, rest)) = command.split_once("://") else { return command.to_owned() };
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        authority.rsplit('@').next().unwrap_or_default().to_owned()
+    }
+
+    /// The name of one of them.
+    pub fn get(&self, hook: Hook) -> Option<&str> {
+        match hook {
+            Hook::BeforeNode => self.before_node.as_deref(),
+            Hook::AfterNode => self.after_node.as_deref(),
+            Hook::WhileOut => self.while_out.as_deref(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_fold_passes_over_exactly_the_added_types() {
+        assert_eq!(Extension::TYPES, crate::update::state::ADDED_TYPES);
+    }
+
+    #[test]
+    fn a_hook_is_recorded_without_the_secrets_of_its_address() {
+        assert_eq!(HookNames::display_name("https://user:secret@example.com/ready?token=1"), "example.com");
+        assert_eq!(HookNames::display_name("drain"), "drain");
+    }
+}

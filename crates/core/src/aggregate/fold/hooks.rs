@@ -1,0 +1,96 @@
+//! The state of the hooks: which have run for a node, and whether `after_node` is still due.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Announcement, Folded};
+use crate::aggregate::{Extension, Hook, HookEnded, HookNames, HookStarted, Outcome};
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::event::Event;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct HookState {
+    /// Those that the plan names.
+    pub required: HookNames,
+    /// The cycle that `after_node` has not closed. Without that hook the next cycle replaces it.
+    pub cycle: Option<HookCycle>,
+    /// How many cycles each node has had.
+    pub cycles: BTreeMap<NodeName, u32>,
+    /// Nodes for which `before_node` may have run.
+    pub drained: BTreeSet<NodeName>,
+    /// The last recorded answer of `while_out`.
+    pub healthy: Option<bool>,
+}
+
+/// The hooks around one turn of a node. It opens with `before_node`, or else with the node's selection.
+#[derive(Clone, Debug)]
+pub(in crate::aggregate) struct HookCycle {
+    pub node: NodeName,
+    /// How many cycles the node had before this one.
+    pub number: u32,
+    pub selected: bool,
+    pub before: HookAttempts,
+    pub after: HookAttempts,
+}
+
+/// The attempts of one hook in a cycle.
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct HookAttempts {
+    pub started: u32,
+    pub failures: u32,
+    /// The attempt that has no outcome yet.
+    pub open: Option<(Announcement, HookStarted)>,
+    /// The latest outcome, and when this process first saw it.
+    pub last: Option<(Moment, HookEnded)>,
+}
+
+impl HookCycle {
+    /// Whether it is this node's, and the node may still be selected in it.
+    pub fn precedes(&self, node: &NodeName) -> bool {
+        self.node == *node && !self.selected && self.after.started == 0
+    }
+
+    fn attempts(&mut self, hook: Hook) -> &mut HookAttempts {
+        if hook == Hook::AfterNode { &mut self.after } else { &mut self.before }
+    }
+}
+
+impl HookState {
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        match (folded.event, folded.extension) {
+            (_, Some(Extension::Planned(planned))) => self.required = planned.hooks.clone(),
+            (Some(Event::NodeSelected(e)), _) => self.open(&e.node).selected = true,
+            (_, Some(Extension::HookStarted(e))) => {
+                if e.hook == Hook::BeforeNode {
+                    self.open(&e.node);
+                    self.drained.insert(e.node.clone());
+                }
+                let Some(attempts) = self.cycle.as_mut().map(|cycle| cycle.attempts(e.hook)) else { return };
+                attempts.started = attempts.started.saturating_add(1);
+                attempts.open = Some((folded.announcement(), e.clone()));
+            }
+            (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
+                self.cycle = None;
+            }
+            (_, Some(Extension::HookEnded(e))) => {
+                let Some(attempts) = self.cycle.as_mut().map(|cycle| cycle.attempts(e.hook)) else { return };
+                attempts.failures = attempts.failures.saturating_add(u32::from(e.outcome == Outcome::Failed));
+                (attempts.open, attempts.last) = (None, Some((folded.recorded.seen, e.clone())));
+            }
+            (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.cycle = None,
+            (_, Some(Extension::HealthChanged(e))) => self.healthy = Some(e.healthy),
+            _ => {}
+        }
+    }
+
+    /// The cycle that precedes this node's turn: a new one, unless it is open.
+    fn open(&mut self, node: &NodeName) -> &mut HookCycle {
+        self.cycle.take_if(|cycle| !cycle.precedes(node));
+        self.cycle.get_or_insert_with(|| {
+            let cycles = self.cycles.entry(node.clone()).or_default();
+            let number = std::mem::replace(cycles, cycles.saturating_add(1));
+            let (before, after) = Default::default();
+            HookCycle { node: node.clone(), number, selected: false, before, after }
+        })
+    }
+}

@@ -1,0 +1,56 @@
+//! The gates that an operator has overridden with `RetryRequested`. An override applies to one node.
+
+use std::collections::BTreeSet;
+
+use super::{Folded, ends_a_turn};
+use crate::aggregate::codes::HOOK_FAILED;
+use crate::aggregate::{Extension, GateName, Hook, Outcome};
+use crate::update::event::{Event, UpdateParked};
+use crate::update::state::{State, WRITE_GAP};
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct Overrides {
+    /// The gate of the latest `UpdateParked`.
+    pub parked_for: Option<GateName>,
+    granted: BTreeSet<GateName>,
+}
+
+impl Overrides {
+    /// `state` has folded the event already.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
+        match (folded.event, folded.extension) {
+            (_, Some(Extension::Parked(parked))) => self.parked_for = Some(parked.gate),
+            (Some(Event::UpdateParked(parked)), _) => self.parked_for = gate_of_older_worker(parked),
+            (Some(Event::RetryRequested(retry)), _)
+                if state.granting.contains(&folded.recorded.revision) && state.parked_at == Some(retry.answers) =>
+            {
+                self.granted.extend(self.parked_for);
+            }
+            (Some(event), _) if ends_a_turn(event) || matches!(event, Event::NodeSelected(_)) => self.granted.clear(),
+            // The cycle for which a hook was overridden is over.
+            (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.revoke_hooks(),
+            (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
+                self.revoke_hooks();
+            }
+            _ => {}
+        }
+    }
+
+    fn revoke_hooks(&mut self) {
+        self.granted.retain(|gate| !matches!(gate, GateName::BeforeNode | GateName::AfterNode));
+    }
+
+    pub fn has(&self, gate: GateName) -> bool {
+        self.granted.contains(&gate)
+    }
+}
+
+/// Older workers did not record the gate, and used one code for two hooks. Only their text tells those apart.
+fn gate_of_older_worker(parked: &UpdateParked) -> Option<GateName> {
+    match parked.code.as_str() {
+        WRITE_GAP => Some(GateName::WriteGap),
+        HOOK_FAILED if parked.found.contains(" says no, so that ") => Some(GateName::WhileOut),
+        HOOK_FAILED => Some(GateName::BeforeNode),
+        _ => None,
+    }
+}

@@ -1,0 +1,52 @@
+//! What the probes have recorded, and for how much of the nodes' turns they have recorded nothing.
+
+use jiff::Timestamp;
+
+use super::{Folded, ends_a_turn};
+use crate::aggregate::{Extension, ProbeResult};
+use crate::update::event::Event;
+use crate::update::state::round_ms;
+
+/// A shorter gap between two intervals is the time of an append, seconds.
+const GAP_MIN_SECONDS: f64 = 1.0;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct ProbeState {
+    pub result: ProbeResult,
+    /// What exceeded the request's limit since the last node was selected.
+    pub violation: Option<String>,
+    /// Up to when the current turn is accounted for.
+    covered_until: Option<Timestamp>,
+}
+
+impl ProbeState {
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        let at = folded.recorded.at;
+        match folded.event {
+            Some(Event::NodeSelected(_)) => (self.violation, self.covered_until) = (None, Some(at)),
+            Some(Event::WritesProbed(probed)) => {
+                self.result.writes.add(&probed.writes);
+                self.violation = probed.too_much().or(self.violation.take());
+                let mut until = at;
+                // Older workers recorded no interval.
+                if let Some(Extension::Probed(interval)) = folded.extension {
+                    self.unmeasured_until(interval.measured_from);
+                    until = interval.measured_until;
+                }
+                self.covered_until = self.covered_until.map(|covered| covered.max(until));
+            }
+            Some(event) if ends_a_turn(event) || event.ends_the_update() => {
+                self.unmeasured_until(at);
+                self.covered_until = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn unmeasured_until(&mut self, until: Timestamp) {
+        let gap = self.covered_until.map_or(0.0, |covered| until.duration_since(covered).as_secs_f64());
+        if gap >= GAP_MIN_SECONDS {
+            self.result.unmeasured_seconds = round_ms(self.result.unmeasured_seconds + gap);
+        }
+    }
+}

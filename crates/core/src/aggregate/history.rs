@@ -1,0 +1,65 @@
+//! An update's events together with their fold, for readers that show both.
+
+use std::collections::BTreeMap;
+
+use super::{Entry, Extension, Update};
+use crate::domain::ids::Revision;
+use crate::update::state::{Recorded, State};
+
+/// The events of an update that were read so far, and their fold.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    update: Update,
+    recorded: Vec<Recorded>,
+    extensions: BTreeMap<Revision, Extension>,
+}
+
+impl History {
+    /// Adds the next event. One that was added before is ignored.
+    pub fn push(&mut self, entry: Entry) {
+        if entry.recorded.revision < self.next_revision() {
+            return;
+        }
+        self.update.evolve(&entry);
+        self.extensions.extend(entry.extension.map(|extension| (entry.recorded.revision, extension)));
+        self.recorded.push(entry.recorded);
+    }
+
+    /// The revision from which to continue reading.
+    pub fn next_revision(&self) -> Revision {
+        self.state().last_revision().map_or(Revision(0), Revision::next)
+    }
+
+    pub fn update(&self) -> &Update {
+        &self.update
+    }
+
+    /// The node lifecycle.
+    pub fn state(&self) -> &State {
+        self.update.state()
+    }
+
+    /// The events, as the released `decode` reads them.
+    pub fn recorded(&self) -> &[Recorded] {
+        &self.recorded
+    }
+
+    /// What the event at this revision says beyond that.
+    pub fn extension(&self, revision: Revision) -> Option<&Extension> {
+        self.extensions.get(&revision)
+    }
+}
+
+impl Extend<Entry> for History {
+    fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
+        entries.into_iter().for_each(|entry| self.push(entry));
+    }
+}
+
+impl FromIterator<Entry> for History {
+    fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Self {
+        let mut history = Self::default();
+        history.extend(entries);
+        history
+    }
+}

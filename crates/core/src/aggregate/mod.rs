@@ -1,0 +1,62 @@
+//! One update, whatever its operation: the only fold ([`Update::evolve`]).
+//!
+//! The released [`State`] and `react` are its node lifecycle: order, safety, stop, start and catch-up. Tasks, hooks, capacity and the probe have typed
+//! state beside it. Pure: no I/O, no clock, no randomness. Everything here can grow, and `esdb_rollout` does not re-export it.
+
+pub mod codes;
+mod events;
+mod fold;
+mod history;
+mod queries;
+
+pub use events::*;
+pub use history::History;
+pub use queries::{LastRun, ProbeResult, Warning};
+
+pub use crate::update::spec::{Operation, ProbeSpec, Spec};
+use crate::update::state::{Body, State};
+
+/// The state of one update: the fold of its stream.
+#[derive(Clone, Debug, Default)]
+pub struct Update {
+    spec: Spec,
+    state: State,
+    task: fold::TaskState,
+    hooks: fold::HookState,
+    capacity: fold::CapacityState,
+    probe: fold::ProbeState,
+    overrides: fold::Overrides,
+    warnings: Vec<Warning>,
+}
+
+impl Update {
+    /// Folds the next event. One that was folded before is ignored.
+    pub fn evolve(&mut self, entry: &Entry) {
+        let Entry { recorded, extension, spec } = entry;
+        if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
+            return;
+        }
+        self.state.evolve(recorded);
+        if let Some(spec) = spec {
+            self.spec = spec.clone();
+        }
+        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
+        let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
+        self.task.evolve(folded);
+        self.hooks.evolve(folded);
+        self.capacity.evolve(folded);
+        self.probe.evolve(folded);
+        self.overrides.evolve(folded, &self.state);
+        self.note_warning(folded);
+    }
+
+    /// The operation and its options.
+    pub fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    /// The node lifecycle, as the released `fold` gives it.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+}

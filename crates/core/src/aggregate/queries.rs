@@ -1,0 +1,112 @@
+//! What views ask of an update.
+
+use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN};
+use super::fold::Folded;
+use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, Outcome, Update};
+use crate::domain::ids::NodeName;
+use crate::domain::time::lasting;
+use crate::domain::writes::ProbedWrites;
+use crate::update::event::Event;
+use crate::update::state::OUTCOME_UNKNOWN;
+
+/// Warnings that are kept: several for each node of the largest cluster.
+const WARNINGS_MAX: usize = 1000;
+
+/// Something that the update continued in spite of, and that an operator should check.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Warning {
+    /// Stable code.
+    pub code: &'static str,
+    pub node: NodeName,
+    /// What happened, and what to check.
+    pub message: String,
+}
+
+/// How the last run of a node's task ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LastRun {
+    pub outcome: Outcome,
+    /// Why it did not succeed.
+    pub reason: Option<String>,
+    /// Its last lines of output, in order.
+    pub output: Vec<String>,
+}
+
+/// What the probes of an update have measured.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct ProbeResult {
+    pub writes: ProbedWrites,
+    /// Time of the nodes' turns for which no measurement was recorded, as after a worker's crash, seconds.
+    pub unmeasured_seconds: f64,
+}
+
+impl Update {
+    /// The hooks that the update needs.
+    pub fn hooks(&self) -> &HookNames {
+        &self.hooks.required
+    }
+
+    /// The gate for which the update is parked: the one that `RetryRequested` answers.
+    pub fn parked_gate(&self) -> Option<GateName> {
+        self.overrides.parked_for.filter(|_| self.state.parked.is_some())
+    }
+
+    /// The restart that the current node's command has declared, while it is outstanding.
+    pub fn awaited_restart(&self) -> Option<DeclaredRestart> {
+        self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
+    }
+
+    /// Whether the current node's task has been announced and has not ended.
+    pub fn task_is_running(&self) -> bool {
+        self.task.run.as_ref().is_some_and(|run| run.ended.is_none()) && self.state.in_hand.is_some()
+    }
+
+    /// How the last run of a node's task ended. A run that did not start does not replace an earlier one.
+    pub fn last_run(&self, node: &NodeName) -> Option<&LastRun> {
+        self.task.last_runs.get(node)
+    }
+
+    /// Whether `before_node` may have run for this node.
+    pub fn before_node_ran(&self, node: &NodeName) -> bool {
+        self.hooks.drained.contains(node)
+    }
+
+    /// What the probes have measured, if the request asks for one.
+    pub fn probe_result(&self) -> Option<&ProbeResult> {
+        self.spec.probe.map(|_| &self.probe.result)
+    }
+
+    /// What the update continued in spite of, oldest first.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
+    pub(super) fn note_warning(&mut self, folded: Folded<'_>) {
+        let (code, node, message) = match (folded.event, folded.extension) {
+            (_, Some(Extension::RestartNotSeen(e))) => {
+                let waited = lasting(super::fold::duration(e.waited_seconds));
+                let message = format!(
+                    "{} did not restart within {waited} after command `{}`; a restart may still be scheduled on it",
+                    e.node, e.task
+                );
+                (RESTART_NOT_SEEN, &e.node, message)
+            }
+            (_, Some(Extension::HookSkipped(e))) => {
+                let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };
+                (HOOK_SKIPPED, &e.node, format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason))
+            }
+            (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(OUTCOME_UNKNOWN) => (
+                OUTCOME_UNKNOWN,
+                &e.node,
+                format!("the outcome of {} on {} is unknown; check the node", e.task, e.node),
+            ),
+            _ => return,
+        };
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(Warning { code, node: node.clone(), message });
+        }
+    }
+}

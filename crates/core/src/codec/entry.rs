@@ -1,0 +1,83 @@
+//! Between the aggregate's events and what the store holds: the released encoding, with the added fields and types.
+
+use serde_json::Value;
+
+use super::{EncodeError, Writer, decode, encode_chain, event_data};
+use crate::aggregate::{Entry, Extension, NewEntry, Spec};
+use crate::domain::ids::{Revision, UpdateId};
+use crate::domain::time::Moment;
+use crate::ports::{NewEvent, StoredEvent};
+use crate::update::event::Event;
+use crate::update::state::{Body, Recorded};
+
+impl Entry {
+    /// Reads an event of an update's stream, first seen at `seen`. Never fails: what cannot be read is told apart in [`Body`].
+    pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
+        let mut recorded = decode(stored, seen);
+        let (mut extension, mut spec) = (None, None);
+        if !matches!(recorded.body, Body::Unreadable { .. }) {
+            match Extension::read(&stored.event_type, &stored.data) {
+                Ok(read) => extension = read,
+                Err(_) => recorded.body = Body::Newer { type_name: format!("a form of {}", stored.event_type) },
+            }
+        }
+        let is_request = matches!(&recorded.body, Body::Event(event) if matches!(**event, Event::UpdateRequested(_)));
+        if is_request && stored.revision == Revision(0) {
+            // `decode` has read it the same way.
+            spec = Spec::take(&mut stored.data.clone()).ok();
+        }
+        Self { recorded, extension, spec }
+    }
+
+    /// An event that the released `decode` has read: the added fields and types, and every operation but a resize or a restart, are lost.
+    pub fn from_recorded(recorded: Recorded) -> Self {
+        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
+        let spec = match event {
+            Some(Event::UpdateRequested(request)) if recorded.revision == Revision(0) => Some(request.strategy.into()),
+            _ => None,
+        };
+        Self { recorded, extension: None, spec }
+    }
+
+    /// A fact that this process has just appended.
+    pub fn appended(fact: NewEntry, revision: Revision, id: uuid::Uuid, at: jiff::Timestamp, seen: Moment) -> Self {
+        let (body, extension) = match fact {
+            NewEntry::Released(event, extension) => (Body::Event(event), extension),
+            NewEntry::Added(added) => (Body::Newer { type_name: added.type_name().to_owned() }, Some(added)),
+        };
+        Self { recorded: Recorded { revision, id, at, seen, body }, extension, spec: None }
+    }
+}
+
+impl NewEntry {
+    /// Its data, as stored.
+    ///
+    /// # Errors
+    /// It has no JSON form.
+    pub fn data(&self) -> Result<Value, EncodeError> {
+        let mut data = self.event().map_or_else(|| Ok(Value::Object(Default::default())), event_data)?;
+        let Some(extension) = self.extension() else { return Ok(data) };
+        let added = extension.data().map_err(|source| EncodeError { what: self.type_name().to_owned(), source })?;
+        if let (Value::Object(data), Value::Object(added)) = (&mut data, added) {
+            data.extend(added);
+        }
+        if let Extension::Accepted(accepted) = extension {
+            Spec::new(accepted.spec.operation.clone()).put(&mut data["request"]);
+        }
+        Ok(data)
+    }
+
+    /// Encodes facts for the revisions that follow `last`.
+    ///
+    /// # Errors
+    /// One has no JSON form.
+    pub fn encode_all(
+        update: UpdateId,
+        facts: &[NewEntry],
+        last: Option<(Revision, uuid::Uuid)>,
+        writer: &Writer,
+        at: jiff::Timestamp,
+    ) -> Result<Vec<NewEvent>, EncodeError> {
+        encode_chain(update, facts.iter().map(|fact| (fact.type_name(), fact.data())), last, writer, at)
+    }
+}

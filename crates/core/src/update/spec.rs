@@ -1,0 +1,236 @@
+//! What a request asks for: the operation on each node, and its options.
+//!
+//! The released [`Strategy`] and [`Task`] convert to a [`Spec`]. This is the only place that knows how.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::probing::Probing;
+use super::strategy::Strategy;
+use super::task::{Run, Task};
+use crate::domain::ids::UpdateId;
+use crate::domain::scavenge::Scavenge;
+
+/// The field of a request that names the update which it undoes.
+const ROLLBACK_OF: &str = "rollbackOf";
+
+/// What is done to each node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(tag = "name", rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Operation {
+    /// Stop the instance, change its type, start it. The request names the types.
+    #[default]
+    Resize,
+    /// Stop the instance and start it, which moves it to another host.
+    Restart,
+    /// Reboot the instance.
+    Reboot,
+    /// Run a command of the worker's configuration.
+    #[serde(rename = "command")]
+    Run(Run),
+    /// Scavenge the node's database.
+    Scavenge(Scavenge),
+}
+
+impl Operation {
+    /// Its name in JSON and in metrics.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Resize => "resize",
+            Self::Restart => "restart",
+            Self::Reboot => "reboot",
+            Self::Run(_) => "command",
+            Self::Scavenge(_) => "scavenge",
+        }
+    }
+
+    /// The `strategy` of a request for it, without options.
+    pub fn strategy_name(&self) -> &'static str {
+        match self {
+            Self::Resize => Strategy::NAMES[0],
+            Self::Restart => Strategy::NAMES[1],
+            Self::Reboot => Task::REBOOT,
+            Self::Run(_) => Task::COMMAND,
+            Self::Scavenge(_) => Task::SCAVENGE,
+        }
+    }
+
+    /// The `task` of its `TaskStarted` events. `None`: it stops the instance instead.
+    pub fn task_name(&self) -> Option<&str> {
+        match self {
+            Self::Resize | Self::Restart => None,
+            Self::Reboot | Self::Scavenge(_) => Some(self.name()),
+            Self::Run(run) => Some(&run.command),
+        }
+    }
+
+    /// Whether the worker stops and starts each instance.
+    pub fn stops_the_instance(&self) -> bool {
+        matches!(self, Self::Resize | Self::Restart)
+    }
+
+    /// Whether the node serves throughout, and continues the operation without a worker.
+    pub fn leaves_the_node_serving(&self) -> bool {
+        matches!(self, Self::Scavenge(_))
+    }
+
+    /// Whether a rollback can undo it.
+    pub fn is_reversible(&self) -> bool {
+        matches!(self, Self::Resize)
+    }
+
+    /// The strategy that the node lifecycle follows. Only a resize changes a type.
+    pub fn lifecycle_strategy(&self) -> Strategy {
+        match self {
+            Self::Resize => Strategy::Ec2InstanceTypeUpdate,
+            Self::Restart | Self::Reboot | Self::Run(_) | Self::Scavenge(_) => Strategy::Ec2InstanceRestart,
+        }
+    }
+
+    fn task(&self) -> Option<Task> {
+        match self {
+            Self::Resize | Self::Restart => None,
+            Self::Reboot => Some(Task::Reboot),
+            Self::Run(run) => Some(Task::Command(run.clone())),
+            Self::Scavenge(options) => Some(Task::Scavenge(*options)),
+        }
+    }
+}
+
+/// A client that writes to the cluster during the update.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ProbeSpec {
+    /// A write that waits longer blocks the next node, seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_write_gap_seconds: Option<f64>,
+}
+
+impl ProbeSpec {
+    /// A probe with this limit, if any.
+    pub fn new(max_write_gap: Option<Duration>) -> Self {
+        Self { max_write_gap_seconds: max_write_gap.map(|gap| gap.as_secs_f64()) }
+    }
+
+    /// A write that waits longer blocks the next node.
+    pub fn max_write_gap(&self) -> Option<Duration> {
+        self.max_write_gap_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+    }
+}
+
+/// The operation of an update, and its options.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Spec {
+    /// What is done to each node.
+    pub operation: Operation,
+    /// Whether capacity is reserved before each stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hold_capacity: bool,
+    /// Whether write availability is measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<ProbeSpec>,
+    /// The ended update that this one undoes. A freeze does not block it.
+    #[serde(default, rename = "rollbackOf", skip_serializing_if = "Option::is_none")]
+    pub rolls_back: Option<UpdateId>,
+}
+
+impl Spec {
+    /// This operation, without options.
+    pub fn new(operation: Operation) -> Self {
+        Self { operation, ..Self::default() }
+    }
+
+    /// Converts the released types.
+    pub fn of(strategy: Strategy, task: Option<Task>) -> Self {
+        let (probing, task) = task.map(Task::parted).unwrap_or_default();
+        let hold_capacity = task == Some(Task::HoldCapacity);
+        let operation = match (task, strategy) {
+            (Some(Task::Reboot), _) => Operation::Reboot,
+            (Some(Task::Command(run)), _) => Operation::Run(run),
+            (Some(Task::Scavenge(options)), _) => Operation::Scavenge(options),
+            (_, Strategy::Ec2InstanceTypeUpdate) => Operation::Resize,
+            (_, Strategy::Ec2InstanceRestart) => Operation::Restart,
+        };
+        let probe = probing.map(|probing| ProbeSpec::new(probing.max_write_gap));
+        Self { operation, hold_capacity, probe, rolls_back: None }
+    }
+
+    /// Converts to the released type.
+    pub fn task(&self) -> Option<Task> {
+        let task = self.operation.task().or(self.hold_capacity.then_some(Task::HoldCapacity));
+        match self.probe {
+            Some(probe) => Some(Task::Probed(Probing::new(probe.max_write_gap()).with(task))),
+            None => task,
+        }
+    }
+
+    /// Removes the spec from the data of a request. What is left reads as an `UpdateRequested`.
+    ///
+    /// # Errors
+    /// The field that cannot be read.
+    pub fn take(data: &mut Value) -> Result<Self, String> {
+        let task = Task::take(data)?;
+        let undone = data.as_object_mut().and_then(|fields| fields.remove(ROLLBACK_OF)).unwrap_or_default();
+        let rolls_back = serde_json::from_value(undone).map_err(|error| format!("`{ROLLBACK_OF}`: {error}"))?;
+        let strategy = data.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
+        let restarts = strategy.eq_ignore_ascii_case(Operation::Restart.strategy_name());
+        let strategy = if restarts { Strategy::Ec2InstanceRestart } else { Strategy::Ec2InstanceTypeUpdate };
+        Ok(Self { rolls_back, ..Self::of(strategy, task) })
+    }
+
+    /// Writes the spec into the data of a request. Each option changes the name of the strategy, so that a worker which is too old for it refuses
+    /// the request.
+    pub fn put(&self, data: &mut Value) {
+        let Some(fields) = data.as_object_mut() else { return };
+        fields.insert("strategy".into(), json!(self.operation.lifecycle_strategy()));
+        if let Some(undone) = self.rolls_back {
+            fields.insert(ROLLBACK_OF.into(), json!(undone));
+        }
+        if let Some(task) = self.task() {
+            task.put(data);
+        }
+    }
+}
+
+impl From<Strategy> for Spec {
+    fn from(strategy: Strategy) -> Self {
+        Self::of(strategy, None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_operation_and_option_survives_a_request_and_its_own_json() {
+        let scavenge = Scavenge { throttle_percent: Some(20), threshold: None };
+        let run = Run { arguments: [("version".into(), "24.10.14".into())].into(), ..Run::of("upgrade") };
+        let tasks = [Operation::Reboot, Operation::Run(run), Operation::Scavenge(scavenge)];
+        for operation in [Operation::Resize, Operation::Restart].into_iter().chain(tasks) {
+            let all = Spec {
+                hold_capacity: operation.stops_the_instance(),
+                probe: Some(ProbeSpec::new(Some(Duration::from_millis(2500)))),
+                rolls_back: Some(UpdateId(uuid::Uuid::from_u128(7))),
+                operation: operation.clone(),
+            };
+            for spec in [Spec::new(operation), all] {
+                let mut data = json!({ "cluster": "prod" });
+                spec.put(&mut data);
+                assert_eq!(Spec::take(&mut data).as_ref(), Ok(&spec));
+                assert_eq!(data, json!({ "cluster": "prod", "strategy": spec.operation.lifecycle_strategy() }));
+                assert_eq!(json!(spec)["operation"]["name"], spec.operation.name());
+                assert_eq!(serde_json::from_value::<Spec>(json!(spec)).unwrap(), spec);
+            }
+        }
+    }
+}
