@@ -20,6 +20,7 @@ mod surprises;
 mod survey;
 mod tasks;
 mod update;
+mod upgrade;
 mod volume;
 mod ways_out;
 mod word;

@@ -1,0 +1,240 @@
+//! Streams that the worker of an earlier release wrote (`tests/streams/`) open whole, and today's worker finishes them.
+
+#[path = "upgrade/replay.rs"]
+mod replay;
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+use std::path::Path;
+use std::time::Duration;
+
+use esdb_rollout_core::codec::{decode, written_at};
+use esdb_rollout_core::domain::ids::{Revision, StreamName};
+use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
+use esdb_rollout_core::domain::scavenge::Scavenged;
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::update::event::ResumeRequested;
+use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
+use esdb_rollout_rig::lines;
+use esdb_rollout_sim::world::World;
+use esdb_rollout_worker::{StartPoint, Stop, read_all};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use replay::{Scripts, recorded_world, replay};
+
+const LIMIT: Duration = Duration::from_secs(3600);
+
+const STREAMS: [&str; 10] = [
+    "resize",
+    "restart",
+    "reboot",
+    "command",
+    "command-taken-over",
+    "command-failed",
+    "scavenge-paused",
+    "resize-with-capacity-and-probe",
+    "reboot-with-probe",
+    "restart-with-hooks",
+];
+
+/// The events of a recorded stream, and the summary of its release's fold after each.
+fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/streams/725c8da/{name}.jsonl"));
+    let read = |(line, revision): (&str, u64)| {
+        let line: Value = serde_json::from_str(line).unwrap();
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        let event = StoredEvent {
+            stream: StreamName::from("clusterUpdate-00000000-0000-0000-0000-0000abc0002e"),
+            revision: Revision(revision),
+            position: None,
+            id: text(&line["id"]).parse().unwrap(),
+            event_type: text(&line["type"]),
+            data: line["data"].clone(),
+            metadata: line["metadata"].clone(),
+            is_json: true,
+            created: text(&line["metadata"]["at"]).parse().unwrap(),
+        };
+        (event, text(&line["folded"]))
+    };
+    std::fs::read_to_string(path).unwrap().lines().zip(0..).map(read).unzip()
+}
+
+fn decoded(events: &[StoredEvent]) -> Vec<Recorded> {
+    events.iter().map(|event| decode(event, Moment::default())).collect()
+}
+
+fn summary(state: &State) -> String {
+    let current = state.in_hand.as_ref().map_or("-".into(), |node| format!("{}:{:?}", node.node, node.step));
+    let flags = [
+        (" parked", state.parked.is_some()),
+        (" paused", state.paused.is_some()),
+        (" failed", state.failure.is_some()),
+        (" ended", state.end.is_some()),
+        (" broken", state.broken.is_some()),
+    ];
+    let flags: String = flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| *flag).collect();
+    format!("{current} {}{flags}", state.results.len())
+}
+
+#[test]
+fn every_prefix_folds_as_it_did_in_its_release() {
+    for name in STREAMS {
+        let (events, folded) = recorded(name);
+        let history = decoded(&events);
+        for (at, then) in folded.iter().enumerate() {
+            assert!(matches!(history[at].body, Body::Event(_)), "{name} {at}: {:?}", history[at].body);
+            let state = fold(&history[..=at]);
+            assert_eq!(&summary(&state), then, "{name} {at}");
+        }
+    }
+}
+
+/// What an operation leaves on each node.
+#[derive(Clone, Copy)]
+struct Effect {
+    instance_type: &'static str,
+    stops: u32,
+    restarts: bool,
+    scavenges: bool,
+    /// On how many nodes a command runs.
+    commands: usize,
+}
+
+const NOTHING: Effect = Effect { instance_type: "m6i.large", stops: 0, restarts: false, scavenges: false, commands: 0 };
+const REBOOT: Effect = Effect { restarts: true, ..NOTHING };
+const RESTART: Effect = Effect { stops: 1, ..REBOOT };
+const RESIZE: Effect = Effect { instance_type: "m6i.xlarge", ..RESTART };
+
+/// Kills the recorded worker after each of its appends, and has today's worker take over. The second follower's turn is like the first's.
+async fn is_finished_from_anywhere(name: &str, effect: Effect) {
+    let (events, _) = recorded(name);
+    let is_last_of_append = |at: &usize| written_at(&events[at - 1]) != written_at(&events[*at]);
+    let cuts = (1..events.len()).filter(is_last_of_append).filter(|at| events[at - 1].data["node"] != "esdb-2");
+    let cuts: Vec<usize> = cuts.collect();
+    assert!(cuts.len() > 5, "{name}: {cuts:?}");
+    for cut in cuts {
+        is_finished(name, &events, cut, effect).await;
+    }
+}
+
+async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Effect) {
+    let rig = recorded_world();
+    let (truth, scripts) = (rig.watch_truth(), Scripts::new(&rig, name.ends_with("hooks")));
+    let processes = |w: &mut World| [0, 1, 2].map(|n| w.process_id(n));
+    let before = rig.world.with(processes);
+    replay(&rig, &scripts, &events[..cut]).await;
+    let paused = fold(&decoded(&events[..cut])).paused.is_some() || events[cut - 1].event_type == "PauseRequested";
+    if paused && events[cut - 1].event_type != "ResumeRequested" {
+        rig.append(ResumeRequested::default().into(), 9).await;
+    }
+    let (_stop, stopped) = watch::channel(Stop::No);
+    let worker = tokio::spawn(rig.worker(9).run_with(scripts.clone(), StartPoint::CheckpointOrBeginning, stopped));
+    let (history, state) = rig.ended(LIMIT).await;
+    worker.abort();
+
+    let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
+    let kind = |end: Option<End>| end.as_ref().map(discriminant);
+    assert_eq!((kind(state.end), state.broken), (kind(fold(&decoded(events)).end), None), "{shown}");
+    assert_eq!(truth.check(), [effect.stops; 3], "{shown}");
+    let after = rig.world.with(processes);
+    rig.world.with(|w| {
+        for (n, instance) in w.describe_instances(&[]).unwrap().iter().enumerate() {
+            assert_eq!(
+                (w.instance_state(n), w.instance_type(n)),
+                (InstanceState::Running, effect.instance_type),
+                "{shown}"
+            );
+            assert_eq!((instance.details.tags.get(FENCE_TAG), w.priority(n)), (None, 0), "{shown}");
+            assert_eq!(
+                (before[n] != after[n], scavenged(w, n)),
+                (effect.restarts, effect.scavenges),
+                "node {n}: {shown}"
+            );
+        }
+        assert!(w.reservations().is_empty() && w.facts().scavenges.is_empty(), "{shown}");
+    });
+    assert_eq!(*scripts.drained.lock().unwrap(), BTreeSet::new(), "{shown}");
+    // A command that runs again keeps its id.
+    let runs = scripts.runs.lock().unwrap();
+    let nodes: BTreeSet<_> = runs.iter().map(|(node, _)| node).collect();
+    assert_eq!((nodes.len(), runs.len()), (effect.commands, effect.commands), "{runs:?}\n{shown}");
+    rig.world.stop();
+}
+
+fn scavenged(world: &World, n: usize) -> bool {
+    let ends = world.committed_from(0).filter(|record| record.event_type == Scavenged::EVENT);
+    let mut ends = ends.map(|record| serde_json::from_slice::<Value>(&record.data).unwrap());
+    ends.any(|end| end["result"] == "Success" && end["nodeEndpoint"] == world.address(n).to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resize_and_a_restart_under_way_are_finished() {
+    is_finished_from_anywhere("resize", RESIZE).await;
+    is_finished_from_anywhere("restart", RESTART).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reboot_under_way_is_finished() {
+    is_finished_from_anywhere("reboot", REBOOT).await;
+    is_finished_from_anywhere("reboot-with-probe", REBOOT).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_under_way_is_finished() {
+    is_finished_from_anywhere("command", Effect { commands: 3, ..REBOOT }).await;
+    is_finished_from_anywhere("command-taken-over", Effect { commands: 3, ..NOTHING }).await;
+    is_finished_from_anywhere("command-failed", Effect { commands: 1, ..NOTHING }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scavenge_under_way_is_finished() {
+    is_finished_from_anywhere("scavenge-paused", Effect { scavenges: true, ..NOTHING }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_with_held_capacity_is_finished_and_leaves_nothing_reserved() {
+    is_finished_from_anywhere("resize-with-capacity-and-probe", RESIZE).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
+    is_finished_from_anywhere("restart-with-hooks", RESTART).await;
+}
+
+/// Fields that the release reads as enumerations.
+const ENUMERATIONS: [&str; 9] =
+    ["strategy", "role", "reason", "state", "kept", "result", "outcome", "severity", "instanceState"];
+
+/// Every field of `then` is in `now`, with the same JSON type. The release ignores additional fields.
+fn assert_readable(now: &Value, then: &Value, path: &str) {
+    assert_eq!(discriminant(now), discriminant(then), "{path}: {now}, was {then}");
+    match (now, then) {
+        (Value::Object(_), Value::Object(fields)) => {
+            fields.iter().for_each(|(name, then)| assert_readable(&now[name], then, &format!("{path}.{name}")));
+        }
+        (Value::Array(now), Value::Array(then)) => now.iter().zip(then).for_each(|(a, b)| assert_readable(a, b, path)),
+        (Value::Number(now), Value::Number(then)) => {
+            assert!(then.is_f64() || !now.is_f64(), "{path}: {now}, was {then}")
+        }
+        _ if ENUMERATIONS.contains(&path.rsplit('.').next().unwrap()) => assert_eq!(now, then, "{path}"),
+        _ => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_resize_writes_only_what_the_last_release_reads() {
+    let (then, _) = recorded("resize");
+    let rig = recorded_world();
+    let (history, _) = rig.run(serde_json::from_value(then[0].data.clone()).unwrap(), LIMIT).await;
+    assert!(history.iter().all(|event| matches!(event.body, Body::Event(_))), "{}", lines(&history));
+    let mut now = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
+    // These depend on timing.
+    now.retain(|event| event.event_type != "StepDelayed");
+    let types = |events: &[StoredEvent]| json!(events.iter().map(|event| &event.event_type).collect::<Vec<_>>());
+    assert_eq!(types(&now), types(&then));
+    for (now, then) in now.iter().zip(&then) {
+        assert_readable(&now.data, &then.data, &now.event_type);
+    }
+}
