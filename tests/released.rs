@@ -1355,3 +1355,51 @@ mod sim_world {
         WriteStart::Now(..) | WriteStart::Pending(..) => (),
     };
 }
+
+/// Released, then removed by mistake, and restored.
+mod restored {
+    use std::collections::BTreeSet;
+    use std::sync::atomic::Ordering;
+    use std::time::Duration;
+
+    use esdb_rollout::codec::encode_admission;
+    use esdb_rollout::domain::ids::{ClusterName, UpdateId};
+    use esdb_rollout::domain::time::Moment;
+    use esdb_rollout::lease::StoreTime;
+    use esdb_rollout::ports::Expected;
+    use esdb_rollout::update::event::{Admission, AdmissionEvent};
+    use esdb_rollout::worker::{Limits, Queue, Waits};
+    use esdb_rollout_rig::{Rig, quick_world};
+
+    #[test]
+    fn store_time_dates_an_earlier_event() {
+        let (mut time, at) = (StoreTime::default(), |seconds| Moment(Duration::from_secs(seconds)));
+        let written = |second| jiff::Timestamp::from_second(second).unwrap();
+        time.written(written(30), at(1));
+        time.acknowledged(at(6));
+        assert_eq!(time.age(written(0), at(6)), Some(Duration::from_secs(35)));
+        assert_eq!(time.silent_before(written(0)), Some(Duration::from_secs(30)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_update_that_is_put_aside_does_not_block_the_queue() {
+        let rig = Rig::new(quick_world(1));
+        let clusters = ["a", "b"].map(ClusterName::from);
+        let [first, second] = [1, 2].map(|n| UpdateId(uuid::Uuid::from_u128(n)));
+        for (cluster, update) in clusters.iter().zip([first, second]) {
+            let admitted = AdmissionEvent::UpdateAdmitted(Admission { update });
+            let event = encode_admission(cluster, &admitted, None, &rig.worker(0).writer, rig.clock.wall()).unwrap();
+            rig.log.append(&cluster.admission_stream(), Expected::NoStream, vec![event]).await.unwrap();
+        }
+        let mut queue = Queue::default();
+        queue.read(&*rig.log, &clusters).await.unwrap();
+        assert!(queue.admitted_at(first).unwrap() < queue.admitted_at(second).unwrap());
+        for (aside, expected) in [(true, Ok(())), (false, Err(Waits::Room { ahead: 1, limit: 1 }))] {
+            assert!(queue.put_aside(first, aside));
+            assert_eq!(queue.set_aside(), &BTreeSet::from_iter(aside.then_some(first)));
+            let reads = queue.reads().load(Ordering::SeqCst);
+            let may = queue.may_begin(&*rig.log, &*rig.clock, &clusters, Limits::default(), second, reads).await;
+            assert_eq!(may.unwrap(), expected);
+        }
+    }
+}

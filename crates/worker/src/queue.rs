@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::Worker;
 use super::store::{fold_update, read_all};
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
@@ -180,7 +179,7 @@ impl Queue {
     }
 
     /// How many reads have begun, for [`Queue::may_begin`].
-    pub(super) fn reads(&self) -> Arc<AtomicU64> {
+    pub fn reads(&self) -> Arc<AtomicU64> {
         self.begun.clone()
     }
 
@@ -202,9 +201,21 @@ impl Queue {
         self.in_line().iter().position(|(u, _)| *u == update)
     }
 
-    /// The store does not hold that update's stream.
-    pub(super) fn set_aside(&mut self, update: UpdateId) {
-        self.set_aside.insert(update);
+    /// Sets aside an update whose stream the store does not hold, so that it blocks only its own cluster; or queues it again.
+    /// Returns whether that changed anything.
+    pub fn put_aside(&mut self, update: UpdateId, aside: bool) -> bool {
+        if aside { self.set_aside.insert(update) } else { self.set_aside.remove(&update) }
+    }
+
+    /// The updates that are set aside.
+    pub fn set_aside(&self) -> &BTreeSet<UpdateId> {
+        &self.set_aside
+    }
+
+    /// The log position of an unfinished update's admission, if the store reports positions.
+    pub fn admitted_at(&self, update: UpdateId) -> Option<Position> {
+        let mut active = self.clusters.values().filter_map(|known| known.active);
+        active.find(|(_, active)| *active == update).and_then(|(place, _)| place.position)
     }
 
     /// Whether that update has had the cluster, and has it no more.
@@ -247,13 +258,15 @@ impl Queue {
     ///
     /// # Errors
     /// The store does not answer, or not for every cluster: then nothing new begins.
-    pub(super) async fn may_begin(
+    pub async fn may_begin(
         &mut self,
-        worker: &Worker,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+        clusters: impl IntoIterator<Item = &ClusterName>,
+        limits: Limits,
         update: UpdateId,
         asked: u64,
     ) -> Result<Result<(), WhyQueued>, ReadError> {
-        let Worker { log, clock, clusters, limits, .. } = worker;
         let has_room = |queue: &Self| match queue.ahead_of(update) {
             None => Err(WhyQueued::NotAdmitted),
             Some(ahead) if ahead >= limits.fleet => Err(WhyQueued::Room { ahead, limit: limits.fleet }),
@@ -261,13 +274,13 @@ impl Queue {
         };
         // Its admission has been seen; what is ahead of it is seen from here on.
         if has_room(self).is_ok() && self.complete <= asked {
-            self.read(&**log, clusters.keys()).await?;
+            self.read(log, clusters).await?;
         }
         if let Err(waits) = has_room(self) {
             return Ok(Err(waits));
         }
         if let Some(most) = limits.failures {
-            let failed = self.failures_in_a_row(&**log, &**clock, most).await?;
+            let failed = self.failures_in_a_row(log, clock, most).await?;
             if failed >= most {
                 return Ok(Err(WhyQueued::Failures { failed }));
             }

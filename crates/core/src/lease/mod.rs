@@ -5,10 +5,12 @@
 // A new event or state must be thought about everywhere.
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod compat;
 mod elders;
 
 use std::time::Duration;
 
+pub use compat::StoreTime;
 pub use elders::Elders;
 
 use crate::domain::ids::{Incarnation, Revision};

@@ -91,7 +91,14 @@ impl Driver {
             return After::Rest(HANDS_EVERY);
         }
         let asked = self.shared.reads.load(Ordering::SeqCst);
-        let may = self.shared.queue.lock().await.may_begin(&self.worker, self.update, asked).await;
+        let crate::Worker { log, clock, clusters, limits, .. } = &self.worker;
+        let may = self
+            .shared
+            .queue
+            .lock()
+            .await
+            .may_begin(&**log, &**clock, clusters.keys(), *limits, self.update, asked)
+            .await;
         let why = match may {
             Ok(Ok(())) => {
                 let after = self.take(AssignedBecause::Admitted).await;

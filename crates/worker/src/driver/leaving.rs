@@ -29,7 +29,7 @@ impl Driver {
         if self.state.end.is_some() {
             return self.leave_ended().await;
         }
-        self.shared.queue.lock().await.set_aside(self.update);
+        self.shared.queue.lock().await.put_aside(self.update, true);
         let node = self.state.in_hand.as_ref().map(|hand| format!("{} was {}", hand.node, hand.step));
         let remedy = format!(
             "see that every instance of the cluster runs, then append UpdateReleased with {{\"update\":\"{}\"}} to {}",

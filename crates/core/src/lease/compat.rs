@@ -1,0 +1,87 @@
+//! Released items that the program itself no longer uses.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use super::HEARTBEAT_EVERY;
+use crate::domain::time::Moment;
+
+/// How much further than the local clock the store's may advance between two heartbeats: the latency of a response. More than that is a
+/// clock step or another leader.
+const STEP_MAX: Duration = Duration::from_secs(3);
+
+/// Estimates the store's clock from a process's own heartbeats, to date events that were written before the process started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreTime {
+    /// The reference heartbeat: when the store wrote it, and when it was acknowledged.
+    first: Option<(Timestamp, Moment)>,
+    /// When the latest heartbeat was acknowledged.
+    last: Moment,
+}
+
+impl StoreTime {
+    /// Records that a heartbeat of this process was acknowledged.
+    pub fn acknowledged(&mut self, at: Moment) {
+        self.last = at;
+    }
+
+    /// Records the store's timestamp of that heartbeat.
+    pub fn written(&mut self, written: Timestamp, acknowledged: Moment) {
+        let steady = |first: &(Timestamp, Moment)| {
+            first.0 <= written && between(first.0, written) <= acknowledged.since(first.1) + STEP_MAX
+        };
+        self.first = self.first.filter(steady).or(Some((written, acknowledged)));
+    }
+
+    /// The age of an event with that store timestamp. Unknown until a second heartbeat has confirmed the first.
+    pub fn age(&self, written: Timestamp, now: Moment) -> Option<Duration> {
+        let first = self.first.filter(|first| self.last > first.1)?;
+        Some(between(written, first.0) + now.since(first.1))
+    }
+
+    /// The time from another worker's last heartbeat to this process's first. Unknown until a live worker would have sent its next one.
+    pub fn silent_before(&self, last_beat: Timestamp) -> Option<Duration> {
+        let first = self.first.filter(|first| self.last.since(first.1) >= HEARTBEAT_EVERY)?;
+        Some(between(last_beat, first.0))
+    }
+}
+
+fn between(earlier: Timestamp, later: Timestamp) -> Duration {
+    Duration::try_from(later.duration_since(earlier)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(second: i64) -> Timestamp {
+        Timestamp::from_second(1_000_000 + second).unwrap()
+    }
+
+    fn at(second: u64) -> Moment {
+        Moment(Duration::from_secs(second))
+    }
+
+    #[test]
+    fn ages_follow_the_stores_clock_once_a_second_heartbeat_confirms_it() {
+        let mut time = StoreTime::default();
+        assert_eq!((time.age(written(0), at(0)), time.silent_before(written(0))), (None, None));
+        time.acknowledged(at(1));
+        time.written(written(30), at(1));
+        assert_eq!(time.age(written(0), at(2)), None, "one heartbeat is not confirmed");
+        time.acknowledged(at(2));
+        assert_eq!(time.age(written(0), at(4)), Some(Duration::from_secs(33)));
+        assert_eq!(time.silent_before(written(0)), None, "a live worker may be about to send a heartbeat");
+        time.written(written(31), at(2));
+        time.acknowledged(at(7));
+        assert_eq!(time.silent_before(written(0)), Some(Duration::from_secs(30)));
+        assert_eq!(time.silent_before(written(35)), Some(Duration::ZERO), "it lives");
+        // A step of the leader's clock, or a new leader, starts the estimate again.
+        for stepped in [written(3600), written(0)] {
+            let mut time = time;
+            time.written(stepped, at(7));
+            assert_eq!((time.age(written(0), at(13)), time.silent_before(written(0))), (None, None));
+        }
+    }
+}
