@@ -214,6 +214,14 @@ impl World {
         }
     }
 
+    /// Restarts a node from inside its machine, as `shutdown -r` does: the instance stays `running`, and the next process answers after `outage`.
+    pub fn restart_from_inside(&mut self, n: NodeIx, outage: Duration) {
+        if self.nodes[n].machine.state == InstanceState::Running {
+            self.end_process(n);
+            self.start_process(n, outage);
+        }
+    }
+
     /// Somebody installs another version of the server on a node: its next process tells that one in gossip. All else is as before.
     pub fn install(&mut self, n: NodeIx, version: &str) {
         self.nodes[n].installed = version.to_owned();

@@ -94,6 +94,7 @@ impl World {
             truth: Vec::new(),
             played: vec![0; config.faults.len()],
             capacity: capacity::Capacity::default(),
+            scavenges_succeeded: BTreeSet::new(),
             impaired: BTreeSet::new(),
             abroad: BTreeSet::new(),
             projections: BTreeMap::new(),

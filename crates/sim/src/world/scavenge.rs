@@ -44,8 +44,14 @@ impl World {
 
     pub(super) fn scavenge_ends(&mut self, n: NodeIx, scavenge: Uuid) {
         if self.facts.scavenges.get(&n).is_some_and(|runs| *runs == scavenge.to_string()) {
+            self.scavenges_succeeded.insert(scavenge.to_string());
             self.end_scavenge(n, "Success", None);
         }
+    }
+
+    /// Whether a scavenge ran to its end, whether or not its node could record that.
+    pub fn scavenge_succeeded(&self, id: &str) -> bool {
+        self.scavenges_succeeded.contains(id)
     }
 
     /// The process of a node begins, and finds that the one before it was scavenging.

@@ -67,6 +67,8 @@ pub struct World {
     pub(super) begun: Vec<Option<Duration>>,
     pub(super) facts: Facts,
     pub(super) capacity: Capacity,
+    /// Ids of the scavenges that ran to their end.
+    pub(super) scavenges_succeeded: BTreeSet<String>,
     /// Availability zones whose instances EC2 cannot describe.
     pub(super) impaired: BTreeSet<String>,
     /// Nodes on machines of another region.
