@@ -15,8 +15,13 @@ use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName}
 mod address;
 pub mod capacity;
 pub mod commands;
+mod compat;
 pub mod notify;
+mod settings;
 pub(crate) mod text;
+
+pub use self::compat::{load, parse};
+pub(crate) use self::settings::Settings;
 
 /// The file that is read where none is named.
 pub const DEFAULT_FILE: &str = "esdb-rollout.toml";
@@ -261,28 +266,6 @@ impl fmt::Debug for Overrides {
     }
 }
 
-/// Reads the configuration.
-///
-/// # Errors
-/// A file that cannot be read, and every mistake in it.
-pub fn load(overrides: &Overrides) -> Result<Config, ConfigError> {
-    let (path, named) = match &overrides.file {
-        Some(path) => (path.clone(), true),
-        None => (PathBuf::from(DEFAULT_FILE), false),
-    };
-    let bad = |expected: &str, found: String, remedy: &str| ConfigError::no_file(&path, expected, found, remedy);
-    let mut config = match std::fs::read(&path) {
-        Ok(bytes) => parse(&path, &text::decode(bytes).map_err(|found| bad("text", found, text::REMEDY))?)?,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !named => Config::default(),
-        Err(error) => {
-            let remedy = "correct --config or ESDB_ROLLOUT_CONFIG";
-            return Err(bad("a file that can be read", error.to_string(), remedy));
-        }
-    };
-    apply(&mut config, overrides)?;
-    Ok(config)
-}
-
 fn apply(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
     if let Some(connection) = overrides.store.as_deref().map(text::unquoted).filter(|text| !text.is_empty()) {
         // A CA and a user belong to the store they were configured for, and most overrides are another way to the same one.
@@ -318,66 +301,6 @@ fn apply(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> 
         store.login = Some(LoginSource::Given(login));
     }
     Ok(())
-}
-
-/// Reads the text of a configuration file. Paths in it are relative to the file.
-///
-/// # Errors
-/// Every mistake in it.
-pub fn parse(file: &Path, text: &str) -> Result<Config, ConfigError> {
-    read_whole(file, text).map(|whole| whole.config)
-}
-
-/// The configuration, and what has a type beside it.
-struct WholeConfig {
-    config: Config,
-    notify: notify::Notify,
-    commands: BTreeMap<String, commands::ConfiguredCommand>,
-    hooks: BTreeMap<ClusterName, commands::Hooks>,
-    places: capacity::Places,
-}
-
-/// Reads a file that was read before, for what stands beside the configuration.
-fn read_file(file: &Path) -> Result<WholeConfig, ConfigError> {
-    let bytes = std::fs::read(file)
-        .map_err(|e| ConfigError::no_file(file, "a file that can be read", e.to_string(), "look who may read it"))?;
-    let text = text::decode(bytes).map_err(|found| ConfigError::no_file(file, "text", found, text::REMEDY))?;
-    read_whole(file, &text)
-}
-
-fn read_whole(file: &Path, text: &str) -> Result<WholeConfig, ConfigError> {
-    let table: Table = text.parse().map_err(|e: toml::de::Error| {
-        let line = e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-        ConfigError::one(Problem {
-            file: Some(file.to_owned()),
-            key: format!("line {line}"),
-            expected: "TOML".into(),
-            found: e.message().to_owned(),
-            remedy: "correct that line".into(),
-        })
-    })?;
-    let mut reader = ConfigReader { file: file.to_owned(), problems: Vec::new() };
-    let mut root = reader.section(String::new(), table);
-    let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
-    let section = root.table(&mut reader, "clusters");
-    let (clusters, hooks, places) = clusters(&mut reader, section);
-    let names = clusters.keys().cloned().collect();
-    let notify = notify::read(&mut reader, &mut root, &names);
-    let commands = commands::read(&mut reader, &mut root, &names);
-    commands::check_hooks(&mut reader, &hooks, &commands);
-    root.end(&mut reader);
-    one_node_an_instance(&mut reader, &clusters);
-    if reader.problems.is_empty() {
-        Ok(WholeConfig {
-            config: Config { file: Some(file.to_owned()), store, clusters },
-            notify,
-            commands,
-            hooks,
-            places,
-        })
-    } else {
-        Err(ConfigError { problems: reader.problems })
-    }
 }
 
 fn store(reader: &mut ConfigReader, mut section: Section) -> Option<Store> {

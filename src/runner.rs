@@ -11,6 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
+use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
@@ -55,6 +56,12 @@ fn refused(found: String, wanted: String, remedy: &str) -> Reason {
 }
 
 impl Configured {
+    /// The commands, hooks and limits of these settings, without clients.
+    pub fn of(settings: &Settings) -> Self {
+        let Settings { commands, hooks, places, .. } = settings.clone();
+        Self { commands, hooks, places, clients: BTreeMap::new() }
+    }
+
     fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {
         let Some(command) = self.commands.get(&run.command) else {
             return Err(unknown_command(run, &self.commands.keys().map(String::as_str).collect::<Vec<_>>()));

@@ -298,6 +298,86 @@ fn dependencies_point_inwards() {
     }
 }
 
+/// The code of a file without its unit tests, which may use whatever is released.
+fn product_code(source: &str) -> String {
+    code_only(source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default())
+}
+
+/// The statements of a file that re-export items of a `compat` module, with their offsets.
+fn compat_exports(code: &str) -> Vec<(usize, &str)> {
+    let statements = says(code, "pub use").filter_map(|at| Some((at, &code[at..at + code[at..].find(';')?])));
+    statements.filter(|(_, statement)| says(statement, "compat").next().is_some()).collect()
+}
+
+/// The module that a file defines, and the names under which it re-exports items of a `compat` module.
+fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
+    let path = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    let module = path.rsplit('/').next().unwrap_or(path);
+    let code = product_code(source);
+    let items = compat_exports(&code).into_iter().flat_map(|(_, statement)| statement.split(','));
+    let names = items.filter_map(|item| item.split(|c| !is_word(c)).rfind(|word| !word.is_empty()));
+    names.map(|name| (module.to_owned(), name.to_owned())).collect()
+}
+
+/// Uses of a `compat` module, directly or by a released path, in a file that is not part of one.
+fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<Breach> {
+    if file.split(['/', '.']).any(|part| part == "compat") {
+        return Vec::new();
+    }
+    let code = product_code(source);
+    let exports = compat_exports(&code);
+    let is_export = |at: usize| exports.iter().any(|(from, text)| (*from..from + text.len()).contains(&at));
+    let direct = says(&code, "compat").filter(|at| !code[..*at].ends_with("mod "));
+    let mut uses: Vec<(usize, String)> = direct.map(|at| (at, "compat".to_owned())).collect();
+    for (module, name) in released {
+        let prefix = format!("{module}::");
+        let names_it = |at: &usize| {
+            paths(&code[at + prefix.len()..]).iter().any(|path| path.split("::").next() == Some(name.as_str()))
+        };
+        uses.extend(says(&code, &prefix).filter(names_it).map(|at| (at, format!("{prefix}{name}"))));
+    }
+    // In the file that re-exports it, a name needs no path.
+    for (_, name) in released_names(file, source) {
+        let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']);
+        let is_used =
+            |at: &usize| code[at + name.len()..].starts_with('(') || code[at + name.len()..].starts_with("::");
+        uses.extend(says(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));
+    }
+    let breach = |(at, name): (usize, String)| Breach {
+        file: file.to_owned(),
+        line: line_of(&code, at),
+        rule: format!("`{name}` remains only for compatibility: use what it delegates to"),
+    };
+    uses.into_iter().filter(|(at, _)| !is_export(*at)).map(breach).collect()
+}
+
+#[test]
+fn nothing_imports_a_compat_module() {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let own = sources().into_iter().filter(|(_, path)| path.starts_with(&package));
+    let own: Vec<(String, String)> =
+        own.map(|(file, path)| (file, fs::read_to_string(path).expect("a source"))).collect();
+    let mut released: Vec<_> = own.iter().flat_map(|(file, source)| released_names(file, source)).collect();
+    for (module, name) in [("cli", "Cli"), ("cli", "today"), ("start", "run_with"), ("commands", "load")] {
+        assert!(released.contains(&(module.into(), name.into())), "{module}::{name} is not found in {released:?}");
+    }
+    // A method needs no re-export.
+    released.push(("Notify".into(), "load".into()));
+    let breaches = own.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
+    let shown: Vec<String> = breaches.map(|breach| breach.to_string()).collect();
+    assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
+
+    for (source, count) in [
+        ("use super::compat::Cli;", 1),
+        ("use crate::cli::{note, today::Today};", 1),
+        ("fn f() { crate::config::commands::load(None) }", 1),
+        ("pub use super::compat::{a as run};\nfn f() { run() }", 1),
+        ("mod compat;\npub use self::compat::{a as run};\nfn f() { status::run(); x.run() }", 0),
+    ] {
+        assert_eq!(compat_uses("cli/x.rs", source, &released).len(), count, "{source}");
+    }
+}
+
 /// What the image is built from: what `Dockerfile` copies, and `.dockerignore` lets it see. A file that the sources take in from elsewhere is
 /// missed only there, where nobody builds every day.
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::Failure;
 use crate::cli::heard::silence;
 use crate::cli::store::{self, Followed};
@@ -203,7 +204,7 @@ pub struct AgainArgs {
     pub asked: ByAndWhy,
 }
 
-/// Options of `rollback` that are newer than [`AgainArgs`].
+/// When a rollback may stop nodes.
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct RollbackArgs {
@@ -238,12 +239,7 @@ pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     send(args.id, RetryRequested { answers, check: None, node: None, until: None, by, why }.into(), log, clock).await
 }
 
-/// Brings back what an update has done; of one that has ended, by a new one.
-pub async fn rollback(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    rollback_when(args, RollbackArgs::default(), log, clock).await
-}
-
-/// The same, at once or in the update's window.
+/// Brings back what an update has done, at once or in its window; of one that has ended, by a new one.
 pub async fn rollback_when(
     args: AgainArgs,
     added: RollbackArgs,

@@ -4,7 +4,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
-use crate::cli::{log_lines, note, rehearse, today};
+use crate::cli::{log_lines, note, parsing, rehearse};
 use crate::exit::Exit;
 
 const LEFT_OUT: &str = "\
@@ -17,26 +17,30 @@ pub struct FirstLook {
     /// What to do.
     #[command(subcommand)]
     verb: FirstLookVerb,
-    /// Newer options.
-    #[arg(skip)]
-    added: rehearse::RehearsalExtras,
 }
 
 #[derive(Debug, Subcommand)]
 enum FirstLookVerb {
     /// Rehearse an update on a simulated cluster and EC2
-    Rehearse(rehearse::RehearseArgs),
+    #[command(mut_arg("strategy", rehearse::with_every_strategy))]
+    Rehearse {
+        #[command(flatten)]
+        args: rehearse::RehearseArgs,
+        #[command(flatten)]
+        extras: rehearse::RehearsalExtras,
+    },
 }
 
 impl FirstLook {
-    /// Reads the arguments of this process, with the newer options. Help and mistakes are printed, and end it.
+    /// Reads the arguments of this process. Help and mistakes are printed, and end it.
     pub fn read() -> Self {
-        let mut command = today::finished(Self::command().mut_subcommand("rehearse", rehearse::with_tasks));
-        let line = command.get_matches_mut();
-        match Self::from_arg_matches(&line) {
-            Ok(look) => Self { added: rehearse::RehearsalExtras::read(&line), ..look },
-            Err(error) => error.format(&mut command).exit(),
+        let mut command = parsing::finished(Self::command());
+        let matches = command.get_matches_mut();
+        let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
+        if let (FirstLookVerb::Rehearse { extras, .. }, Some((_, options))) = (&mut line.verb, matches.subcommand()) {
+            extras.read_strategy(options);
         }
+        line
     }
 
     /// Does what the command line says.
@@ -44,9 +48,9 @@ impl FirstLook {
     /// # Errors
     /// As of a rehearsal.
     pub async fn run(self) -> Result<Exit, Failure> {
-        let Self { verb: FirstLookVerb::Rehearse(args), added } = self;
+        let FirstLookVerb::Rehearse { args, extras } = self.verb;
         note(LEFT_OUT);
         log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-        rehearse::run_with(&args, &added).await
+        rehearse::execute(&args, &extras).await
     }
 }

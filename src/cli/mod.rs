@@ -4,6 +4,8 @@
 //! nothing else.
 
 pub mod command;
+mod command_line;
+mod compat;
 pub mod failure;
 #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
@@ -18,6 +20,7 @@ pub mod log_lines;
 pub mod named;
 #[cfg(feature = "store")]
 pub mod notify;
+mod parsing;
 pub mod plan;
 #[cfg(feature = "store")]
 pub mod probe;
@@ -34,13 +37,13 @@ pub(crate) mod sizes;
 pub mod start;
 pub mod status;
 pub mod store;
-pub mod today;
 pub mod waiting_requests;
 pub mod watch;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub mod wire;
 pub mod worker;
 
+pub use self::compat::{Cli, Command, configuration, today};
 /// The former name of [`waiting_requests`].
 #[doc(hidden)]
 pub use self::waiting_requests as untaken;
@@ -50,39 +53,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 use uuid::Uuid;
 
 use crate::cli::failure::Failure;
-use crate::config::{Config, Overrides, text};
+use crate::config::{Config, Overrides, Settings, text};
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
-
-/// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
-#[derive(Debug, Parser)]
-#[command(name = "esdb-rollout", version, max_term_width = 120, after_help = AFTER_HELP)]
-pub struct Cli {
-    /// Where the configuration and the store are.
-    #[command(flatten)]
-    pub global: Global,
-    /// What to do.
-    #[command(subcommand)]
-    pub command: Command,
-}
-
-const AFTER_HELP: &str = "\
-To see a whole update on a simulated cluster, which touches nothing of yours:
-  esdb-rollout rehearse
-
-Once, on the machine that is to do the work:
-  esdb-rollout init
-  esdb-rollout worker
-
-An update:
-  esdb-rollout plan --cluster prod --target-type m6i.xlarge
-  esdb-rollout start --cluster prod --target-type m6i.xlarge --why 'more memory'
-  esdb-rollout watch ID
-
-Without --config it reads ./esdb-rollout.toml, if that is there.";
 
 /// Above the options of every command, in help texts.
 const EVERYWHERE: &str = "Options of every command";
@@ -103,64 +79,6 @@ impl std::fmt::Debug for Global {
         let store = self.store.as_deref().map(crate::config::without_password);
         f.debug_struct("Global").field("config", &self.config).field("store", &store).finish()
     }
-}
-
-/// What to do.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Show whether an update can begin, and what it would do
-    Plan(plan::PlanArgs),
-    /// Ask for an update of a cluster
-    Start(start::StartArgs),
-    /// Show where an update is, and what it waits for
-    Status(status::StatusArgs),
-    /// Follow an update to its end
-    Watch(watch::WatchArgs),
-    /// Show every event of an update
-    History(history::HistoryArgs),
-    /// List the updates of the clusters, newest first
-    List(list::ListArgs),
-    /// Keep the states of updates in the store's own projections
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
-    Projections(projections::ProjectionsArgs),
-    /// Pause an update before it stops another node
-    ///
-    /// Use it to gain time. The node in hand is finished first. `resume` goes on; `cancel` ends the update.
-    Pause(command::PauseArgs),
-    /// Go on after a pause
-    ///
-    /// Use it when `status` says that the update is paused: somebody asked for that, or changed an instance by hand. If it is parked or has
-    /// failed, use `retry`. If it waits for an approval, use `approve`.
-    Resume(command::ResumeArgs),
-    /// End an update early, with every node running
-    ///
-    /// Use it when no other node is to be changed. The node in hand is brought back first. Nodes that are done keep the new type; to change those
-    /// back as well, use `rollback`.
-    Cancel(command::CancelArgs),
-    /// Try again after a failure
-    ///
-    /// Use it when an update is parked or has failed, and you have removed the cause. If it is paused, use `resume`. To give up, use `cancel`, or
-    /// `rollback`.
-    #[command(after_help = command::RETRY_HELP)]
-    Retry(command::AgainArgs),
-    /// Give the nodes that are done their old type back
-    ///
-    /// Use it when the new type is not what you want, while the update runs or after it has ended. To end an update and keep what is done, use
-    /// `cancel`.
-    #[command(after_help = command::ROLLBACK_HELP)]
-    Rollback(command::AgainArgs),
-    /// Grant the approval that an update waits for
-    Approve(command::ApproveArgs),
-    /// Do the work: carry out the updates of the configured clusters
-    Worker(worker::WorkerArgs),
-    /// Prepare a store for updates, once
-    Init(init::InitArgs),
-    /// Rehearse an update on a simulated cluster and EC2
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
-    Rehearse(rehearse::RehearseArgs),
-    /// Serve a simulated cluster and EC2, to try commands on
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
-    Sim(sim::SimArgs),
 }
 
 /// How data is printed.
@@ -261,8 +179,8 @@ pub fn fresh_id() -> Uuid {
     Uuid::new_v4()
 }
 
-/// The configuration that the options and the environment name.
-pub fn configuration(global: &Global) -> Result<Config, Failure> {
+/// Loads the settings that the options and the environment name.
+pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
     let overrides = Overrides {
         file: global.config.clone(),
         store: global.store.clone(),
@@ -275,19 +193,12 @@ pub fn configuration(global: &Global) -> Result<Config, Failure> {
             "ESDB_ROLLOUT_STORE_PASSWORD has quotes around it, which count as part of the password; if they do not belong to it, take them away",
         );
     }
-    crate::config::load(&overrides).map_err(Failure::from)
+    Settings::load(&overrides).map_err(Failure::from)
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
-
-    #[test]
-    fn the_command_line_is_well_formed() {
-        Cli::command().debug_assert();
-    }
 
     #[test]
     fn ids_and_durations() {
@@ -305,7 +216,7 @@ mod tests {
     #[test]
     fn the_only_cluster_need_not_be_named() {
         let text = "[clusters.prod]\nseeds = [\"a:1\"]\n";
-        let mut config = crate::config::parse("x.toml".as_ref(), text).unwrap();
+        let mut config = Settings::parse("x.toml".as_ref(), text).unwrap().config;
         assert_eq!(cluster_or_only(None, &config).unwrap(), "prod".into());
         assert_eq!(cluster_or_only(Some("other"), &config).unwrap(), "other".into());
         assert_eq!(cluster_or_only(Some(" PROD"), &config).unwrap(), "prod".into());

@@ -6,10 +6,14 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 use uuid::Uuid;
 
+#[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
+use crate::cli::command_line::CliCommand;
+pub use crate::cli::compat::entry_points::{about, of_several_clusters};
 use crate::cli::failure::Failure;
+use crate::cli::status::StatusArgs;
 use crate::cli::store::{Followed, admissions};
 use crate::cli::waiting_requests::{lately_asked, untaken};
-use crate::cli::{Command, note, update_id};
+use crate::cli::{note, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog};
@@ -82,27 +86,34 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
 }
 
 /// A status without a name is of the only cluster that is configured; of several, it is of the only update under way.
-pub fn of_several_clusters(command: &Command, config: &Config) -> Option<ShortId> {
-    let Command::Status(args) = command else { return None };
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) fn implied(command: &CliCommand, config: &Config) -> Option<ShortId> {
+    let CliCommand::Status(args) = command else { return None };
+    implied_by_status(args, config)
+}
+
+pub(super) fn implied_by_status(args: &StatusArgs, config: &Config) -> Option<ShortId> {
     (args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1).then_some(ShortId::TheOnly)
 }
 
-/// The command with the update that was found for it.
-pub fn about(update: UpdateId, mut command: Command) -> Command {
-    match &mut command {
-        Command::Start(args) => args.request.supersede = Some(update),
-        Command::Plan(args) => args.request.supersede = Some(update),
-        Command::Status(args) => args.id = Some(update),
-        Command::Resume(args) => args.id = Some(update),
-        Command::Watch(args) => args.id = update,
-        Command::History(args) => args.id = update,
-        Command::Pause(args) => args.id = update,
-        Command::Cancel(args) => args.id = update,
-        Command::Approve(args) => args.id = update,
-        Command::Retry(args) | Command::Rollback(args) => args.id = update,
+/// Puts the update that was found in the place of its short id.
+#[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
+pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
+    match command {
+        CliCommand::Start { args, .. } => args.request.supersede = Some(update),
+        CliCommand::Plan { args, .. } => args.request.supersede = Some(update),
+        CliCommand::Status(args) => args.id = Some(update),
+        CliCommand::Resume(args) => args.id = Some(update),
+        CliCommand::Watch(args) => args.id = update,
+        CliCommand::History(args) => args.id = update,
+        #[cfg(feature = "store")]
+        CliCommand::Report(args) => args.id = update,
+        CliCommand::Pause(args) => args.id = update,
+        CliCommand::Cancel(args) => args.id = update,
+        CliCommand::Approve(args) => args.id = update,
+        CliCommand::Retry(args) | CliCommand::Rollback { args, .. } => args.id = update,
         _ => {}
     }
-    command
 }
 
 impl ShortId {
@@ -174,13 +185,13 @@ fn line(followed: &Followed, clock: &dyn Clock) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::today::{Today, Verb};
+    use crate::cli::command_line::CommandLine;
 
     const ID: &str = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
 
     fn named(line: &[&str]) -> Result<Option<ShortId>, String> {
         let line = ["esdb-rollout"].iter().chain(line);
-        Today::try_parse_from(line).map(|today| today.added.update).map_err(|error| error.to_string())
+        CommandLine::read_from(line).map(|line| line.short_id).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -202,10 +213,10 @@ mod tests {
     #[test]
     fn each_command_is_about_the_update_that_was_found() {
         let update = UpdateId(Uuid::from_u128(7));
-        for verb in ABOUT_ONE.into_iter().filter(|verb| *verb != "report") {
-            let today = Today::try_parse_from(["esdb-rollout", verb, "6f1c2a34"]).unwrap();
-            let Verb::Released(command) = today.verb else { panic!("{verb} is new") };
-            let found = format!("{:?}", about(update, command));
+        for verb in ABOUT_ONE.into_iter().filter(|verb| *verb != "report" || cfg!(feature = "store")) {
+            let mut command = CommandLine::read_from(["esdb-rollout", verb, "6f1c2a34"]).unwrap().command;
+            resolve(&mut command, update);
+            let found = format!("{command:?}");
             assert!(found.contains(&format!("{update:?}")), "{found}");
         }
     }

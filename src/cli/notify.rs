@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 
+pub use crate::cli::compat::entry_points::run_notify as run;
 use crate::cli::failure::Failure;
 use crate::cli::{Output, note, print};
-use crate::config::Config;
-use crate::config::notify::Notify;
+use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, WorkerName};
 use crate::exit::Exit;
 use crate::notify::{HEARTBEAT, TrialOutcome, addressees, try_out};
@@ -56,10 +56,10 @@ pub struct TestArgs {
 }
 
 /// Does what the options say.
-pub async fn run(args: &NotifyArgs, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn Clock) -> Result<Exit, Failure> {
     let NotifyVerb::Test(args) = &args.verb;
-    let notify = Notify::load(config.file.as_deref())?;
-    let all = addressees(&notify).map_err(Failure::other)?;
+    let Settings { config, notify, .. } = settings;
+    let all = addressees(notify).map_err(Failure::other)?;
     let heartbeat = notify.heartbeat.as_ref().map(|_| HEARTBEAT);
     let names: Vec<&str> = all.iter().map(|to| to.name.as_str()).chain(heartbeat).collect();
     if names.is_empty() {

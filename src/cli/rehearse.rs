@@ -5,15 +5,16 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Arg, ArgAction, ArgMatches, Args, ValueEnum};
+use clap::{Arg, ArgMatches, Args, ValueEnum};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
+pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::Failure;
 use crate::cli::request::word;
-use crate::cli::start::{gap, strategy_of, strategy_or_task};
+use crate::cli::start::{TaskArgs, gap, strategy_of, strategy_or_task};
 use crate::cli::{Output, duration, fresh_id, note, print};
+use crate::config::Settings;
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::scavenge::Scavenge;
 use crate::esdb::{EventStoreLog, HttpAdmin};
 use crate::exit::{self, Exit};
 use crate::ports::{ClusterAdmin, SystemClock};
@@ -27,7 +28,7 @@ use crate::update::event::{OnFailure, OnSilentNode};
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::probing::Probing;
 use crate::update::strategy::Strategy;
-use crate::update::task::{Run, Task};
+use crate::update::task::Task;
 use crate::views::timeline::Line;
 use crate::views::{self, columns, plain};
 
@@ -103,59 +104,47 @@ impl From<StrategyName> for Strategy {
     }
 }
 
-/// What is new of `rehearse`: the strategies that are no [`Strategy`], and what happens beside them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The operation that is rehearsed, and what happens beside it.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RehearsalExtras {
-    task: Option<Task>,
+    /// Run this command for each node, which restarts its server, as `start --run` does
+    #[arg(long, value_name = "NAME", value_parser = [UPGRADE], conflicts_with = "strategy")]
+    run: Option<String>,
+    /// Hold capacity for each node before it is stopped, as `start --hold-capacity` does
+    #[arg(long)]
+    hold_capacity: bool,
+    /// Take no further node after a write waited for longer than this, as `start --max-write-gap` does
+    #[arg(long, value_name = "TIME", value_parser = gap)]
+    max_write_gap: Option<Duration>,
+    /// Run a command before and after each node, which takes it out of a proxy and puts it back
+    #[arg(long)]
     hooks: bool,
+    /// Freeze the cluster while its first node is in hand, and thaw it when the update has waited for this long
+    #[arg(long, value_name = "TIME", value_parser = duration)]
     freeze: Option<Duration>,
+    /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
+    #[arg(skip)]
+    strategy: Option<&'static str>,
 }
 
 impl RehearsalExtras {
-    pub(crate) fn read(line: &ArgMatches) -> Self {
-        let task = strategy_of(line, "rehearse").map(|name| match name {
-            Task::SCAVENGE => Task::Scavenge(Scavenge::default()),
-            _ => Task::Reboot,
-        });
-        let options = line.subcommand().filter(|(name, _)| *name == "rehearse").map(|(_, options)| options);
-        let run = options.and_then(|options| options.get_one::<String>(RUN));
-        let task = run.map(|name| Task::Command(Run::of(name))).or(task);
-        let holds = options.is_some_and(|options| options.get_flag(HOLD_CAPACITY));
-        let task = task.or(holds.then_some(Task::HoldCapacity));
-        let gap = options.and_then(|options| options.get_one::<Duration>(MAX_WRITE_GAP)).copied();
-        let probed = |gap| Task::Probed(Probing::new(Some(gap)).with(task.clone()));
-        Self {
-            task: gap.map(probed).or(task),
-            hooks: options.is_some_and(|options| options.get_flag(HOOKS)),
-            freeze: options.and_then(|options| options.get_one::<Duration>(FREEZE)).copied(),
-        }
+    pub(super) fn read_strategy(&mut self, options: &ArgMatches) {
+        self.strategy = strategy_of(options);
+    }
+
+    fn task(&self) -> Option<Task> {
+        let mut operation = TaskArgs::default();
+        (operation.run, operation.strategy, operation.hold_capacity) =
+            (self.run.clone(), self.strategy, self.hold_capacity);
+        let task = operation.task();
+        self.max_write_gap.map(|gap| Task::Probed(Probing::new(Some(gap)).with(task.clone()))).or(task)
     }
 }
 
-const RUN: &str = "run";
-const HOLD_CAPACITY: &str = "hold_capacity";
-const MAX_WRITE_GAP: &str = "max_write_gap";
-const HOOKS: &str = "hooks";
-const FREEZE: &str = "freeze";
-
-/// `rehearse` with these strategies.
-pub(crate) fn with_tasks(rehearse: clap::Command) -> clap::Command {
-    let read = strategy_or_task(StrategyName::InstanceType, StrategyName::Restart);
-    let run = Arg::new(RUN).long("run").value_name("NAME").value_parser([UPGRADE]).conflicts_with("strategy");
-    let run = run.help("Run this command for each node, which restarts its server, as `start --run` does");
-    let hold = Arg::new(HOLD_CAPACITY).long("hold-capacity").action(ArgAction::SetTrue);
-    let hold = hold.help("Hold capacity for each node before it is stopped, as `start --hold-capacity` does");
-    let max_write_gap = Arg::new(MAX_WRITE_GAP).long("max-write-gap").value_name("TIME").value_parser(gap);
-    let help = "Take no further node after a write waited for longer than this, as `start --max-write-gap` does";
-    let max_write_gap = max_write_gap.help(help);
-    let hooks = Arg::new(HOOKS).long("hooks").action(ArgAction::SetTrue);
-    let hooks = hooks.help("Run a command before and after each node, which takes it out of a proxy and puts it back");
-    let freeze = Arg::new(FREEZE).long("freeze").value_name("TIME").value_parser(duration);
-    let help =
-        "Freeze the cluster while its first node is in hand, and thaw it when the update has waited for this long";
-    let freeze = freeze.help(help);
-    rehearse.mut_arg("strategy", |strategy| strategy.value_parser(read)).args([run, hold, max_write_gap, hooks, freeze])
+/// Extends `--strategy` by the strategies that are no [`StrategyName`].
+pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
+    strategy.value_parser(strategy_or_task(StrategyName::InstanceType, StrategyName::Restart))
 }
 
 fn after_help() -> String {
@@ -224,12 +213,7 @@ pub(super) fn fresh_seed() -> u64 {
 }
 
 /// Rehearses an update, and prints what came of it.
-pub async fn run(args: &RehearseArgs) -> Result<Exit, Failure> {
-    run_with(args, &RehearsalExtras::default()).await
-}
-
-/// The same, perhaps with something else that is done to each node.
-pub async fn run_with(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Exit, Failure> {
+pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print(&faults())?;
         return Ok(Exit::Completed);
@@ -251,7 +235,7 @@ pub async fn run_with(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Ex
             tls: args.tls.then_some(Folder::Temporary),
             atom_pub: false,
         },
-        strategy: match &added.task {
+        strategy: match added.task() {
             // To all but the worker such a task is a restart.
             Some(task) if task.replaces_the_stop() => Strategy::Ec2InstanceRestart,
             Some(_) | None => args.strategy.into(),
@@ -261,7 +245,7 @@ pub async fn run_with(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Ex
         kill_worker: args.kill_worker,
         time_limit: args.timeout,
     };
-    let beside = Beside { task: added.task.clone(), hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
+    let beside = Beside { task: added.task(), hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
     let mut display = RehearsalDisplay::new(args.output, beside.asides.clone());
     let mut shown = |progress: RehearsalProgress<'_>| display.show(progress, &options);
     let report = crate::rehearsal::run_with(&options, &beside, &mut shown).await;
@@ -404,7 +388,7 @@ fn page(stage: &Stage) -> anyhow::Result<String> {
     let admin: Arc<dyn ClusterAdmin> = Arc::new(HttpAdmin::new(stage.admin(WORKER))?);
     let sights = Sights {
         worker: "rehearsal".into(),
-        config: crate::config::parse("the rehearsal's configuration".as_ref(), &stage.config_file(WORKER))?,
+        config: Settings::parse("the rehearsal's configuration".as_ref(), &stage.config_file(WORKER))?.config,
         log: Arc::new(EventStoreLog::new(stage.store("page", WORKER))?),
         admins: BTreeMap::from([(stage.cluster(), admin)]),
         clock: Arc::new(SystemClock::start()),

@@ -322,17 +322,16 @@ fn unread(what: &'static str) -> impl Fn(String) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
     use serde_json::json;
 
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::cli::command_line::{CliCommand, CommandLine};
     use crate::exit::Exit;
 
     fn args(line: &[&str]) -> RequestArgs {
         let line = ["esdb-rollout", "start"].iter().chain(line);
-        let cli = Cli::try_parse_from(line).unwrap_or_else(|e| panic!("{e}"));
-        let Command::Start(args) = cli.command else { panic!("no start command") };
+        let cli = CommandLine::read_from(line).unwrap_or_else(|e| panic!("{e}"));
+        let CliCommand::Start { args, .. } = cli.command else { panic!("no start command") };
         args.request
     }
 
@@ -438,11 +437,11 @@ mod tests {
         let soon = failure(&[], json!({ "cluster": "p", "dwellSeconds": "soon" }));
         assert!(soon.ends_with("`dwellSeconds` is \"soon\": expected a number; correct it"), "{soon}");
         assert!(failure(&["--cluster", "p"], json!({ "UpdateStrategy": "Reboot" })).contains("Ec2InstanceRestart"));
-        assert!(Cli::try_parse_from(["x", "start", "--gates", "never"]).is_err());
-        assert!(Cli::try_parse_from(["x", "start", "--timeout", "5"]).is_err(), "--timeout needs --wait");
+        assert!(CommandLine::read_from(["x", "start", "--gates", "never"]).is_err());
+        assert!(CommandLine::read_from(["x", "start", "--timeout", "5"]).is_err(), "--timeout needs --wait");
         for option in ["--not-before", "--waive-until"] {
             let line = ["x", "start", "--waive", "fence", "--why", "x", option, "tomorrow"];
-            let error = Cli::try_parse_from(line).unwrap_err().to_string();
+            let error = CommandLine::read_from(line).unwrap_err().to_string();
             assert!(error.contains("2026-01-31T02:00:00Z"), "{error}");
         }
     }
@@ -471,7 +470,7 @@ mod tests {
                 args(&["--cluster", "p", "--waive", code, "--why", "x"]).wish(&Config::default()).unwrap_err();
             assert_eq!(failure.exit(), Exit::Refused, "{code}");
         }
-        assert!(Cli::try_parse_from(["x", "start", "--waive", "stopProtection"]).is_err(), "--waive needs --why");
-        assert!(Cli::try_parse_from(["x", "start", "--waive", "stopProtection@", "--why", "x"]).is_err());
+        assert!(CommandLine::read_from(["x", "start", "--waive", "stopProtection"]).is_err(), "--waive needs --why");
+        assert!(CommandLine::read_from(["x", "start", "--waive", "stopProtection@", "--why", "x"]).is_err());
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
+pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
 use crate::cli::failure::Failure;
 use crate::cli::rehearse::{fault_names, faults, fresh_seed, known_faults};
 use crate::cli::{note, print};
@@ -87,7 +88,7 @@ pub struct SimArgs {
     pub write_config: Option<PathBuf>,
 }
 
-/// Options that came after [`SimArgs`] was released: programs that build one go on compiling.
+/// How the simulated nodes are secured.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct AddedSimArgs {
     /// Harden the nodes: they name their members to users alone, and have no admin page
@@ -95,7 +96,7 @@ pub struct AddedSimArgs {
     pub hardened: bool,
 }
 
-/// Options that came after [`AddedSimArgs`].
+/// What the simulated AWS announces.
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct AwsArgs {
@@ -132,17 +133,7 @@ With TLS and users, a worker of few rights:
 }
 
 /// Serves a simulated cluster until it is told to stop.
-pub async fn run(args: &SimArgs) -> Result<Exit, Failure> {
-    run_with(args, AddedSimArgs::default()).await
-}
-
-/// The same with the options that came later.
-pub async fn run_with(args: &SimArgs, added: AddedSimArgs) -> Result<Exit, Failure> {
-    run_where(args, added, AwsArgs::default()).await
-}
-
-/// The same, where AWS has announced something.
-pub(super) async fn run_where(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
+pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print(&faults())?;
         return Ok(Exit::Completed);

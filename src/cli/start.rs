@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
-use clap::{ArgMatches, Args};
+use clap::{Arg, ArgMatches, Args};
 
+pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::Failure;
 use crate::cli::follow::{Follow, follow, show};
 use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
@@ -13,7 +14,7 @@ use crate::cli::store::{self, Followed};
 use crate::cli::waiting_requests::{is_prepared, unattended};
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, duration, fresh_id, note, print};
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::scavenge::Scavenge;
 use crate::exit::{self, Exit};
@@ -102,7 +103,7 @@ pub struct TaskArgs {
     pub max_write_gap: Option<Duration>,
     /// The strategy, where it is none of [`Strategy`].
     #[arg(skip)]
-    strategy: Option<&'static str>,
+    pub(super) strategy: Option<&'static str>,
 }
 
 /// Reads how long a write may wait.
@@ -141,16 +142,15 @@ pub(crate) fn strategy_or_task<T: Clone + Send + Sync + 'static>(
     })
 }
 
-/// `start` or `plan` with the strategies that are no [`Strategy`].
-pub(crate) fn with_tasks(verb: clap::Command) -> clap::Command {
+/// Extends `--strategy` of `start` and `plan` by the strategies that are no [`Strategy`].
+pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     let read = strategy_or_task(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart);
     let help = "What to do with each node: change its type, restart it on another host, reboot it, or have it scavenge [default: Ec2InstanceTypeUpdate]";
-    verb.mut_arg("strategy", |strategy| strategy.value_parser(read).help(help))
+    strategy.value_parser(read).help(help)
 }
 
 /// The strategy that a subcommand was given, where it is no [`Strategy`].
-pub(crate) fn strategy_of(line: &ArgMatches, verb: &str) -> Option<&'static str> {
-    let (_, options) = line.subcommand().filter(|(name, _)| *name == verb)?;
+pub(crate) fn strategy_of(options: &ArgMatches) -> Option<&'static str> {
     let named = options.get_raw("strategy")?.next()?.to_str()?;
     STRATEGIES.into_iter().find(|known| known.eq_ignore_ascii_case(named))
 }
@@ -160,8 +160,8 @@ impl TaskArgs {
     ///
     /// # Errors
     /// Options of another strategy.
-    pub(crate) fn with_the_strategy(self, line: &ArgMatches, verb: &str) -> Result<Self, clap::Error> {
-        let strategy = strategy_of(line, verb);
+    pub(super) fn read_strategy(&mut self, options: &ArgMatches) -> Result<(), clap::Error> {
+        let strategy = strategy_of(options);
         if (self.throttle.is_some() || self.threshold.is_some()) && strategy != Some(Task::SCAVENGE) {
             let text = "--throttle and --threshold say how to scavenge; add --strategy Scavenge, or leave them out";
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
@@ -172,7 +172,8 @@ impl TaskArgs {
             );
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
         }
-        Ok(Self { strategy, ..self })
+        self.strategy = strategy;
+        Ok(())
     }
 
     pub(crate) fn task(&self) -> Option<Task> {
@@ -232,19 +233,15 @@ pub(crate) async fn refusals(wish: &Wish, log: &dyn EventLog, clock: &dyn Clock)
 }
 
 /// Asks for an update.
-pub async fn run(args: StartArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    run_with(args, TaskArgs::default(), config, log, clock).await
-}
-
-/// The same, perhaps with something else to do to each node.
-pub async fn run_with(
+pub(super) async fn execute(
     mut args: StartArgs,
-    added: TaskArgs,
-    config: &Config,
+    operation: &TaskArgs,
+    settings: &Settings,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let (wish, task) = added.wish(&mut args.request, config)?;
+    let config = &settings.config;
+    let (wish, task) = operation.wish(&mut args.request, config)?;
     let reasons = refusals(&wish, log, clock).await;
     if !reasons.is_empty() {
         let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();

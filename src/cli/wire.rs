@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use tokio::sync::OnceCell;
 
+use crate::cli::command_line::{CliCommand, CommandLine};
+pub use crate::cli::compat::entry_points::{run_cli as run, run_today};
 use crate::cli::failure::Failure;
-use crate::cli::today::{Today, Verb};
 use crate::cli::worker::LogFormat;
 use crate::cli::{
-    Cli, Command, cluster_or_only, command, configuration, freeze, fresh_id, history, init, list, log_lines, named,
-    notify, plan, probe, projections, rehearse, report, sim, start, status, watch, worker,
+    cluster_or_only, command, freeze, fresh_id, history, init, list, log_lines, named, notify, plan, probe,
+    projections, rehearse, report, settings, sim, start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
-use crate::config::{Cluster, Config, LoginSource, capacity, commands};
+use crate::config::{Cluster, Config, LoginSource, Settings};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId};
 use crate::domain::quorum::Voters;
 use crate::ec2::{AwsConfig, Ec2Fleet, OwnMachine, own_machine};
@@ -23,6 +24,7 @@ use crate::exit::Exit;
 use crate::notify::{Notifier, addressees, look_out_for_aws};
 use crate::ports::{CallClass, EventLog, FleetError, SystemClock};
 use crate::runner::Configured;
+use crate::serve::ServeArgs;
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::observed::Policy;
 use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
@@ -30,130 +32,119 @@ use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
 /// For so long a worker that has ended tells people of what it did last.
 const TOLD_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Does what a released command line says.
-pub async fn run(cli: Cli) -> Result<Exit, Failure> {
-    run_today(cli.into()).await
+/// Parses the arguments of this process, and returns the work that they request. Help and usage errors are printed, and end the process.
+pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
+    execute(CommandLine::read())
 }
 
-/// Does what the command line says.
-pub async fn run_today(today: Today) -> Result<Exit, Failure> {
-    let Today { global, verb, added } = today;
-    let command = match verb {
-        Verb::Released(command) => command,
-        Verb::Freeze(args) => {
-            log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-            let config = configuration(&global)?;
-            return freeze::freeze(args, &config, &store(&config, "esdb-rollout")?, &SystemClock::start()).await;
-        }
-        Verb::Thaw(args) => {
-            log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-            let config = configuration(&global)?;
-            return freeze::thaw(args, &config, &store(&config, "esdb-rollout")?, &SystemClock::start()).await;
-        }
-        Verb::Notify(args) => {
-            log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-            return notify::run(&args, &configuration(&global)?, &SystemClock::start()).await;
-        }
-        Verb::Report(mut args) => {
-            log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-            let (config, clock) = (configuration(&global)?, SystemClock::start());
-            let log = store(&config, "esdb-rollout")?;
-            if let Some(named) = added.update {
-                args.id = named.find(&config, &log, &clock).await?;
-            }
-            return report::run(args, &config, &log, &clock).await;
-        }
-        Verb::Probe(args) => {
-            log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-            let config = configuration(&global)?;
-            let name = cluster_or_only(args.cluster.as_deref(), &config)?;
-            let Some(cluster) = config.clusters.get(&name) else {
-                return Err(Failure::usage(format!(
-                    "there is no cluster {name} in the configuration; correct --cluster, or add [clusters.{name}] with `seeds`"
-                )));
-            };
-            let (client, store) = (Arc::new(client(cluster)?), Arc::new(store(&config, "esdb-rollout probe")?));
-            return probe::run(&args, name, client, store, Arc::new(SystemClock::start())).await;
-        }
-    };
-    if let Command::Rehearse(args) = &command {
-        // Elections and refused connections are the matter of a rehearsal.
-        log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-        return rehearse::run_with(args, &added.rehearse).await;
+/// Runs a subcommand.
+pub(super) async fn execute(CommandLine { global, mut command, short_id }: CommandLine) -> Result<Exit, Failure> {
+    match &command {
+        CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
+        CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
+        _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
-    if let Command::Sim(args) = &command {
-        log_lines::begin(LogFormat::Text, "warn")?;
-        return sim::run_where(args, added.sim, added.aws).await;
-    }
-    let mut config = configuration(&global)?;
-    if let Command::Init(init::InitArgs { credentials_file: Some(path), .. }) = &command
-        && let Some(store) = &mut config.store
+    // A simulation uses nothing of the user's, so a mistake in their configuration must not stop it.
+    let is_simulated = matches!(command, CliCommand::Rehearse { .. } | CliCommand::Sim { .. });
+    let mut settings = if is_simulated { Settings::default() } else { settings(&global)? };
+    if let CliCommand::Init(init::InitArgs { credentials_file: Some(path), .. }) = &command
+        && let Some(store) = &mut settings.config.store
     {
         store.login = Some(LoginSource::File(path.clone()));
     }
-    let clock = SystemClock::start();
-    if let Command::Worker(args) = &command {
-        log_lines::begin(args.log_format, log_lines::OF_WORKERS)?;
-        let looked_at = added.worker.access().map_err(Failure::usage)?;
-        let notify = Notify::load(config.file.as_deref())?;
-        let (commands, hooks) = commands::load(config.file.as_deref())?;
-        let places = capacity::load(config.file.as_deref())?;
-        let clients = clients(&config)?;
-        let mut worker = assemble(&config, args, clock).await?;
-        if let Some((listen, access)) = looked_at {
-            worker = crate::serve::beside(worker, &config, listen, access);
-        }
-        // Beside its work, which waits for nobody who is told of it.
-        let (end, ending) = tokio::sync::watch::channel(false);
-        let notifier = notifier(notify, &worker)?;
-        tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
-        let telling = tokio::spawn(notifier.run(ending));
-        let ended = worker::run_with(args, worker, Arc::new(Configured { commands, hooks, places, clients })).await;
-        end.send_replace(true);
-        if let Ok(Exit::Completed) = ended {
-            // What is not told by then is told by the next worker.
-            let _ = tokio::time::timeout(TOLD_WITHIN, telling).await;
-        }
-        return ended;
+    let (config, clock) = (&settings.config, SystemClock::start());
+    // One connection, made only for the subcommands that use it.
+    let connection = OnceCell::new();
+    let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
+    if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
+        named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
     }
-    log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
-    if let Command::Projections(args) = &command {
-        return projections::run(args, &store_projections(&config)?).await;
-    }
-    let log = store(&config, "esdb-rollout")?;
-    let named = added.update.or_else(|| named::of_several_clusters(&command, &config));
-    let command = match named {
-        Some(named) => named::about(named.find(&config, &log, &clock).await?, command),
-        None => command,
-    };
     match command {
-        Command::Plan(mut args) => {
-            let (wish, task) = added.planned.wish(&mut args.request, &config)?;
-            let cluster = plan::cluster_of(&wish, &config)?;
-            let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
-            let own = OwnInstance::default().among(&fleet).await;
-            let cluster = handle(cluster, fleet.running_on(own))?;
-            let neighbours = neighbours(&config, &wish.request.cluster);
-            let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-            let shown = plan::PlanContext { verbose: added.plan.verbose, typed: &typed, task };
-            plan::show(&args, shown, wish, (&cluster, &neighbours), &log, Arc::new(clock)).await
+        CliCommand::Plan { args, display, operation } => {
+            show_plan(args, &display, &operation, &settings, log().await?, clock).await
         }
-        Command::Start(args) => start::run_with(args, added.start, &config, &log, &clock).await,
-        Command::Status(args) => status::run(args, &config, &log, &clock).await,
-        Command::Watch(args) => watch::run(args, &log, &clock).await,
-        Command::History(args) => history::run(args, &log, &clock).await,
-        Command::List(args) => list::run(args, &config, &log, None, &clock).await,
-        Command::Pause(args) => command::pause(args, &log, &clock).await,
-        Command::Resume(args) => command::resume(args, &log, &clock).await,
-        Command::Cancel(args) => command::cancel(args, &log, &clock).await,
-        Command::Retry(args) => command::retry(args, &log, &clock).await,
-        Command::Rollback(args) => command::rollback_when(args, added.rollback, &log, &clock).await,
-        Command::Approve(args) => command::approve(args, &log, &clock).await,
-        Command::Init(args) => init::run(args, &log, &clock).await,
-        Command::Worker(_) | Command::Projections(_) | Command::Rehearse(_) | Command::Sim(_) => {
-            Err(Failure::usage("this command needs no store: it is run without one"))
+        CliCommand::Start { args, operation } => {
+            start::execute(args, &operation, &settings, log().await?, &clock).await
         }
+        CliCommand::Status(args) => status::run(args, config, log().await?, &clock).await,
+        CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
+        CliCommand::History(args) => history::run(args, log().await?, &clock).await,
+        CliCommand::List(args) => list::run(args, config, log().await?, None, &clock).await,
+        CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
+        CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
+        CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,
+        CliCommand::Cancel(args) => command::cancel(args, log().await?, &clock).await,
+        CliCommand::Retry(args) => command::retry(args, log().await?, &clock).await,
+        CliCommand::Rollback { args, when } => command::rollback_when(args, when, log().await?, &clock).await,
+        CliCommand::Approve(args) => command::approve(args, log().await?, &clock).await,
+        CliCommand::Worker { args, serve } => work(&args, &serve, &settings, clock).await,
+        CliCommand::Init(args) => init::run(args, log().await?, &clock).await,
+        CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
+        CliCommand::Sim { args, nodes, aws } => sim::execute(&args, nodes, aws).await,
+        CliCommand::Freeze(args) => freeze::freeze(args, config, log().await?, &clock).await,
+        CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
+        CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
+        CliCommand::Report(args) => report::run(args, config, log().await?, &clock).await,
+        CliCommand::Probe(args) => probe_writes(&args, config, clock).await,
     }
+}
+
+async fn show_plan(
+    mut args: plan::PlanArgs,
+    display: &plan::AddedArgs,
+    operation: &start::TaskArgs,
+    settings: &Settings,
+    log: &dyn EventLog,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let (wish, task) = operation.wish(&mut args.request, config)?;
+    let cluster = plan::cluster_of(&wish, config)?;
+    let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
+    let own = OwnInstance::default().among(&fleet).await;
+    let cluster = handle(cluster, fleet.running_on(own))?;
+    let neighbours = neighbours(config, &wish.request.cluster);
+    let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let shown = plan::PlanContext { verbose: display.verbose, typed: &typed, task };
+    plan::show(&args, shown, wish, (&cluster, &neighbours), log, Arc::new(clock)).await
+}
+
+async fn work(
+    args: &worker::WorkerArgs,
+    serve: &ServeArgs,
+    settings: &Settings,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let served = serve.access().map_err(Failure::usage)?;
+    let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
+    let mut worker = assemble(config, args, clock).await?;
+    if let Some((listen, access)) = served {
+        worker = crate::serve::beside(worker, config, listen, access);
+    }
+    // Beside its work, which waits for nobody who is told of it.
+    let (end, ending) = tokio::sync::watch::channel(false);
+    let notifier = notifier(settings.notify.clone(), &worker)?;
+    tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
+    let telling = tokio::spawn(notifier.run(ending));
+    let ended = worker::execute(args, worker, commands).await;
+    end.send_replace(true);
+    if let Ok(Exit::Completed) = ended {
+        // What is not told by then is told by the next worker.
+        let _ = tokio::time::timeout(TOLD_WITHIN, telling).await;
+    }
+    ended
+}
+
+async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClock) -> Result<Exit, Failure> {
+    let name = cluster_or_only(args.cluster.as_deref(), config)?;
+    let Some(cluster) = config.clusters.get(&name) else {
+        return Err(Failure::usage(format!(
+            "there is no cluster {name} in the configuration; correct --cluster, or add [clusters.{name}] with `seeds`"
+        )));
+    };
+    let (client, store) = (Arc::new(client(cluster)?), Arc::new(store(config, "esdb-rollout probe")?));
+    probe::run(args, name, client, store, Arc::new(clock)).await
 }
 
 fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failure> {

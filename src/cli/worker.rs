@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as run_with};
 use crate::cli::failure::Failure;
 use crate::cli::init::may_not_read_all;
 use crate::cli::note;
@@ -15,7 +16,6 @@ use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
 use crate::domain::ids::{ClusterName, InstanceId, WorkerName};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::runner::Configured;
 use crate::update::state::{InHand, NODE_NOT_REACHED};
 use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError};
 
@@ -99,12 +99,7 @@ fn up_to_twenty(text: &str) -> Result<usize, String> {
 }
 
 /// Runs a worker until it is asked to stop.
-pub async fn run(args: &WorkerArgs, worker: Worker) -> Result<Exit, Failure> {
-    run_with(args, worker, Arc::new(Configured::default())).await
-}
-
-/// The same, with commands that requests may name.
-pub async fn run_with(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
+pub(super) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
     let start = if args.from_beginning { StartPoint::CheckpointOrBeginning } else { StartPoint::Checkpoint };
     let listen =
         |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));

@@ -1,22 +1,14 @@
 //! How much capacity may be held: `max_reserved_places` of a cluster.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use super::{ConfigError, ConfigReader, Section, read_file};
+pub use super::compat::load_places as load;
+use super::{ConfigReader, Section};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 
 /// For each cluster, how many places of one type may be reserved at a time.
 pub type Places = BTreeMap<ClusterName, u32>;
-
-/// Reads them from the file that a configuration was read from.
-///
-/// # Errors
-/// A file that cannot be read any more, and every mistake in it.
-pub fn load(file: Option<&Path>) -> Result<Places, ConfigError> {
-    file.map_or_else(|| Ok(Places::new()), |file| read_file(file).map(|whole| whole.places))
-}
 
 /// Takes it out of a cluster's section.
 pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
@@ -28,14 +20,16 @@ pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::read_whole;
+    use std::path::Path;
+
+    use super::super::Settings;
     use super::*;
 
     #[test]
     fn a_cluster_has_its_own_limit_or_the_usual_one() {
         let places = |line: &str| {
             let text = format!("[clusters.prod]\nseeds = [\"a:1\"]\n{line}\n");
-            read_whole(Path::new("x.toml"), &text).map(|whole| whole.places[&"prod".into()])
+            Settings::parse(Path::new("x.toml"), &text).map(|whole| whole.places[&"prod".into()])
         };
         assert_eq!((places("").unwrap(), places("max_reserved_places = 3").unwrap()), (RESERVED_PLACES, 3));
         let error = places("max_reserved_places = 0").unwrap_err().to_string();

@@ -1,14 +1,14 @@
 //! Commands that a request may name, and a worker runs: `[commands.NAME]`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use regex_lite::Regex;
 use toml::Value;
 
+pub use super::compat::{CommandsConfig, load_commands as load};
 use super::notify::is_address;
-use super::{ConfigError, ConfigReader, Section, read_file, seconds, written};
+use super::{ConfigReader, Section, seconds, written};
 use crate::domain::ids::ClusterName;
 
 /// Where programs are looked for, unless the command's environment says otherwise. The vendor's installer puts `aws` into the first.
@@ -35,20 +35,6 @@ pub struct ConfiguredCommand {
     pub timeout: Duration,
     /// Whether the last that it says is kept in the update's history.
     pub keep_output: bool,
-}
-
-/// The commands by name, and what is run around the nodes of each cluster.
-pub type CommandsConfig = (BTreeMap<String, ConfiguredCommand>, BTreeMap<ClusterName, Hooks>);
-
-/// Reads them from the file that a configuration was read from; there are none without a file.
-///
-/// # Errors
-/// A file that cannot be read any more, and every mistake in it.
-pub fn load(file: Option<&Path>) -> Result<CommandsConfig, ConfigError> {
-    file.map_or_else(
-        || Ok(CommandsConfig::default()),
-        |file| read_file(file).map(|whole| (whole.commands, whole.hooks)),
-    )
 }
 
 fn texts(value: &Value) -> Option<BTreeMap<String, String>> {
@@ -181,7 +167,9 @@ fn command(
 
 #[cfg(test)]
 mod tests {
-    use super::super::read_whole;
+    use std::path::Path;
+
+    use super::super::Settings;
     use super::*;
 
     const CLUSTER: &str = "[clusters.prod]\nseeds = [\"a:1\"]\n";
@@ -206,7 +194,7 @@ restarts = "nothing"
 before_node = "check"
 while_out = "https://example.com/ready"
 "#;
-        let whole = read_whole(Path::new("x.toml"), &format!("{CLUSTER}{text}")).unwrap();
+        let whole = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).unwrap();
         let hooks = &whole.hooks[&"prod".into()];
         assert_eq!(hooks.before_node.as_deref(), Some("check"));
         assert!(hooks.asks("https://example.com/ready") && !hooks.asks("check") && !hooks.asks("https://example.com"));
@@ -224,10 +212,10 @@ while_out = "https://example.com/ready"
     #[test]
     fn every_mistake_is_named_with_its_key() {
         let hooks = "[clusters.prod.hooks]\nafter_node = 'y'\n";
-        let error = read_whole(Path::new("x.toml"), &format!("{CLUSTER}{hooks}")).err().unwrap().to_string();
+        let error = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{hooks}")).err().unwrap().to_string();
         assert!(error.contains("clusters.prod.hooks.after_node: expected the name of a command"), "{error}");
         let text = "[commands.x]\narguments = { v = '(' }\nclusters = [\"test\"]\ntimeout = 3\n";
-        let error = read_whole(Path::new("x.toml"), &format!("{CLUSTER}{text}")).err().unwrap().to_string();
+        let error = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).err().unwrap().to_string();
         for key in ["command", "restarts", "arguments.v", "clusters", "timeout"] {
             assert!(error.contains(&format!("x.toml: commands.x.{key}: expected")), "{key}\n{error}");
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::{ConfigError, ConfigReader, Section, read_file};
+use super::{ConfigReader, Section};
 use crate::domain::ids::ClusterName;
 
 // As it was released.
@@ -116,17 +116,6 @@ impl fmt::Debug for Notify {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let heartbeat = self.heartbeat.as_deref().map(host);
         f.debug_struct("Notify").field("receivers", &self.receivers).field("heartbeat", &heartbeat).finish()
-    }
-}
-
-impl Notify {
-    /// Reads it from the file that a configuration was read from; there is none without a file.
-    ///
-    /// # Errors
-    /// A file that cannot be read any more, and every mistake in it.
-    pub fn load(file: Option<&Path>) -> Result<Self, ConfigError> {
-        let Some(file) = file else { return Ok(Self::default()) };
-        read_file(file).map(|whole| whole.notify)
     }
 }
 
@@ -281,13 +270,13 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::read_whole;
+    use super::super::Settings;
     use super::*;
 
     const CLUSTERS: &str = "[clusters.prod]\nseeds = [\"a:1\"]\n[clusters.test]\nseeds = [\"b:1\"]\n";
 
     fn notify(text: &str) -> Result<Notify, Vec<String>> {
-        let read = read_whole(Path::new("dir/x.toml"), &format!("{CLUSTERS}{text}"));
+        let read = Settings::parse(Path::new("dir/x.toml"), &format!("{CLUSTERS}{text}"));
         read.map(|whole| whole.notify).map_err(|e| e.problems.iter().map(ToString::to_string).collect())
     }
 

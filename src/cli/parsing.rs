@@ -1,0 +1,193 @@
+//! What clap does not do by itself: tolerant values, empty options, hints for unknown subcommands, and wrapped help.
+
+use clap::builder::{OsStr, Resettable, StyledStr};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches};
+
+use crate::config::text::unquoted;
+
+/// A command line that takes what people type, and whose help fits the terminal.
+pub(super) fn finished(command: clap::Command) -> clap::Command {
+    wrapped_once(tolerant(command))
+}
+
+/// A command and its subcommands, which take words in any case, and variables of the environment as they were meant.
+fn tolerant(command: clap::Command) -> clap::Command {
+    let in_any_case = |option: Arg| if option.get_action().takes_values() { option.ignore_case(true) } else { option };
+    command.mut_args(|option| as_meant_in_the_environment(in_any_case(option))).mut_subcommands(tolerant)
+}
+
+/// An option whose variable may be set to nothing, or have quotes around its value: not everything that reads a file of variables takes them away.
+fn as_meant_in_the_environment(option: Arg) -> Arg {
+    let Some(value) = option.get_env().and_then(std::env::var_os) else { return option };
+    match value.to_str().map(|value| (value, unquoted(value))) {
+        None => option,
+        Some((value, meant)) if value == meant && !meant.is_empty() => option,
+        Some((_, "")) => option.env(Resettable::<OsStr>::Reset),
+        Some((_, meant)) => {
+            let meant: &'static str = String::from(meant).leak();
+            option.env(Resettable::<OsStr>::Reset).default_value(meant).hide_default_value(true)
+        }
+    }
+}
+
+/// Options that say nothing are mistakes: they come from variables that are not set, and to go on without them would do something else.
+pub(super) fn nothing_is_empty(command: &clap::Command, line: &ArgMatches) -> Result<(), clap::Error> {
+    for option in command.get_arguments().filter(|option| !["by", "why"].contains(&option.get_id().as_str())) {
+        let id = option.get_id().as_str();
+        let typed = line.value_source(id) == Some(ValueSource::CommandLine);
+        let mut values = line.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy().into_owned());
+        if typed && values.any(|value| value.trim().is_empty()) {
+            let name = option.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
+            let text =
+                format!("an empty value for {name}; if a variable such as $TYPE was to fill it, that one is not set");
+            return Err(clap::Error::raw(ErrorKind::InvalidValue, text));
+        }
+    }
+    match line.subcommand() {
+        Some((name, line)) => command.find_subcommand(name).map_or(Ok(()), |verb| nothing_is_empty(verb, line)),
+        None => Ok(()),
+    }
+}
+
+/// What other programs call what this one does, and what does it here.
+const OTHER_WORDS: &[(&[&str], &str)] = &[
+    (
+        &["stop", "halt", "hold", "suspend"],
+        "`pause` stops no further node until you say `resume`; `freeze` does so for a whole cluster; `cancel` ends the update, and keeps what is done",
+    ),
+    (
+        &["abort", "end", "kill", "terminate", "delete", "remove", "rm"],
+        "`cancel` ends an update, with every node running; `rollback` also gives the nodes that are done their old type back",
+    ),
+    (&["run", "exec", "patch"], "`start --run NAME` runs a command of the worker's configuration for each node"),
+    (&["undo", "revert", "restore", "back"], "`rollback` gives the nodes that are done their old type back"),
+    (
+        &["resize", "scale", "update", "upgrade", "change", "begin", "create", "apply", "deploy"],
+        "`start --target-type TYPE` asks for an update",
+    ),
+    (
+        &["restart", "reboot"],
+        "`start --strategy Ec2InstanceReboot` reboots every node, one at a time; with Ec2InstanceRestart each moves to another host",
+    ),
+    (
+        &["scavenge", "compact", "vacuum", "clean"],
+        "`start --strategy Scavenge` has every node scavenge, one at a time, the leader last",
+    ),
+    (&["continue", "unpause", "proceed"], "`resume` goes on after a pause, and `retry` after a failure"),
+    (&["confirm", "accept", "grant"], "`approve` grants the approval that an update waits for"),
+    (&["show", "info", "state"], "`status` shows where an update is"),
+    (&["ls", "updates"], "`list` shows the updates"),
+    (&["log", "logs", "events"], "`history` shows every event of an update"),
+    (&["follow", "tail", "wait"], "`watch` follows an update to its end"),
+    (&["check", "preview", "dry-run", "diff"], "`plan` shows whether an update can begin, and what it would do"),
+    (&["serve", "server", "daemon", "agent"], "`worker` does the work"),
+    (&["setup", "install", "prepare"], "`init` prepares a store for updates"),
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    (
+        &["demo", "simulate", "try"],
+        "`rehearse` plays an update on a simulated cluster; `sim` serves one, to try commands on",
+    ),
+];
+
+/// Names the subcommand that does what an unknown one says. One that looks alike may do the opposite.
+pub(super) fn with_the_verb_that_was_meant(command: &clap::Command, mut error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
+    let typed = typed.trim().to_lowercase();
+    let is_known = command.find_subcommand(&typed).is_some();
+    let told =
+        OTHER_WORDS.iter().find(|(words, _)| words.contains(&typed.as_str())).map(|(_, told)| (*told).to_owned());
+    if let Some(told) = is_known.then(|| format!("write `{typed}`")).or(told) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![told.into()]));
+    }
+    error
+}
+
+/// The help texts of a command and its subcommands as paragraphs, which clap wraps at the terminal's width: in the source they are wrapped
+/// by hand.
+fn wrapped_once(command: clap::Command) -> clap::Command {
+    let text = command.get_after_help().map(|text| StyledStr::from(paragraphs(&text.to_string())));
+    command.after_help(Resettable::from(text)).mut_subcommands(wrapped_once)
+}
+
+/// Joins the lines of each paragraph. Lines that are indented are tables and examples, and stay as they are.
+fn paragraphs(text: &str) -> String {
+    let mut joined = String::with_capacity(text.len());
+    let mut goes_on = false;
+    for line in text.lines() {
+        let is_prose = !line.is_empty() && !line.starts_with(' ');
+        if !joined.is_empty() {
+            joined.push(if goes_on && is_prose { ' ' } else { '\n' });
+        }
+        joined.push_str(line);
+        goes_on = is_prose;
+    }
+    joined
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::command_line::CommandLine;
+
+    /// Each subcommand, those below others as well.
+    fn all(command: &clap::Command) -> Vec<clap::Command> {
+        command.get_subcommands().flat_map(|c| std::iter::once(c.clone()).chain(all(c))).collect()
+    }
+
+    #[test]
+    fn what_other_programs_call_it_leads_to_the_verb_that_does_it() {
+        let said = |line: &[&str]| CommandLine::read_from(["esdb-rollout"].iter().chain(line)).unwrap_err().to_string();
+        for (typed, meant) in [
+            ("stop", "`pause`"),
+            ("abort", "`cancel`"),
+            ("undo", "`rollback`"),
+            ("resize", "`start --target"),
+            ("STATUS", "`status`"),
+        ] {
+            let said = said(&[typed, "x"]);
+            assert!(said.contains(meant) && !said.contains("history"), "{said}");
+        }
+        assert!(said(&["histroy"]).contains("'history'"));
+        let verbs = CommandLine::definition();
+        for (words, told) in OTHER_WORDS {
+            assert!(words.iter().all(|word| verbs.find_subcommand(word).is_none()), "{words:?}");
+            let verb = told.split(['`', ' ']).nth(1).unwrap();
+            assert!(verbs.find_subcommand(verb).is_some(), "{told}");
+        }
+    }
+
+    #[test]
+    fn an_option_that_a_variable_left_empty_is_a_mistake() {
+        for line in [
+            ["start", "--target-type", ""],
+            ["start", "--nodes", "a, "],
+            ["plan", "--plan-digest", " "],
+            ["list", "--cluster", ""],
+        ] {
+            let error = CommandLine::read_from(["esdb-rollout"].iter().chain(&line)).unwrap_err();
+            assert!(error.to_string().contains(&format!("an empty value for {}; if a variable", line[1])), "{error}");
+            assert_eq!(error.exit_code(), 2);
+        }
+        assert!(CommandLine::read_from(["x", "start", "--target-type", "t", "--why", ""]).is_ok());
+        assert!(CommandLine::read_from(["x", "start", "--on-failure", "ROLLBACKNODE", "--output", "JSON"]).is_ok());
+    }
+
+    #[test]
+    fn paragraphs_are_joined_and_tables_are_not() {
+        let text = "One\nparagraph.\n\nAnother:\n  a  1\n  b  2\nand\nmore";
+        assert_eq!(paragraphs(text), "One paragraph.\n\nAnother:\n  a  1\n  b  2\nand more");
+    }
+
+    #[test]
+    fn tables_and_examples_fit_a_narrow_terminal() {
+        for command in all(&CommandLine::definition()).into_iter().chain([CommandLine::definition()]) {
+            let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            for line in text.lines().filter(|line| line.starts_with(' ')) {
+                assert!(line.chars().count() <= 80, "{}: {line}", command.get_name());
+            }
+        }
+    }
+}

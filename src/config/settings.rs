@@ -1,0 +1,88 @@
+//! Everything that the configuration file and the environment specify, parsed once per process.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use toml::Table;
+
+use super::capacity::Places;
+use super::commands::{self, ConfiguredCommand, Hooks};
+use super::notify::{self, Notify};
+use super::{
+    Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply, clusters, one_node_an_instance, store,
+    text,
+};
+use crate::domain::ids::ClusterName;
+
+/// The whole configuration. New sections and keys belong here: [`Config`] is public and cannot grow.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Settings {
+    /// The store and the clusters.
+    pub config: Config,
+    /// `[[notify]]` and `[heartbeat]`.
+    pub notify: Notify,
+    /// `[commands.NAME]`, by name.
+    pub commands: BTreeMap<String, ConfiguredCommand>,
+    /// `[clusters.NAME.hooks]`.
+    pub hooks: BTreeMap<ClusterName, Hooks>,
+    /// `max_reserved_places` of each cluster.
+    pub places: Places,
+}
+
+impl Settings {
+    /// Reads the file that `overrides` names, or the default file if it exists, and applies the overrides.
+    ///
+    /// # Errors
+    /// A file that cannot be read, and every mistake in it.
+    pub fn load(overrides: &Overrides) -> Result<Self, ConfigError> {
+        let path = overrides.file.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_FILE));
+        let mut settings = match std::fs::read(&path) {
+            Ok(bytes) => Self::decode(&path, bytes)?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
+            Err(error) => {
+                let remedy = "correct --config or ESDB_ROLLOUT_CONFIG";
+                return Err(ConfigError::no_file(&path, "a file that can be read", error.to_string(), remedy));
+            }
+        };
+        apply(&mut settings.config, overrides)?;
+        Ok(settings)
+    }
+
+    /// Parses the bytes of a configuration file, in any supported encoding.
+    pub(super) fn decode(file: &Path, bytes: Vec<u8>) -> Result<Self, ConfigError> {
+        let text = text::decode(bytes).map_err(|found| ConfigError::no_file(file, "text", found, text::REMEDY))?;
+        Self::parse(file, &text)
+    }
+
+    /// Parses the text of a configuration file. Paths in it are relative to the file.
+    ///
+    /// # Errors
+    /// Every mistake in it.
+    pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
+        let table: Table = text.parse().map_err(|e: toml::de::Error| {
+            let line = e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+            ConfigError::one(Problem {
+                file: Some(file.to_owned()),
+                key: format!("line {line}"),
+                expected: "TOML".into(),
+                found: e.message().to_owned(),
+                remedy: "correct that line".into(),
+            })
+        })?;
+        let mut reader = ConfigReader { file: file.to_owned(), problems: Vec::new() };
+        let mut root = reader.section(String::new(), table);
+        let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
+        let section = root.table(&mut reader, "clusters");
+        let (clusters, hooks, places) = clusters(&mut reader, section);
+        let names = clusters.keys().cloned().collect();
+        let notify = notify::read(&mut reader, &mut root, &names);
+        let commands = commands::read(&mut reader, &mut root, &names);
+        commands::check_hooks(&mut reader, &hooks, &commands);
+        root.end(&mut reader);
+        one_node_an_instance(&mut reader, &clusters);
+        if !reader.problems.is_empty() {
+            return Err(ConfigError { problems: reader.problems });
+        }
+        Ok(Self { config: Config { file: Some(file.to_owned()), store, clusters }, notify, commands, hooks, places })
+    }
+}
