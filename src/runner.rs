@@ -4,15 +4,23 @@
 //! in time even if the worker dies, with all that it started.
 
 use std::collections::BTreeMap;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::unix::pipe;
+use tokio::process::Child;
+use tokio::time::Instant;
 
 use crate::config::Settings;
-use crate::config::commands::{ConfiguredCommand, Hooks};
+use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 use crate::ports::EventLog;
@@ -98,7 +106,7 @@ impl Configured {
 #[async_trait]
 impl Commands for Configured {
     fn terms(&self, cluster: &ClusterName, run: &Run) -> Result<Terms, Reason> {
-        self.find(cluster, run).map(|command| Terms::new(command.timeout, command.restarts))
+        self.find(cluster, run).map(terms)
     }
 
     fn around(&self, cluster: &ClusterName, when: AroundNode) -> Option<Run> {
@@ -127,9 +135,16 @@ impl Commands for Configured {
                 ask(&job.run.command).await
             }
             Ok(command) => run(command, &job).await,
-            Err(reason) => RunResult::new(Some(reason.to_string()), vec![]),
+            Err(reason) => not_started(reason.to_string()),
         }
     }
+}
+
+fn terms(command: &ConfiguredCommand) -> Terms {
+    let RestartPolicy { of_machine, wait, parks } = command.restart;
+    let terms = Terms::new(command.timeout, command.restarts).with_restart_wait(wait.unwrap_or(Terms::RESTART_WAIT));
+    let terms = if of_machine { terms.restarting_the_machine() } else { terms };
+    if parks { terms.parking_on_restart_timeout() } else { terms }
 }
 
 fn variables(job: &Job) -> Vec<(String, String)> {
@@ -160,47 +175,106 @@ async fn keep(mut output: impl AsyncRead + Unpin, kept: Arc<Mutex<Vec<u8>>>) {
     }
 }
 
-fn why(status: ExitStatus, command: &ConfiguredCommand) -> Option<String> {
-    match status.code() {
-        Some(0) => None,
-        Some(124 | 137) => Some(format!("it had not ended after {} s", command.timeout.as_secs())),
-        Some(126 | 127) => Some("it cannot be run".into()),
-        Some(code) => Some(format!("exit code {code}")),
-        None => Some(status.to_string()),
+/// The file that a command creates to signal that no restart is pending. Its directory is private to one run, so no other run or user can create it.
+struct NoRestartFile(TempDir);
+
+impl NoRestartFile {
+    /// `None` without a temporary directory. The command still runs: it cannot signal, and its restart is awaited.
+    fn new() -> Option<Self> {
+        let directory =
+            tempfile::Builder::new().prefix("esdb-rollout-").permissions(Permissions::from_mode(0o700)).tempdir();
+        let warn = |error: &io::Error| {
+            tracing::warn!(%error, "cannot create a temporary directory, so the command gets no ESDB_ROLLOUT_NO_RESTART_FILE; set TMPDIR to a writable directory");
+        };
+        directory.inspect_err(warn).ok().map(Self)
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("no-restart")
     }
 }
 
-async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
-    let limit = command.timeout.as_secs().max(1).to_string();
+/// A command that was never started has restarted nothing.
+fn not_started(reason: String) -> RunResult {
+    RunResult::new(Some(reason), vec![]).without_pending_restart()
+}
+
+/// Whether the program exists as an executable file. The exit codes 126 and 127 do not tell: a script may end with them after it has scheduled a reboot.
+fn is_executable(command: &ConfiguredCommand) -> bool {
+    let is_one =
+        |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
+    match (command.line.first(), command.environment.get("PATH")) {
+        (Some(program), Some(path)) if !program.contains('/') => {
+            std::env::split_paths(path).any(|directory| is_one(&directory.join(program)))
+        }
+        (program, _) => program.is_some_and(|program| is_one(Path::new(program))),
+    }
+}
+
+/// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
+fn spawn(
+    command: &ConfiguredCommand,
+    job: &Job,
+    signal: Option<&NoRestartFile>,
+) -> io::Result<(Child, pipe::Receiver)> {
+    let (writer, output) = pipe::pipe()?;
+    let writer = writer.into_blocking_fd()?;
     let mut program = tokio::process::Command::new("timeout");
-    program.args(["-k", ENDS_WITHIN, &limit]).args(&command.line);
+    program.args(["-k", ENDS_WITHIN, &limit(command).as_secs().to_string()]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
-    program.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = match program.spawn() {
-        Ok(child) => child,
-        Err(error) => return RunResult::new(Some(format!("`timeout`, which runs it, cannot be run: {error}")), vec![]),
+    program.envs(signal.map(|file| ("ESDB_ROLLOUT_NO_RESTART_FILE", file.path())));
+    program.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    Ok((program.spawn()?, output))
+}
+
+/// The time limit in whole seconds, as `timeout` gets it.
+fn limit(command: &ConfiguredCommand) -> Duration {
+    Duration::from_secs(command.timeout.as_secs().max(1))
+}
+
+/// The result of a command that ran for this long, without its output.
+fn result(status: ExitStatus, took: Duration, command: &ConfiguredCommand, was_executable: bool) -> RunResult {
+    let failed = |reason: String| RunResult::new(Some(reason), vec![]);
+    match status.code() {
+        Some(0) => RunResult::default().with_exit_code(Some(0)),
+        // These come from `timeout`, which dies together with a command that it has to kill.
+        Some(124 | 137) | None if took >= limit(command) => {
+            failed(format!("it had not ended after {} s", limit(command).as_secs()))
+        }
+        Some(126 | 127) if !was_executable => not_started("it cannot be run".into()),
+        Some(code) => failed(format!("exit code {code}")).with_exit_code(Some(code)),
+        None => failed(status.to_string()),
+    }
+}
+
+fn last_lines(output: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(output);
+    let lines = text.lines().map(|line| plain(line.trim_end())).filter(|line| !line.is_empty());
+    let mut lines: Vec<String> = lines.map(|line| line.chars().take(LINE).collect()).collect();
+    lines.split_off(lines.len().saturating_sub(LINES))
+}
+
+async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
+    let (signal, was_executable, began) = (NoRestartFile::new(), is_executable(command), Instant::now());
+    let (mut child, output) = match spawn(command, job, signal.as_ref()) {
+        Ok(spawned) => spawned,
+        Err(error) => return not_started(format!("`timeout`, which runs it, cannot be run: {error}")),
     };
-    let [said, complained] = [(); 2].map(|()| Arc::new(Mutex::new(Vec::new())));
-    let outputs = (child.stdout.take(), child.stderr.take());
-    let reading = [
-        outputs.0.map(|output| tokio::spawn(keep(output, said.clone()))),
-        outputs.1.map(|output| tokio::spawn(keep(output, complained.clone()))),
-    ];
-    let ended = child.wait().await;
-    for rest in reading.into_iter().flatten() {
-        // One that goes on is of a program that was left behind.
-        let _ = tokio::time::timeout(REST_WITHIN, rest).await;
+    let kept = Arc::new(Mutex::new(Vec::new()));
+    let reading = tokio::spawn(keep(output, kept.clone()));
+    let mut result = match child.wait().await {
+        Ok(status) => result(status, began.elapsed(), command, was_executable),
+        Err(error) => RunResult::new(Some(error.to_string()), vec![]),
+    };
+    if signal.is_some_and(|file| file.path().exists()) {
+        result = result.without_pending_restart();
     }
-    let failed = ended.map_or_else(|error| Some(error.to_string()), |status| why(status, command));
-    if !command.keep_output {
-        return RunResult::new(failed, vec![]);
+    // A program that the command left behind may keep the pipe open.
+    let _ = tokio::time::timeout(REST_WITHIN, reading).await;
+    if command.keep_output {
+        result.said = last_lines(&kept.lock().unwrap_or_else(PoisonError::into_inner));
     }
-    let text = [said, complained]
-        .map(|kept| String::from_utf8_lossy(&kept.lock().unwrap_or_else(PoisonError::into_inner)).into_owned());
-    let lines = text.iter().flat_map(|text| text.lines()).map(|line| plain(line.trim_end()));
-    let lines: Vec<String> =
-        lines.filter(|line| !line.is_empty()).map(|line| line.chars().take(LINE).collect()).collect();
-    RunResult::new(failed, lines[lines.len().saturating_sub(LINES)..].to_vec())
+    result
 }
 
 /// Asks an address. Any answer but a 2xx is a no.
@@ -242,6 +316,7 @@ mod tests {
             environment: BTreeMap::from([("PATH".into(), "/usr/bin:/bin".into())]),
             timeout: Duration::from_secs(seconds),
             keep_output: true,
+            restart: RestartPolicy::default(),
         };
         Configured { commands: BTreeMap::from([("upgrade".into(), command)]), ..Configured::default() }
     }
@@ -253,20 +328,24 @@ mod tests {
     }
 
     async fn done(script: &str, seconds: u64) -> RunResult {
+        done_by(configured(script, seconds)).await
+    }
+
+    async fn done_by(configured: Configured) -> RunResult {
         let (run, update) = (run(&[("version", "24.10.14")]), UpdateId(Uuid::from_u128(8)));
         let job =
             Job::new(Uuid::from_u128(7), run, update, "prod".into(), "esdb-1".into(), "i-1".into(), Role::Follower);
-        configured(script, seconds).run(job).await
+        configured.run(job).await
     }
 
     #[tokio::test]
     async fn a_command_finds_what_it_is_told_and_nothing_else() {
-        let done = done("env | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
+        let done = done("env | grep -v PWD= | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
         assert_eq!(done.failed.as_deref(), Some("exit code 3"));
         let names: Vec<&str> = done.said.iter().map(|line| line.split('=').next().unwrap()).collect();
-        let told = ["ARGUMENT_VERSION", "CLUSTER", "INSTANCE", "NODE", "ROLE", "RUN_ID", "UPDATE"];
+        let told = ["ARGUMENT_VERSION", "CLUSTER", "INSTANCE", "NODE", "NO_RESTART_FILE", "ROLE", "RUN_ID", "UPDATE"];
         let told: Vec<String> = told.iter().map(|name| format!("ESDB_ROLLOUT_{name}")).collect();
-        assert_eq!(names[..7], told, "{names:?}");
+        assert_eq!(names[..8], told, "{names:?}");
         assert!(done.said.last().unwrap().starts_with("one") && !done.said.last().unwrap().contains('\u{1b}'));
         assert!(names.iter().all(|name| !name.starts_with("CARGO")), "{names:?}");
     }
@@ -282,6 +361,63 @@ mod tests {
         );
         let left = std::process::Command::new("pgrep").args(["-f", &format!("^sleep {mark}$")]).output();
         assert!(left.map_or(true, |left| left.stdout.is_empty()), "something is left");
+    }
+
+    #[tokio::test]
+    async fn the_last_lines_of_stdout_and_stderr_are_kept_in_the_order_written() {
+        let done = done("seq 20; echo warning >&2; echo step; echo again >&2; echo 'disk full'; exit 3", 60).await;
+        assert_eq!(done.said, ["15", "16", "17", "18", "19", "20", "warning", "step", "again", "disk full"]);
+    }
+
+    #[tokio::test]
+    async fn a_restart_is_pending_unless_this_run_signals_otherwise_or_never_started() {
+        for (script, code, signalled) in [
+            ("touch \"$ESDB_ROLLOUT_NO_RESTART_FILE\"", 0, true),
+            ("true", 0, false),
+            ("touch \"$ESDB_ROLLOUT_NO_RESTART_FILE\"; exit 3", 3, true),
+            ("exit 3", 3, false),
+            ("exit 124", 124, false),
+            ("no-such-program", 127, false),
+        ] {
+            let done = done(script, 60).await;
+            let failed = (code != 0).then(|| format!("exit code {code}"));
+            assert_eq!(
+                (done.exit_code, done.failed, done.no_restart_pending),
+                (Some(code), failed, signalled),
+                "{script}"
+            );
+        }
+        let late = done("sleep 9", 1).await;
+        assert_eq!((late.exit_code, late.no_restart_pending), (None, false));
+        for program in ["/no/such/program", "no-such-program"] {
+            let mut missing = configured("", 60);
+            missing.commands.get_mut("upgrade").unwrap().line = vec![program.into()];
+            let done = done_by(missing).await;
+            assert_eq!((done.failed.as_deref(), done.no_restart_pending), (Some("it cannot be run"), true));
+        }
+        let seen =
+            done("d=$(dirname \"$ESDB_ROLLOUT_NO_RESTART_FILE\"); stat -c %a \"$d\"; echo \"$d\"", 60).await.said;
+        assert!(seen[0] == "700" && !Path::new(&seen[1]).exists(), "private, and removed afterwards: {seen:?}");
+    }
+
+    #[test]
+    fn the_restart_keys_reach_the_worker() {
+        let of = |keys: &str| {
+            let settings =
+                Settings::parse(Path::new("x.toml"), &format!("[commands.x]\ncommand = 'x'\n{keys}")).unwrap();
+            Configured::of(&settings).terms(&"prod".into(), &Run::of("x")).unwrap()
+        };
+        let restarting =
+            |restarts| Terms::new(Duration::from_secs(1800), restarts).with_restart_wait(Duration::from_secs(600));
+        assert_eq!(of("restarts = 'nothing'"), restarting(false));
+        assert_eq!(of("restarts = 'process'\non_restart_timeout = 'continue'"), restarting(true));
+        assert_eq!(
+            of("restarts = 'Machine'\nrestart_wait_seconds = 90\non_restart_timeout = 'park'"),
+            restarting(true)
+                .restarting_the_machine()
+                .with_restart_wait(Duration::from_secs(90))
+                .parking_on_restart_timeout()
+        );
     }
 
     #[test]

@@ -17,6 +17,10 @@ case "${0##*/} $*" in
 esac
 "#;
 
+fn scripts() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/upkeep")
+}
+
 struct Node(tempfile::TempDir);
 
 impl Node {
@@ -41,7 +45,7 @@ impl Node {
             .replace("FOLDER", node.0.path().to_str().unwrap());
         fs::write(node.path("program"), program).unwrap();
         fs::set_permissions(node.path("program"), fs::Permissions::from_mode(0o755)).unwrap();
-        for name in ["aws", "sleep", "systemctl", "apt-get", "apt-mark", "dpkg"] {
+        for name in ["aws", "sleep", "systemctl", "apt-get", "apt-mark", "dpkg", "shutdown"] {
             symlink(node.path("program"), node.path("bin").join(name)).unwrap();
         }
         Some(node)
@@ -55,10 +59,19 @@ impl Node {
         fs::read_to_string(self.path(file)).unwrap()
     }
 
+    /// Whether the last run signalled that no restart is pending.
+    fn signalled(&self) -> bool {
+        self.path("no-restart").exists()
+    }
+
     /// Whether the script succeeded, and what it said.
     fn run(&self, id: &str, script: &str, arguments: &[(&str, &str)]) -> (bool, String) {
-        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/upkeep").join(script));
+        let mut command = Command::new(scripts().join(script));
         command.env_clear();
+        if self.signalled() {
+            fs::remove_file(self.path("no-restart")).unwrap();
+        }
+        command.env("ESDB_ROLLOUT_NO_RESTART_FILE", self.path("no-restart"));
         command.env("PATH", format!("{}:/usr/bin:/bin", self.path("bin").display()));
         command.env("ESDB_ROLLOUT_RUN_ID", id).env("ESDB_ROLLOUT_INSTANCE", "i-0123456789abcdef0");
         command.envs(arguments.iter().map(|(name, value)| (format!("ESDB_ROLLOUT_ARGUMENT_{name}"), value)));
@@ -119,4 +132,37 @@ fn patches_that_take_too_long_are_cancelled() {
     assert_eq!((done, node.read("log")), (true, patched.to_owned()), "{said}");
     let (done, said) = node.run("late", "ssm-patch.sh", &[]);
     assert_eq!((done, node.read("log")), (false, format!("{patched}{patched}cancelled command-1\n")), "{said}");
+}
+
+#[test]
+fn no_restart_pending_is_signalled_only_where_that_is_certain() {
+    let Some(node) = Node::new() else { return };
+    let run = |id, script: &str, arguments: &[(&str, &str)]| {
+        let (succeeded, output) = node.run(id, script, arguments);
+        assert!(!output.contains("the script has ended"), "{output}");
+        (succeeded, node.signalled())
+    };
+    let set = |id, name| run(id, "change-setting.sh", &[("SETTING", name), ("VALUE", "9")]);
+    assert_eq!(set("a", "not a name"), (false, true), "nothing was sent");
+    assert_eq!(set("b", "Db"), (true, true));
+    assert_eq!(set("c", "Nonsense"), (false, true), "the script on the node ran to its end");
+    assert_eq!(run("d", "ssm-patch.sh", &[]), (true, true));
+    assert_eq!(run("late", "ssm-patch.sh", &[]), (false, false), "it timed out");
+    // An earlier run with this id may have sent it; the answer to the send may be lost; the result is unknown.
+    for (id, operation) in [("e", "list-commands"), ("f", "send-command"), ("g", "list-command-invocations")] {
+        fs::write(node.path("refused"), operation).unwrap();
+        assert_eq!(set(id, "Db"), (false, false), "{operation}");
+    }
+    fs::write(node.path("refused"), "").unwrap();
+    let lost = r#"{"x": {"comment": "h", "output": "the agent lost the script", "states": ["Failed"]}}"#;
+    fs::write(node.path("commands.json"), lost).unwrap();
+    assert_eq!(set("h", "Db"), (false, false), "the script on the node may still run");
+
+    let own = node.path("own.sh");
+    let source = scripts().join("ssm.sh");
+    let script = format!("#!/usr/bin/env bash\nsource '{}'\nshell_on_node x=1 <<<'shutdown -r +1'\n", source.display());
+    fs::write(&own, script).unwrap();
+    fs::set_permissions(&own, fs::Permissions::from_mode(0o755)).unwrap();
+    assert_eq!(run("i", own.to_str().unwrap(), &[]), (true, false), "a user's script must opt in");
+    assert!(node.read("log").ends_with("shutdown -r +1\n"));
 }

@@ -6,8 +6,9 @@ source "$(dirname "$0")/ssm.sh"
 
 setting=${ESDB_ROLLOUT_ARGUMENT_SETTING:?} value=${ESDB_ROLLOUT_ARGUMENT_VALUE:?}
 # They become part of a script that root runs.
-[[ $setting =~ ^[A-Za-z]+$ && $value =~ ^[A-Za-z0-9_./:-]+$ ]] || { echo "not a simple setting: $setting: $value" >&2 && exit 2; }
+[[ $setting =~ ^[A-Za-z]+$ && $value =~ ^[A-Za-z0-9_./:-]+$ ]] || refuse "not a simple setting: $setting: $value"
 
+restarts_synchronously=yes
 shell_on_node "setting=$setting value=$value" <<'SCRIPT'
 file=/etc/eventstore/eventstore.conf
 cp -p $file $file.before

@@ -7,8 +7,9 @@ source "$(dirname "$0")/ssm.sh"
 
 version=${ESDB_ROLLOUT_ARGUMENT_VERSION:?}
 # It becomes part of a script that root runs.
-[[ $version =~ ^24\.10\.[0-9]+$ ]] || { echo "expected a version such as 24.10.14, found $version" >&2 && exit 2; }
+[[ $version =~ ^24\.10\.[0-9]+$ ]] || refuse "expected a version such as 24.10.14, found $version"
 
+restarts_synchronously=yes
 shell_on_node "version=$version" <<'SCRIPT'
 gone='AdvertiseTcpPortToClientAs|DisableExternalTcpTls|EnableExternalTcp|ExtHostAdvertiseAs|ExtTcp[a-z]*|NodeHeartbeat[a-z]*|NodeTcpPort[a-z]*'
 if grep -Ei "^($gone) *:" /etc/eventstore/eventstore.conf; then

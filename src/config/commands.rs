@@ -35,6 +35,19 @@ pub struct ConfiguredCommand {
     pub timeout: Duration,
     /// Whether the last that it says is kept in the update's history.
     pub keep_output: bool,
+    /// How the restart is awaited, where `restarts` is set.
+    pub(crate) restart: RestartPolicy,
+}
+
+/// How the restart that a command declares is awaited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RestartPolicy {
+    /// `restarts = "machine"`, as opposed to `"process"`.
+    pub of_machine: bool,
+    /// `restart_wait_seconds`, if it is set.
+    pub wait: Option<Duration>,
+    /// `on_restart_timeout = "park"`, as opposed to `"continue"`.
+    pub parks: bool,
 }
 
 fn texts(value: &Value) -> Option<BTreeMap<String, String>> {
@@ -128,15 +141,7 @@ fn command(
         Value::String(program) => Some(vec![program.clone()]),
         list => list.as_array().filter(|list| !list.is_empty())?.iter().map(written).collect(),
     });
-    let what = "\"process\", \"machine\" or \"nothing\": what restarts with it";
-    if !section.table.contains_key("restarts") {
-        section.missing(reader, "restarts", what);
-    }
-    let restarts = section.take(reader, "restarts", what, |value| match written(value)?.to_lowercase().as_str() {
-        "process" | "machine" => Some(true),
-        "nothing" => Some(false),
-        _ => None,
-    });
+    let restarts = restarts(reader, &mut section);
     let clusters: BTreeSet<ClusterName> =
         section.strings(reader, "clusters").unwrap_or_default().into_iter().map(ClusterName).collect();
     for unknown in clusters.difference(known) {
@@ -156,13 +161,43 @@ fn command(
     }
     let mut environment = section.take(reader, "environment", "a text for each variable", texts).unwrap_or_default();
     environment.entry("PATH".into()).or_insert_with(|| PATH.into());
-    let timeout = section.take(reader, "timeout_seconds", "seconds, from 1 to 86400", |value| {
-        seconds(value).filter(|s| (1.0..=86_400.0).contains(s)).map(Duration::from_secs_f64)
-    });
+    let timeout = up_to_a_day(reader, &mut section, "timeout_seconds");
     let keep_output = section.take(reader, "keep_output", "true or false", Value::as_bool).unwrap_or(true);
     section.end(reader);
     let timeout = timeout.unwrap_or(TIMEOUT);
-    Some(ConfiguredCommand { line: line?, clusters, restarts: restarts?, arguments, environment, timeout, keep_output })
+    let (restarts, restart) = restarts?;
+    Some(ConfiguredCommand { line: line?, clusters, restarts, arguments, environment, timeout, keep_output, restart })
+}
+
+fn up_to_a_day(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<Duration> {
+    section.take(reader, key, "seconds, from 1 to 86400", |value| {
+        seconds(value).filter(|s| (1.0..=86_400.0).contains(s)).map(Duration::from_secs_f64)
+    })
+}
+
+/// Whether a command declares a restart, and how that is awaited.
+fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<(bool, RestartPolicy)> {
+    let one_of = |words: &'static [&'static str]| {
+        move |value: &Value| {
+            words.iter().copied().find(|word| written(value).is_some_and(|w| w.eq_ignore_ascii_case(word)))
+        }
+    };
+    let what = "\"process\", \"machine\" or \"nothing\": what restarts with it";
+    if !section.table.contains_key("restarts") {
+        section.missing(reader, "restarts", what);
+    }
+    let kind = section.take(reader, "restarts", what, one_of(&["process", "machine", "nothing"]));
+    let wait = up_to_a_day(reader, section, "restart_wait_seconds");
+    let on_timeout =
+        section.take(reader, "on_restart_timeout", "\"continue\" or \"park\"", one_of(&["continue", "park"]));
+    let kind = kind?;
+    for (key, is_set) in [("restart_wait_seconds", wait.is_some()), ("on_restart_timeout", on_timeout.is_some())] {
+        if is_set && kind == "nothing" {
+            let (expected, found) = ("a command that declares a restart", "restarts = \"nothing\"");
+            reader.problem(&section.key(key), expected, found, "remove this key, or correct `restarts`");
+        }
+    }
+    Some((kind != "nothing", RestartPolicy { of_machine: kind == "machine", wait, parks: on_timeout == Some("park") }))
 }
 
 #[cfg(test)]
@@ -218,6 +253,18 @@ while_out = "https://example.com/ready"
         let error = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).err().unwrap().to_string();
         for key in ["command", "restarts", "arguments.v", "clusters", "timeout"] {
             assert!(error.contains(&format!("x.toml: commands.x.{key}: expected")), "{key}\n{error}");
+        }
+        for (restarts, key, value) in [
+            ("machine", "restart_wait_seconds", "0"),
+            ("machine", "restart_wait_seconds", "86401"),
+            ("machine", "restart_wait_seconds", "nan"),
+            ("process", "on_restart_timeout", "'fail'"),
+            ("nothing", "restart_wait_seconds", "60"),
+            ("nothing", "on_restart_timeout", "'park'"),
+        ] {
+            let text = format!("[commands.x]\ncommand = 'x'\nrestarts = '{restarts}'\n{key} = {value}\n");
+            let error = Settings::parse(Path::new("x.toml"), &text).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("x.toml: commands.x.{key}: expected")), "{text}\n{error}");
         }
     }
 }

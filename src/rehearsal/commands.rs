@@ -75,7 +75,11 @@ impl Rehearsed {
 #[async_trait]
 impl Commands for Rehearsed {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
-        if run.command == UPGRADE { Ok(Terms::new(LIMIT, true)) } else { Err(unknown_command(run, &[UPGRADE])) }
+        match run.command.as_str() {
+            UPGRADE => Ok(Terms::new(LIMIT, true)),
+            DRAIN | REFILL if self.proxy.is_some() => Ok(Terms::new(LIMIT, false)),
+            _ => Err(unknown_command(run, &[UPGRADE])),
+        }
     }
 
     fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
@@ -89,13 +93,18 @@ impl Commands for Rehearsed {
 
     async fn run(&self, job: Job) -> RunResult {
         if let Some(proxy) = self.proxy.as_ref().filter(|_| job.run.command != UPGRADE) {
-            return RunResult::new(None, vec![proxy.obey(&job.run.command, &job.node)]);
+            return RunResult::new(None, vec![proxy.obey(&job.run.command, &job.node)]).with_exit_code(Some(0));
         }
         let is_there = self.world.with(|world| {
             let node = (0..world.node_count()).find(|node| *world.instance_of(*node) == job.instance);
             node.map(|node| world.kill(node)).is_some()
         });
-        let failed = (!is_there).then(|| format!("there is no instance {}", job.instance));
-        RunResult::new(failed, vec![format!("the server of {} restarts", job.node)])
+        let result = if is_there {
+            RunResult::new(None, vec![format!("the server of {} restarts", job.node)]).with_exit_code(Some(0))
+        } else {
+            RunResult::new(Some(format!("there is no instance {}", job.instance)), vec![])
+        };
+        // The old process is gone, and nothing else is scheduled.
+        result.without_pending_restart()
     }
 }
