@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::on_demand::{OnDemand, on_demand};
 use crate::domain::cluster::{NodeState, View};
 use crate::domain::ids::Address;
-use crate::ports::{Clock, ClusterAdmin};
+use crate::ports::{Clock, ClusterAdmin, NodeError};
 
 /// Who looks all the time sees a change of leader, which takes a second or two.
 const AGAIN_AFTER: Duration = Duration::from_millis(700);
@@ -33,6 +33,8 @@ pub(super) struct NodeStatus {
     pub address: Address,
     /// What it says it is; none if it does not answer.
     pub state: Option<NodeState>,
+    /// The TLS error, if that is why it does not answer.
+    pub tls_error: Option<String>,
 }
 
 /// The nodes of a cluster: those that are configured, and those that they name.
@@ -51,25 +53,33 @@ pub(super) fn watch(
             let began = clock.now();
             let known: BTreeSet<Address> = seeds.iter().chain(&named).cloned().collect();
             let answers = join_all(known.into_iter().map(|asked| async {
-                let view = timeout(ANSWER_WITHIN, admin.gossip(&asked)).await;
-                (asked, view.ok().and_then(Result::ok))
+                match timeout(ANSWER_WITHIN, admin.gossip(&asked)).await {
+                    Ok(Ok(view)) => (asked, Some(view), None),
+                    Ok(Err(error @ NodeError::Tls { .. })) => (asked, None, Some(error.to_string())),
+                    Ok(Err(_)) | Err(_) => (asked, None, None),
+                }
             }));
-            let mut seen: BTreeMap<Address, Option<NodeState>> = BTreeMap::new();
+            let mut seen: BTreeMap<Address, (Option<NodeState>, Option<String>)> = BTreeMap::new();
             let mut told: BTreeSet<Address> = BTreeSet::new();
-            for (asked, view) in answers.await {
+            for (asked, view, tls_error) in answers.await {
                 if let Some(itself) = view.as_ref().and_then(View::own) {
                     own.insert(asked.clone(), itself.address.clone());
                 }
                 let state = view.as_ref().and_then(View::own).map(|itself| itself.state);
                 let shown = seen.entry(own.get(&asked).unwrap_or(&asked).clone()).or_default();
-                *shown = shown.or(state);
+                *shown = (shown.0.or(state), shown.1.take().or(tls_error));
                 let members = view.into_iter().flat_map(|view| view.members);
                 told.extend(members.filter(|m| m.state != NodeState::Manager).map(|m| m.address).take(MOST));
             }
             if !told.is_empty() {
                 named = told.into_iter().take(MOST).collect();
             }
-            looker.show(began, seen.into_iter().map(|(address, state)| NodeStatus { address, state }).collect());
+            let statuses = seen.into_iter().map(|(address, (state, tls_error))| NodeStatus {
+                address,
+                state,
+                tls_error: tls_error.filter(|_| state.is_none()),
+            });
+            looker.show(began, statuses.collect());
         }
     });
     nodes

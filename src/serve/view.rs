@@ -155,6 +155,9 @@ pub(super) struct NodeView {
     /// What it says it is; none if it does not answer.
     state: Option<NodeState>,
     serves: bool,
+    /// The TLS error, if that is why it does not answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_error: Option<String>,
 }
 
 /// Something that AWS will do to a node's machine.
@@ -204,7 +207,7 @@ impl ClusterView {
         let forgotten = members()
             .filter(|_| state.is_some_and(|state| state.end.is_none()))
             .filter(|member| nodes.iter().all(|node| node.address != member.address))
-            .map(|member| NodeStatus { address: member.address.clone(), state: None });
+            .map(|member| NodeStatus { address: member.address.clone(), state: None, tls_error: None });
         let mut nodes_seen: Vec<NodeView> = nodes
             .iter()
             .cloned()
@@ -214,6 +217,7 @@ impl ClusterView {
                 address: node.address.to_string(),
                 state: node.state,
                 serves: node.state.is_some_and(is_in_service),
+                tls_error: node.tls_error,
             })
             .collect();
         nodes_seen.sort_by(|a, b| a.name.cmp(&b.name));

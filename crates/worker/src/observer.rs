@@ -16,7 +16,7 @@ use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
 use crate::domain::watch::Answer;
-use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet};
+use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT, spread};
 
 /// How often to look.
@@ -51,6 +51,8 @@ impl Cadence {
 pub(super) enum Sight {
     /// A node's answer.
     Node(NodeName, Moment, Answer),
+    /// A poll of a node failed in the TLS handshake.
+    TlsError(NodeName, Moment, String),
     /// The instances; perhaps the one in hand alone. `Err` with the reason.
     Instances(Moment, Result<Vec<Instance>, String>),
     /// The leader's word on its replicas.
@@ -173,7 +175,9 @@ impl Eye {
         loop {
             let now = *cadence.borrow_and_update();
             let began = clock.now();
-            let answer = match timeout(NODE_CALL_TIMEOUT, self.admin.gossip(&self.address)).await {
+            let polled = timeout(NODE_CALL_TIMEOUT, self.admin.gossip(&self.address)).await;
+            let tls_failed = matches!(polled, Ok(Err(NodeError::Tls { .. })));
+            let answer = match polled {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
                 Err(_) => Err(format!("no answer within {} s", NODE_CALL_TIMEOUT.as_secs())),
             };
@@ -183,10 +187,11 @@ impl Eye {
             let own = answer.as_ref().ok().and_then(View::own).cloned();
             let state = own.as_ref().map(|own| own.state);
             let seen = match &answer {
-                Ok(view) => Answer::View { view: view.clone(), live: None },
-                Err(why) => Answer::Silent { why: why.clone() },
+                Ok(view) => Sight::Node(self.node.clone(), at, Answer::View { view: view.clone(), live: None }),
+                Err(why) if tls_failed => Sight::TlsError(self.node.clone(), at, why.clone()),
+                Err(why) => Sight::Node(self.node.clone(), at, Answer::Silent { why: why.clone() }),
             };
-            _ = self.out.send(Sight::Node(self.node.clone(), at, seen)).await;
+            _ = self.out.send(seen).await;
             if let Some(own) = own.filter(|own| asked.as_ref().is_none_or(|(process, _)| *process != own.process)) {
                 // Of the processes after the first it is seen when they begin.
                 let (process, is_first) = (own.process, asked.is_none());
@@ -331,7 +336,7 @@ mod tests {
     use crate::domain::cluster::{MemberEntry, View};
     use crate::domain::ids::ProcessId;
     use crate::domain::watch::{ANSWER_MAX_AGE, ClusterWatch};
-    use crate::ports::{NodeError, SystemClock};
+    use crate::ports::SystemClock;
 
     /// A leader that answers `/gossip` once, after 200 ms, and freezes.
     #[derive(Default)]

@@ -130,6 +130,8 @@ pub struct NodeTrack {
     disk_before: Option<Disk>,
     /// Why it did not the last time, for people.
     pub silent_why: Option<String>,
+    /// Whether that was a TLS error.
+    tls_failed: bool,
 }
 
 /// For how long a process had run at some moment, by its node's own clock.
@@ -145,6 +147,11 @@ impl NodeTrack {
     /// For how long its present process has run: since it was seen to take another's place, or as the node says.
     pub fn runs_for(&self, now: Moment) -> Option<Duration> {
         self.age.map(|age| age.ran_for + now.since(age.at))
+    }
+
+    /// The TLS error of the last poll, if it failed with one.
+    pub(crate) fn tls_error(&self) -> Option<&str> {
+        self.silent_why.as_deref().filter(|_| self.tls_failed)
     }
 
     /// Whether an update is known to have begun its present process.
@@ -332,9 +339,18 @@ impl ClusterWatch {
         self.nodes.iter().find(|(_, t)| t.last_own().is_some_and(|own| own.process == process)).map(|(name, _)| name)
     }
 
+    /// Records a poll that failed in the TLS handshake. For every safety rule the node is unresponsive.
+    pub fn absorb_tls_error(&mut self, name: &NodeName, at: Moment, error: String) {
+        self.absorb(name, at, Answer::Silent { why: error });
+        if let Some(track) = self.nodes.get_mut(name) {
+            track.tls_failed = true;
+        }
+    }
+
     /// Takes one answer of one node.
     pub fn absorb(&mut self, name: &NodeName, at: Moment, answer: Answer) {
         let Some(track) = self.nodes.get_mut(name) else { return };
+        track.tls_failed = false;
         match answer {
             Answer::Silent { why } => {
                 track.silent_since.get_or_insert(at);

@@ -41,6 +41,14 @@ pub enum Blocker {
 }
 
 impl Blocker {
+    /// The nodes that block because they do not answer.
+    pub(crate) fn unresponsive(&self) -> impl Iterator<Item = &NodeName> {
+        let voter = if let Blocker::VoterNotReady(node, NotCaughtUp::Silent) = self { Some(node) } else { None };
+        let doubts = if let Blocker::NoAgreement(doubts) = self { doubts.as_slice() } else { &[] };
+        let doubted = doubts.iter().filter_map(|doubt| if let Doubt::Silent(node) = doubt { Some(node) } else { None });
+        voter.into_iter().chain(doubted)
+    }
+
     pub fn code(&self) -> &'static str {
         match self {
             Blocker::NoAgreement(_) => "agreementAwaited",

@@ -109,6 +109,7 @@ impl Observations {
     pub fn absorb(&mut self, sight: Sight, state: &State, fleet: &dyn Fleet) {
         match sight {
             Sight::Node(node, at, answer) => self.watch.absorb(&node, at, answer),
+            Sight::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
             Sight::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
             Sight::Projections(leader, status) => self.watch.absorb_projections(leader, status),
             Sight::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),

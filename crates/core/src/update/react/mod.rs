@@ -20,6 +20,7 @@ mod silent;
 mod start;
 mod stop;
 mod task;
+mod tls;
 mod turn;
 
 use std::fmt;

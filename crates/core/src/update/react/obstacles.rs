@@ -162,6 +162,9 @@ impl<'a> Situation<'a> {
 
     /// What there is to wait for, with the numbers that speak against a stop.
     pub(super) fn blocked(&self, blocker: &Blocker, what: &str) -> Next {
+        if let Some(next) = blocker.unresponsive().find_map(|node| self.blocked_by_tls(node, what)) {
+            return next;
+        }
         let why = if let Blocker::VoterNotReady(_, why) = blocker { Some(why) } else { None };
         let numbers = match why {
             Some(NotCaughtUp::Behind(d)) => vec![

@@ -170,7 +170,7 @@ impl Hand<'_> {
         if *why == NotCaughtUp::Silent {
             let silent = track.silent_since.map_or(Duration::ZERO, |at| self.now.since(at));
             let is_long = silent > self.observed.policy.first_answer_timeout;
-            return self.unheard().unwrap_or_else(|| match is_long {
+            return self.unheard().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
                 true => self.silent(seen, silent),
                 false => self.wait(NODE_SILENT, BOOTING, vec![number("seconds", silent.as_secs_f64())]),
             });

@@ -75,7 +75,7 @@ impl Hand<'_> {
         if self.is_elsewhere() && seen.instance.state == InstanceState::Running {
             return self.not_stopped(INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.hand.instance));
         }
-        if let Some(next) = self.unheard() {
+        if let Some(next) = self.unheard().or_else(|| self.tls_failed(seen)) {
             return next;
         }
         // After a task the node may serve for a while before it restarts.

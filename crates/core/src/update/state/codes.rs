@@ -20,6 +20,8 @@ pub const OUTCOME_UNKNOWN: &str = "outcomeUnknown";
 pub const NOT_RUNNING: &str = "instanceNotRunning";
 /// Code of a reboot that was not made, since its node answered again.
 pub const NODE_ANSWERS: &str = "nodeAnswers";
+/// Code of a node that runs, and whose TLS handshake with the worker fails. The delay names that node.
+pub const TLS_FAILED: &str = "tlsFailed";
 /// Code of a node that came back without its data.
 pub const DATA_LOST: &str = "dataLost";
 /// `what` of a `ForeignChangeSeen` that says a stop we asked for did not and will not happen.
