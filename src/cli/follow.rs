@@ -9,7 +9,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::failure::Failure;
 use crate::cli::heard::Pulse;
-use crate::cli::store::{Followed, awaited_turn};
+use crate::cli::store::awaited_turn;
+use crate::cli::tracked::Tracked;
 use crate::cli::{Output, note, print};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::time::Moment;
@@ -20,9 +21,9 @@ use crate::update::event::NodeResult;
 use crate::views::plain;
 use crate::views::progress::Progress;
 use crate::views::timeline::Line;
-use crate::views::trouble::{Account, Heard, STORE_AWAY};
+use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 use crate::views::why::{NO_WORKER, Why};
-use crate::worker::hear_without_leader;
+use crate::worker::read_without_leader;
 
 /// The stream is read on this often: a fact is shown as soon as a person would notice that it is late.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -53,7 +54,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     let began = clock.now();
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
-    let mut followed = Followed::read(log, clock, how.update).await?;
+    let mut followed = Tracked::read(log, clock, how.update).await?;
     let mut display = UpdateDisplay::new(how);
     let mut shown = 0;
     let mut unheard = Unheard { since: began, told: false };
@@ -61,10 +62,10 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     let mut turn = AwaitedTurn::default();
     let mut ears = HolderListener::default();
     let exit = loop {
-        for recorded in followed.history.iter().skip(shown) {
-            display.event(&Line::of(recorded))?;
+        for recorded in followed.history.recorded().iter().skip(shown) {
+            display.event(&Line::in_history(recorded, &followed.history))?;
         }
-        shown = followed.history.len();
+        shown = followed.history.recorded().len();
         let held_back = turn.held_back(log, clock, &followed).await;
         if let Some(why) = held_back.as_ref().filter(|why| turn.is_news(why)) {
             display.note(&plain(&why.line()));
@@ -76,7 +77,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
             display.note(&news);
         }
         display.account(&account);
-        match Exit::of(&followed.state) {
+        match Exit::of(followed.state()) {
             Some(Exit::Waiting) if how.stay => {}
             Some(exit) => break exit,
             None => {}
@@ -85,7 +86,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         if how.timeout.is_some_and(|limit| passed >= limit) {
             break Exit::TimedOut;
         }
-        let is_heard = followed.state.holder.is_some() || turn.waits() || turn.is_unknown;
+        let is_heard = followed.state().holder.is_some() || turn.waits() || turn.is_unknown;
         if unheard.is_news(is_heard, clock.now()) {
             display.note(&format!(
                 "no worker has taken it for {} s; see that one runs (`esdb-rollout worker`), with this store and this cluster in its configuration",
@@ -107,7 +108,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
             Err(error) => {
                 away.lost(error, asked, clock.now(), &display)?;
                 // Those of its nodes that answer tell which do not.
-                let heard = hear_without_leader(log, clock, how.update, away.lasts(clock.now())).await;
+                let heard = read_without_leader(log, clock, how.update, away.lasts(clock.now())).await;
                 if let Some((.., heard)) = heard {
                     let account = followed.account(&heard, clock);
                     ears.news(&account).iter().for_each(|news| display.note(news));
@@ -162,9 +163,9 @@ struct HolderListener {
 
 impl HolderListener {
     /// What is heard of it.
-    async fn listen(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Followed) -> Heard {
+    async fn listen(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Tracked) -> Heard {
         let now = clock.now();
-        let holder = followed.state.holder.as_ref().filter(|_| followed.state.end.is_none());
+        let holder = followed.state().holder.as_ref().filter(|_| followed.state().end.is_none());
         let Some(holder) = holder else {
             self.pulse = None;
             return Heard::default();
@@ -226,8 +227,8 @@ struct AwaitedTurn {
 }
 
 impl AwaitedTurn {
-    async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Followed) -> Option<Why> {
-        let looked = awaited_turn(log, clock, followed.update, &followed.state).await;
+    async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Tracked) -> Option<Why> {
+        let looked = awaited_turn(log, clock, followed.update, followed.state()).await;
         self.is_unknown = looked.is_err();
         match looked {
             Ok(why) => self.seen = why,
@@ -329,8 +330,11 @@ impl UpdateDisplay {
     fn account(&mut self, Account { progress, trouble, .. }: &Account) {
         let Self::Live { area, whole, waiting, nodes } = self else { return };
         whole.set_message(progress.headline());
-        let waits = progress.waiting.as_ref().map(|w| plain(&w.line()));
-        waiting.set_message(trouble.as_ref().map(|trouble| plain(&trouble.line())).or(waits).unwrap_or_default());
+        let waits = trouble.as_ref().map(Trouble::line).or_else(|| progress.waiting.as_ref().map(Why::line));
+        let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
+        let warnings = progress.warnings.iter().map(|warning| format!("WARNING: {}", warning.message));
+        let lines: Vec<String> = failure.chain(waits).chain(warnings).map(|line| plain(&line)).collect();
+        waiting.set_message(lines.join("\n  "));
         waiting.tick();
         for node in &progress.nodes {
             let line = nodes.entry(node.name.clone()).or_insert_with(|| area.add(bar("  {prefix} {wide_msg}")));

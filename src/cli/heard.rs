@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::cli::store::{Followed, awaited_turn, held_back};
+use crate::cli::tracked::Tracked;
 use crate::cli::waiting_requests::never_obeyed;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -16,7 +17,7 @@ use crate::update::state::{Holder, State};
 use crate::views::hearing::Hearing;
 use crate::views::trouble::{Account, Heard, STORE_AWAY_AFTER};
 use crate::views::{plain, short_seconds};
-use crate::worker::{events_of_aws, hear_without_leader, listen};
+use crate::worker::{events_of_aws, listen, read_without_leader};
 
 /// Rest between two looks of [`silence`].
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -67,12 +68,13 @@ pub struct HeardUpdate {
     pub heard: Heard,
     /// Whether the store has a leader. Where it has none, this is what those of its nodes hold that answer.
     pub is_led: bool,
+    pub(crate) tracked: Tracked,
 }
 
 impl HeardUpdate {
     /// How it is told of.
     pub fn account(&self, clock: &dyn Clock) -> Account {
-        self.followed.account(&self.heard, clock)
+        self.tracked.account(&self.heard, clock)
     }
 
     /// Says that the store has no leader, where that is so.
@@ -104,11 +106,12 @@ pub async fn told(
             told => return told,
         };
         let away = clock.now().since(began);
-        let Some((history, state, heard)) = hear_without_leader(log, clock, update, away).await else {
+        let Some((history, heard)) = read_without_leader(log, clock, update, away).await else {
             return Err(failure);
         };
         if heard.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
-            return Ok(HeardUpdate { followed: Followed { update, history, state }, heard, is_led: false });
+            let tracked = Tracked { update, history };
+            return Ok(HeardUpdate { followed: (&tracked).into(), heard, is_led: false, tracked });
         }
     }
 }
@@ -119,7 +122,8 @@ async fn told_by_leader(
     config: &Config,
     update: UpdateId,
 ) -> Result<HeardUpdate, Failure> {
-    let followed = Followed::read(log, clock, update).await?;
+    let tracked = Tracked::read(log, clock, update).await?;
+    let followed = Followed::from(&tracked);
     let mut held = held_back(log, clock, config, &followed).await?;
     if held.is_none() {
         held = never_obeyed(log, &followed).await?;
@@ -129,7 +133,7 @@ async fn told_by_leader(
     }
     let mut heard = of_worker(log, clock, &followed.state).await;
     heard.held_back = held;
-    Ok(HeardUpdate { followed, heard, is_led: true })
+    Ok(HeardUpdate { followed, heard, is_led: true, tracked })
 }
 
 /// Notes what AWS will do to the machines of clusters, and what moves a node away before.

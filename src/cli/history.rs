@@ -3,15 +3,14 @@
 use clap::Args;
 use serde_json::json;
 
+use crate::aggregate::{Entry, History};
 use crate::cli::failure::Failure;
+use crate::cli::store::no_such_update;
 use crate::cli::{Output, print, update_id};
-use crate::codec::{decode, task_of};
+use crate::codec::decode;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoredEvent};
-use crate::update::probing::WITH_PROBE;
-use crate::update::strategy::Strategy;
-use crate::update::task::Task;
 use crate::views::columns;
 use crate::views::timeline::Line;
 use crate::worker::read_all;
@@ -39,17 +38,12 @@ pub async fn run(args: HistoryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
         .await
         .map_err(|e| Failure::from(e).during(format!("reading update {}", args.id)))?;
     if events.is_empty() {
-        let text = format!("there is no update {} in this store; `esdb-rollout list` shows the updates", args.id);
-        return Err(Failure::other(anyhow::anyhow!(text)));
+        return Err(no_such_update(args.id));
     }
     match args.output {
         Output::Table => {
-            let line = |event: &StoredEvent| {
-                let line = Line::of(&decode(event, clock.now()));
-                let essence = task_of(event).map_or(line.essence.clone(), |task| as_asked(&line.essence, &task));
-                Line { essence, ..line }.cells()
-            };
-            let lines = events.iter().map(line);
+            let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
+            let lines = history.recorded().iter().map(|recorded| Line::in_history(recorded, &history).cells());
             let rows: Vec<Vec<String>> = std::iter::once(Line::titles()).chain(lines).collect();
             print(&columns(&rows))?;
         }
@@ -60,17 +54,6 @@ pub async fn run(args: HistoryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
         }
     }
     Ok(Exit::Completed)
-}
-
-/// The fold knows the request of a task as that of a restart. It is told as it was asked.
-pub(crate) fn as_asked(essence: &str, task: &Task) -> String {
-    let (probing, task) = task.clone().parted();
-    let essence = match task {
-        None => essence.to_owned(),
-        Some(Task::HoldCapacity) => essence.replacen(" of ", &format!("{} of ", Task::WITH_CAPACITY), 1),
-        Some(task) => essence.replacen(Strategy::NAMES[1], &task.in_words(), 1),
-    };
-    if probing.is_some() { essence.replacen(" of ", &format!("{WITH_PROBE} of "), 1) } else { essence }
 }
 
 /// An event as one line of JSON.

@@ -6,16 +6,18 @@ use serde_json::Value;
 
 use crate::cli::failure::Failure;
 use crate::cli::heard::{note_events_of_aws, of_workers};
-use crate::cli::store::{Followed, awaited_turn, unreadable};
-use crate::cli::waiting_requests::{refused, untaken};
+use crate::cli::store::{awaited_turn, unreadable};
+use crate::cli::tracked::Tracked;
+use crate::cli::waiting_requests::{refused_updates, untaken_updates};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{Account, Heard, Trouble};
 use crate::views::{columns, plain, short_seconds};
 use crate::worker::{heir, read_all};
 
@@ -73,7 +75,8 @@ pub async fn run(
         None => config.clusters.keys().cloned().collect(),
     };
     let most = args.limit.saturating_mul(clusters.len());
-    let (untaken, refused) = tokio::try_join!(untaken(log, clock, &clusters), refused(log, clock, &clusters, most))?;
+    let (untaken, refused) =
+        tokio::try_join!(untaken_updates(log, clock, &clusters), refused_updates(log, clock, &clusters, most))?;
     let mut listed = Listed::default();
     for cluster in &clusters {
         listed.add(cluster, &untaken, args.limit, log, clock).await?;
@@ -97,8 +100,10 @@ pub async fn run(
         Output::Table => {
             let mut text = columns(&rows(&accounts));
             for Account { progress, trouble, .. } in &accounts {
-                if let Some(trouble) = trouble {
-                    text.push_str(&format!("{}: {}\n", progress.update, plain(&trouble.line())));
+                let failure = progress.task_failure.as_ref().filter(|_| trouble.is_some());
+                let failure = failure.map(|failure| failure.message.clone());
+                for line in failure.into_iter().chain(trouble.as_ref().map(Trouble::line)) {
+                    text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }
             print(&text)?;
@@ -111,7 +116,7 @@ pub async fn run(
 /// The updates that were read.
 #[derive(Default)]
 struct Listed {
-    updates: Vec<Followed>,
+    updates: Vec<Tracked>,
     /// Whether the store does not let some be read.
     lacks_some: bool,
 }
@@ -122,7 +127,7 @@ impl Listed {
     async fn add(
         &mut self,
         cluster: &ClusterName,
-        untaken: &[Followed],
+        untaken: &[Tracked],
         limit: usize,
         log: &dyn EventLog,
         clock: &dyn Clock,
@@ -137,11 +142,11 @@ impl Listed {
                 .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
             None => None,
         };
-        let is_untaken = |f: &&Followed| f.is_of(cluster) && heir != Some(f.update) && !ever.contains(&f.update);
+        let is_untaken = |f: &&Tracked| f.is_of(cluster) && heir != Some(f.update) && !ever.contains(&f.update);
         self.updates.extend(untaken.iter().rev().filter(is_untaken).take(limit).cloned());
         let admitted = ever.into_iter().rev().filter(|update| heir != Some(*update));
         for update in heir.into_iter().chain(admitted).take(limit) {
-            let mut followed = Followed::unread(update);
+            let mut followed = Tracked::unread(update);
             match followed.read_on(log, clock).await {
                 Ok(_) => self.updates.push(followed),
                 Err(error) => {
@@ -160,11 +165,11 @@ impl Listed {
 
     /// How they are told of, with what is heard of their workers.
     async fn accounts(&self, log: &dyn EventLog, clock: &dyn Clock) -> Result<Vec<Account>, Failure> {
-        let states: Vec<&State> = self.updates.iter().map(|followed| &followed.state).collect();
+        let states: Vec<&State> = self.updates.iter().map(|followed| followed.state()).collect();
         let heard = of_workers(log, clock, &states).await;
         let mut accounts = Vec::new();
         for (followed, mut heard) in self.updates.iter().zip(heard) {
-            heard.held_back = awaited_turn(log, clock, followed.update, &followed.state).await?;
+            heard.held_back = awaited_turn(log, clock, followed.update, followed.state()).await?;
             accounts.push(followed.account(&heard, clock));
         }
         Ok(accounts)
@@ -187,7 +192,10 @@ fn rows(found: &[Account]) -> Vec<Vec<String>> {
         vec![
             p.update.to_string(),
             p.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
-            p.standing().to_owned(),
+            match p.warnings.len() {
+                0 => p.standing().to_owned(),
+                warnings => format!("{}, {}", p.standing(), count(warnings, "warning")),
+            },
             p.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
             short_seconds(p.seconds),
             p.by.clone().unwrap_or_default(),

@@ -37,6 +37,7 @@ pub(crate) mod sizes;
 pub mod start;
 pub mod status;
 pub mod store;
+pub(crate) mod tracked;
 pub mod waiting_requests;
 pub mod watch;
 #[cfg(all(feature = "esdb", feature = "ec2"))]

@@ -11,12 +11,14 @@ use crate::cli::command_line::CliCommand;
 pub use crate::cli::compat::entry_points::{about, of_several_clusters};
 use crate::cli::failure::Failure;
 use crate::cli::status::StatusArgs;
-use crate::cli::store::{Followed, admissions};
-use crate::cli::waiting_requests::{lately_asked, untaken};
+use crate::cli::store::admissions;
+use crate::cli::tracked::Tracked;
+use crate::cli::waiting_requests::{lately_asked, untaken_updates};
 use crate::cli::{note, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog};
+use crate::views::trouble::Heard;
 
 /// Subcommands that are about one update.
 const ABOUT_ONE: [&str; 10] =
@@ -136,23 +138,23 @@ impl ShortId {
             ShortId::Begins(beginning) => {
                 asked.extend(lately_asked(log).await?);
                 for update in asked.into_iter().filter(|update| update.to_string().starts_with(beginning)) {
-                    found.push(Followed::read(log, clock, update).await?);
+                    found.push(Tracked::read(log, clock, update).await?);
                 }
             }
             ShortId::TheOnly => {
                 for update in asked {
-                    found.push(Followed::read(log, clock, update).await?);
+                    found.push(Tracked::read(log, clock, update).await?);
                 }
-                for waits in untaken(log, clock, &clusters).await? {
+                for waits in untaken_updates(log, clock, &clusters).await? {
                     if found.iter().all(|known| known.update != waits.update) {
                         found.push(waits);
                     }
                 }
-                found.retain(|followed| followed.state.end.is_none());
+                found.retain(|followed| followed.state().end.is_none());
             }
         }
         if let [one] = found.as_slice() {
-            let of = one.state.request.as_ref().map(|request| format!(" of {}", request.cluster)).unwrap_or_default();
+            let of = one.state().request.as_ref().map(|request| format!(" of {}", request.cluster)).unwrap_or_default();
             note(&format!("update {}{of}", one.update));
             return Ok(one.update);
         }
@@ -176,8 +178,8 @@ impl ShortId {
 }
 
 /// An update among others.
-fn line(followed: &Followed, clock: &dyn Clock) -> String {
-    let progress = followed.progress(clock);
+fn line(followed: &Tracked, clock: &dyn Clock) -> String {
+    let progress = followed.account(&Heard::default(), clock).progress;
     let cluster = progress.cluster.as_ref().map(ToString::to_string).unwrap_or_default();
     format!("  {}  {cluster}  {}  {}", followed.update, progress.standing(), progress.what())
 }

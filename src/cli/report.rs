@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::report::html_of;
+use crate::report::render;
 
 /// Options of `report`.
 #[derive(Args, Debug)]
@@ -38,7 +38,7 @@ pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &
         return Err(Failure::usage(text));
     }
     let told = told(log, clock, config, args.id).await?;
-    print(&html_of(&told.account(clock), &told.followed.history, clock.wall(), Some(&TimeZone::system())))?;
+    print(&render(&told.account(clock), &told.tracked.history, clock.wall(), Some(&TimeZone::system())))?;
     told.says_whether_led()?;
     Ok(Exit::Completed)
 }

@@ -8,9 +8,10 @@ use clap::{Arg, ArgMatches, Args};
 
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::Failure;
-use crate::cli::follow::{Follow, follow, show};
+use crate::cli::follow::{Follow, follow, show_account};
 use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
 use crate::cli::store::{self, Followed};
+use crate::cli::tracked::Tracked;
 use crate::cli::waiting_requests::{is_prepared, unattended};
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, duration, fresh_id, note, print};
@@ -25,6 +26,7 @@ use crate::update::probing::Probing;
 use crate::update::strategy::Strategy;
 use crate::update::task::{Run, Task};
 use crate::views::plan::not_yet;
+use crate::views::trouble::Heard;
 use crate::worker::{frozen, rollback_dropped};
 
 /// Options of `start`.
@@ -285,7 +287,7 @@ pub(super) async fn execute(
         Ok(())
     };
     if args.output == Output::Json {
-        show(&Followed::read(log, clock, update).await?.progress(clock), Output::Json)?;
+        show_account(&Tracked::read(log, clock, update).await?.account(&Heard::default(), clock), Output::Json)?;
     }
     answer.map(|()| Exit::Completed)
 }

@@ -51,8 +51,7 @@ impl Followed {
         let mut followed = Self::unread(update);
         followed.read_on(log, clock).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
         if followed.history.is_empty() {
-            let text = format!("there is no update {update} in this store; `esdb-rollout list` shows the updates");
-            return Err(Failure::other(anyhow::anyhow!(text)));
+            return Err(no_such_update(update));
         }
         Ok(followed)
     }
@@ -66,12 +65,12 @@ impl Followed {
     }
 
     /// The revision from which to read on.
-    pub(crate) fn next(&self) -> Revision {
+    fn next(&self) -> Revision {
         self.state.last_revision().map_or(Revision(0), Revision::next)
     }
 
     /// Adds what was read from there.
-    pub(crate) fn add(&mut self, news: Vec<Recorded>) {
+    fn add(&mut self, news: Vec<Recorded>) {
         news.iter().for_each(|recorded| self.state.evolve(recorded));
         self.history.extend(news);
     }
@@ -90,6 +89,11 @@ impl Followed {
     pub fn progress(&self, clock: &dyn Clock) -> Progress {
         Progress::of(self.update, &self.state, &self.history, clock.wall())
     }
+}
+
+/// The failure for an update without events.
+pub(crate) fn no_such_update(update: UpdateId) -> Failure {
+    Failure::other(anyhow::anyhow!("there is no update {update} in this store; `esdb-rollout list` shows the updates"))
 }
 
 /// Tells of what the store does not let be read; the others are told all the same.

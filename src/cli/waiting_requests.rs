@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::cli::store::{Followed, admissions, unreadable};
+use crate::cli::tracked::Tracked;
 use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
 use crate::lease::HEARTBEAT_EVERY;
@@ -64,6 +65,16 @@ pub async fn refused(
     clusters: &[ClusterName],
     most: usize,
 ) -> Result<Vec<Followed>, Failure> {
+    Ok(refused_updates(log, clock, clusters, most).await?.iter().map(Followed::from).collect())
+}
+
+/// The same, with their operations.
+pub(crate) async fn refused_updates(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    clusters: &[ClusterName],
+    most: usize,
+) -> Result<Vec<Tracked>, Failure> {
     let told = lately_told(log, |event_type| event_type == REJECTED).await;
     let told = told.map_err(|error| Failure::from(error).during(format!("reading {REFUSED}")))?;
     refused_among(told, log, clock, clusters, most).await
@@ -76,18 +87,18 @@ pub(crate) async fn refused_among(
     clock: &dyn Clock,
     clusters: &[ClusterName],
     most: usize,
-) -> Result<Vec<Followed>, Failure> {
+) -> Result<Vec<Tracked>, Failure> {
     let mut found = Vec::new();
     for update in told {
         if found.len() == most {
             break;
         }
-        let mut followed = Followed::unread(update);
+        let mut followed = Tracked::unread(update);
         if let Err(error) = followed.read_on(log, clock).await {
             unreadable(error, format!("{REFUSED}: update {update}"))?;
             continue;
         }
-        if followed.state.holder.is_none() && clusters.iter().any(|cluster| followed.is_of(cluster)) {
+        if followed.state().holder.is_none() && clusters.iter().any(|cluster| followed.is_of(cluster)) {
             found.push(followed);
         }
     }
@@ -150,6 +161,15 @@ pub async fn untaken(
     clock: &dyn Clock,
     clusters: &[ClusterName],
 ) -> Result<Vec<Followed>, Failure> {
+    Ok(untaken_updates(log, clock, clusters).await?.iter().map(Followed::from).collect())
+}
+
+/// The same, with their operations.
+pub(crate) async fn untaken_updates(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    clusters: &[ClusterName],
+) -> Result<Vec<Tracked>, Failure> {
     let from = match checkpoint(log).await {
         Ok((_, Some(from))) => from,
         // Without a checkpoint nothing is obeyed, and `init` lists what stands in the log.
@@ -181,13 +201,13 @@ pub async fn untaken(
     }
     let mut found = Vec::new();
     for update in asked {
-        let mut followed = Followed::unread(update);
+        let mut followed = Tracked::unread(update);
         if let Err(error) = followed.read_on(log, clock).await {
             unreadable(error, format!("{WHAT}: update {update}"))?;
             continue;
         }
         let of_these = clusters.iter().any(|cluster| followed.is_of(cluster));
-        if of_these && followed.state.holder.is_none() && followed.state.end.is_none() {
+        if of_these && followed.state().holder.is_none() && followed.state().end.is_none() {
             found.push(followed);
         }
     }

@@ -42,9 +42,10 @@ pub struct WatchArgs {
 /// The fields of `--output json`, for help texts.
 pub const JSON_HELP: &str = "\
 --output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update, cluster,
-strategy, targetInstanceType, by, why, requestedAt, seconds, worker, paused, cancelling, inHand, nodes, elections, notRunning; and if they
-apply, workerSilentSeconds (its worker does not answer, so nobody acts), waiting {code, detail, numbers, remedy}, waivers[] {check, node, by,
-why, until}, code, remedy, reasons. Each of nodes has name, roleAtSelection, plannedRole, fromType, toType, type, instance, address, phase,
+strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker, paused, cancelling, inHand, nodes,
+elections, notRunning; and if they apply, holdCapacity, probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone,
+unmeasuredSeconds, workerSilentSeconds (its worker does not answer, so nobody acts), waiting {code, detail, numbers, remedy}, waivers[] {check,
+node, by, why, until}, code, remedy, reasons. Each of nodes has name, roleAtSelection, plannedRole, fromType, toType, type, instance, address, phase,
 result (pending, skipped, updated, rolledBack, failed), leftIn, seconds {prepare, stop, modify, start, rejoin, catchUp, total}.";
 
 /// Follows an update to its end.

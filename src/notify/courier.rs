@@ -17,13 +17,12 @@ use super::receiver::{NotTaken, Receiver};
 use super::standing::{Process, Standing};
 use super::told::{Due, Told};
 use crate::config::notify::Occasion;
-use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
-use crate::update::state::fold;
 use crate::views::trouble::Heard;
-use crate::worker::read_update;
+use crate::worker::read_history;
 
 /// Rest between two looks at what is due: much of it is due once it has lasted.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -212,9 +211,8 @@ impl Courier {
 
     async fn read_past(&self, update: UpdateId) -> Result<UpdateSeen, ReadError> {
         let now = self.clock.now();
-        let history = read_update(&*self.log, update, Revision(0), now).await?;
-        let (state, nothing) = (fold(&history), Heard::default());
-        let standing = Standing::of(update, &self.cluster, &state, &history, &nothing, self.clock.wall());
+        let history = read_history(&*self.log, update, now).await?;
+        let standing = Standing::of(update, &self.cluster, &history, &Heard::default(), self.clock.wall());
         Ok(UpdateSeen { standing, since: now })
     }
 

@@ -7,14 +7,14 @@ use tokio::sync::{broadcast, watch};
 
 use super::bell::{Ring, rings_for};
 use super::standing::{Process, Standing};
+use crate::aggregate::History;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::state::{Recorded, State};
 use crate::views::hearing::Hearing;
 use crate::views::trouble::Heard;
-use crate::worker::{hear_without_leader, listen, read_all, read_update};
+use crate::worker::{listen, read_all, read_entries, read_without_leader};
 
 /// Rest between two looks at an update under way where nothing was written: whether the store answers, and its holder lives.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -66,15 +66,14 @@ struct AdmittedUpdates {
 /// An update that is followed.
 struct FollowedUpdate {
     update: UpdateId,
-    history: Vec<Recorded>,
-    state: State,
+    history: History,
     /// Whether its holder is heard, and when that was last looked at.
     hearing: Option<(Hearing, Option<Moment>)>,
 }
 
 impl FollowedUpdate {
     fn new(update: UpdateId) -> Self {
-        Self { update, history: Vec::new(), state: State::default(), hearing: None }
+        Self { update, history: History::default(), hearing: None }
     }
 }
 
@@ -115,7 +114,7 @@ impl Eyes {
             }
             let began = self.clock.now();
             let mut answered = true;
-            let under_way = followed.as_ref().is_some_and(|f| f.state.end.is_none());
+            let under_way = followed.as_ref().is_some_and(|f| f.history.state().end.is_none());
             // While one is under way no other begins.
             if !under_way || queue.read.is_none_or(|at| began.since(at) >= self.idle()) {
                 answered = self.read_queue(&mut queue).await;
@@ -129,7 +128,9 @@ impl Eyes {
             unanswered = if answered { None } else { unanswered.or(Some(began)) };
             let away = unanswered.map(|since| self.clock.now().since(since)).filter(|away| *away >= AWAY);
             let standing = match &mut followed {
-                Some(followed) if !followed.history.is_empty() => Some(self.standing_of(followed, away).await),
+                Some(followed) if !followed.history.recorded().is_empty() => {
+                    Some(self.standing_of(followed, away).await)
+                }
                 Some(_) | None => None,
             };
             let is_busy = standing.as_ref().is_some_and(|standing| !standing.progress.nodes.is_empty());
@@ -179,10 +180,8 @@ impl Eyes {
 
     /// Says whether the store answered.
     async fn read_on(&self, followed: &mut FollowedUpdate) -> bool {
-        let from = followed.state.last_revision().map_or(Revision(0), Revision::next);
-        match read_update(&*self.log, followed.update, from, self.clock.now()).await {
+        match read_entries(&*self.log, followed.update, followed.history.next_revision(), self.clock.now()).await {
             Ok(news) => {
-                news.iter().for_each(|recorded| followed.state.evolve(recorded));
                 followed.history.extend(news);
                 true
             }
@@ -193,18 +192,18 @@ impl Eyes {
     async fn standing_of(&self, followed: &mut FollowedUpdate, away: Option<Duration>) -> Standing {
         let heard = match away {
             Some(away) => {
-                let heard = hear_without_leader(&*self.log, &*self.clock, followed.update, away).await;
+                let heard = read_without_leader(&*self.log, &*self.clock, followed.update, away).await;
                 heard.map_or_else(|| Heard::with_store_away(away), |(.., heard)| heard)
             }
             None => self.listen(followed).await,
         };
-        let FollowedUpdate { update, history, state, .. } = followed;
-        Standing::of(*update, &self.cluster, state, history, &heard, self.clock.wall())
+        Standing::of(followed.update, &self.cluster, &followed.history, &heard, self.clock.wall())
     }
 
     /// What is heard of the worker that holds the update. People are called once another one would have taken it over.
     async fn listen(&self, followed: &mut FollowedUpdate) -> Heard {
-        let holder = followed.state.holder.as_ref().filter(|_| followed.state.end.is_none());
+        let state = followed.history.state();
+        let holder = state.holder.as_ref().filter(|_| state.end.is_none());
         let Some(holder) = holder else { return Heard::default() };
         let now = self.clock.now();
         let same = followed.hearing.take().filter(|(hearing, _)| hearing.incarnation() == holder.incarnation);

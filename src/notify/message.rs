@@ -5,8 +5,12 @@ use uuid::Uuid;
 
 use super::standing::{Down, Standing, command_of};
 use super::told::{Due, Told, incident};
+use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
+use crate::domain::words::count;
 use crate::update::state::round_ms;
+use crate::views::operation::preposition;
+use crate::views::task_failure::TaskFailure;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::Why;
 use crate::views::{plain, short_seconds};
@@ -17,6 +21,9 @@ const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_000
 
 /// Characters of one line: what others wrote may be long, and receivers take only so much.
 const LINE_MAX: usize = 600;
+
+/// Lines of a failed task's output in the text of a message.
+const OUTPUT_LINES: usize = 3;
 
 /// What becomes of incidents in a tool that keeps them, one for each trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -54,6 +61,15 @@ pub struct Message {
     pub cluster: ClusterName,
     /// The update.
     pub update: UpdateId,
+    /// What the update does to each node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<Operation>,
+    /// The last run of a task that failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_failure: Option<TaskFailure>,
+    /// What the update has continued in spite of.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// `running`, `parked`, `completed`, `failed`, `cancelled` or `rejected`.
     pub verdict: &'static str,
     /// Code of the trouble, or of the failure: docs/troubleshooting.md has an entry for it.
@@ -102,8 +118,11 @@ impl Message {
         let by = now.progress.by.as_ref().map(|by| format!(", asked for by {by}")).unwrap_or_default();
         let why = now.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let worker = now.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
-        let about = format!("This is {} of {}{by}{why}{worker}.", now.what, now.cluster);
-        let lines = lines.iter().chain([&about, &command]).map(|line| shown(line));
+        let preposition = now.progress.operation().map_or("of", preposition);
+        let about = format!("This is {} {preposition} {}{by}{why}{worker}.", now.what, now.cluster);
+        let task_failure = now.progress.task_failure.clone().filter(|_| matches!(due, Due::NeedsPerson | Due::Ended));
+        let failure = task_failure.iter().flat_map(failure_lines).collect::<Vec<_>>();
+        let lines = failure.iter().chain(&lines).chain([&about, &command]).map(|line| shown(line));
         let key = match (due, &now.need) {
             (Due::NeedsPerson, Some(need)) => need.key.as_str(),
             _ => "",
@@ -126,6 +145,9 @@ impl Message {
             text: lines.collect::<Vec<_>>().join("\n"),
             cluster: now.cluster.clone(),
             update: now.update,
+            operation: now.progress.operation().cloned(),
+            task_failure,
+            warnings: now.progress.warnings.clone(),
             verdict: now.progress.verdict,
             code,
             found,
@@ -155,6 +177,9 @@ impl Message {
             text: lines.collect::<Vec<_>>().join("\n"),
             cluster,
             update: UpdateId(id),
+            operation: None,
+            task_failure: None,
+            warnings: Vec::new(),
             verdict: "running",
             code,
             found,
@@ -235,6 +260,12 @@ fn incidents(due: Due, now: &Standing, told: &Told) -> (Option<Uuid>, Vec<Uuid>)
         Due::GoesOn => (None, over()),
         Due::Started | Due::TookOver => (None, Vec::new()),
     }
+}
+
+/// A task's failure, with the end of its output. More of it would push the remedy beyond what Slack shows.
+fn failure_lines(failure: &TaskFailure) -> Vec<String> {
+    let last = failure.output.iter().skip(failure.output.len().saturating_sub(OUTPUT_LINES));
+    std::iter::once(failure.message.clone()).chain(last.map(|line| format!("| {line}"))).collect()
 }
 
 /// One line of a text that others may have written.
@@ -332,9 +363,17 @@ fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Wording {
             format!("{cluster}: {} {left} DOWN: {what} has ended ({verdict})", names(&now.down))
         }
         (true, "failed") => format!("{cluster}: {what} FAILED; every node runs"),
-        (true, _) => format!("{cluster}: {what} was {}", progress.standing()).replace("was completed", "is completed"),
+        (true, "completed") => format!("{cluster}: {what} is completed"),
+        (true, _) => format!("{cluster}: {what} was {}", progress.standing()),
+    };
+    let subject = match progress.warnings.len() {
+        0 => subject,
+        warnings => format!("{subject}, with {}", count(warnings, "warning")),
     };
     lines.push(format!("{}.", progress.headline()));
+    lines.extend(progress.not_undone_in_words().map(|line| format!("Rollback: {line}.")));
+    lines.extend(progress.warnings.iter().map(|warning| format!("Warning: {}.", warning.message)));
+    lines.extend(progress.writes_in_words().map(|line| format!("Writes: {line}.")));
     let reason = progress.reasons.first();
     let code = progress.code.clone().or_else(|| reason.map(|reason| reason.code.clone()));
     let remedy = progress.remedy.clone().or_else(|| reason.map(|reason| reason.remedy.clone()));

@@ -2,12 +2,14 @@
 
 use serde::Serialize;
 
+use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::update::event::{AssignedBecause, Event, NodeResult};
-use crate::update::state::{Body, DATA_LOST, Recorded, State};
-use crate::update::strategy::Strategy;
+use crate::update::state::{Body, DATA_LOST, Recorded};
+use crate::views::current_node::down_since;
+use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
-use crate::views::trouble::{Account, Heard, Trouble, down_since};
+use crate::views::trouble::{Account, Heard, Trouble};
 
 /// The reason of the incident that an update leaves where it ends with a node down.
 const LEFT_DOWN: &str = "leftDown";
@@ -21,7 +23,7 @@ pub struct Down {
     /// Its instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceId>,
-    /// When its stop was asked for.
+    /// Since when it has been down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<jiff::Timestamp>,
 }
@@ -75,26 +77,19 @@ impl Standing {
         }
     }
 
-    /// Where the update with this history, which folds to `state`, stands at `now`, by what was heard beside it.
-    pub fn of(
-        update: UpdateId,
-        cluster: &ClusterName,
-        state: &State,
-        history: &[Recorded],
-        heard: &Heard,
-        now: jiff::Timestamp,
-    ) -> Self {
-        let Account { progress, trouble, .. } = Account::of(update, state, history, heard, now);
+    /// Where the update with this history stands at `now`, by what was heard beside it.
+    pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
+        let state = history.state();
+        let Account { progress, trouble, .. } = Account::in_history(update, history, heard, now);
         let down = progress.not_running.iter().map(|node| Down {
             node: node.clone(),
             instance: state.member(node).map(|member| member.instance.clone()),
             since: down_since(history, node),
         });
-        let what = match (&progress.task, progress.strategy, &progress.target_instance_type) {
-            (Some(task), _, _) => format!("the {task}"),
-            (_, Some(Strategy::Ec2InstanceRestart), _) => "the restart".to_owned(),
-            (_, _, Some(target)) => format!("the update to {target}"),
-            (_, _, None) => "the update".to_owned(),
+        let what = match (progress.operation(), &progress.target_instance_type) {
+            (Some(Operation::Resize), Some(target)) => format!("the update to {target}"),
+            (Some(Operation::Resize) | None, _) => "the update".to_owned(),
+            (Some(operation), _) => format!("the {}", with_arguments(operation)),
         };
         Self {
             update,
@@ -103,7 +98,7 @@ impl Standing {
             begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
             // That it ended with a node down is told with its end.
             need: trouble.filter(|_| state.end.is_none()),
-            took_over: took_over(history),
+            took_over: took_over(history.recorded()),
             down: down.collect(),
             ended: state.end.as_ref().and(state.last_at),
             what,

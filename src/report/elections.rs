@@ -9,7 +9,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{Event, Role, StepDelayed};
 use crate::update::state::{Body, Recorded, State};
-use crate::views::progress::Progress;
+use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::numbers;
@@ -64,9 +64,10 @@ pub fn voters_out_without_a_quorum<'a>(
     missed.filter_map(|turn| Some((turn, turn.out.as_ref()?)))
 }
 
-pub fn elections(progress: &Progress, state: &State, history: &[Recorded], turns: &[Turn], began: Timestamp) -> Markup {
+pub fn elections(progress: &Overview, state: &State, history: &[Recorded], turns: &[Turn], began: Timestamp) -> Markup {
     let Some(plan) = &state.plan else { return html! {} };
     let handovers = handovers(history);
+    let measured = progress.writes_in_words();
     let without_quorum: f64 = voters_out_without_a_quorum(state, turns).map(|(_, out)| out.seconds()).sum();
     html! {
         section aria-labelledby="elections" {
@@ -80,7 +81,7 @@ pub fn elections(progress: &Progress, state: &State, history: &[Recorded], turns
                 p {
                     bdi { (from) } " handed the lead over to " bdi { (to) } " at " (since(began, *seen)) "."
                     // Rounded up: it is a bound.
-                    @if let Some(within) = within {
+                    @if let Some(within) = within.filter(|_| measured.is_none()) {
                         " Before that, writes may have stood still for up to " (short_seconds(within.ceil())) "."
                     }
                 }
@@ -97,7 +98,8 @@ pub fn elections(progress: &Progress, state: &State, history: &[Recorded], turns
                     @if let Some(node) = &outage.node { ", with " bdi { (node) } " in hand" } "."
                 }
             }
-            p.soft { "The history does not say whether an application noticed." }
+            @if let Some(measured) = &measured { p { "The write probe: " (measured) "." } }
+            @else { p.soft { "The history does not say whether an application noticed." } }
         }
     }
 }

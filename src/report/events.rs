@@ -3,17 +3,17 @@
 use maud::{Markup, html};
 
 use super::text::{utc_day, utc_time, words};
+use crate::aggregate::History;
 use crate::domain::words::count;
-use crate::update::state::Recorded;
 use crate::views::timeline::Line;
 
-pub fn events(history: &[Recorded]) -> Markup {
-    let days = history.chunk_by(|a, b| utc_day(a.at) == utc_day(b.at));
+pub fn events(history: &History) -> Markup {
+    let days = history.recorded().chunk_by(|a, b| utc_day(a.at) == utc_day(b.at));
     html! {
         section aria-labelledby="events" {
             h2 #events { "Events" }
             details {
-                summary { "All " (count(history.len(), "event")) " of the update’s stream" }
+                summary { "All " (count(history.recorded().len(), "event")) " of the update’s stream" }
                 table.events {
                     thead {
                         tr {
@@ -27,7 +27,7 @@ pub fn events(history: &[Recorded]) -> Markup {
                     @for day in days {
                         tbody {
                             tr { th colspan="5" scope="rowgroup" { @if let Some(first) = day.first() { (utc_day(first.at)) } } }
-                            @for line in day.iter().map(Line::of) {
+                            @for line in day.iter().map(|recorded| Line::in_history(recorded, history)) {
                                 tr {
                                     td { (utc_time(line.at)) }
                                     td { (line.revision) }

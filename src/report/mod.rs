@@ -5,6 +5,7 @@
 
 mod checks;
 mod clock;
+mod compat;
 mod decisions;
 mod elections;
 mod events;
@@ -23,27 +24,18 @@ use jiff::tz::TimeZone;
 use maud::{DOCTYPE, PreEscaped, html};
 use sha2::{Digest, Sha256};
 
+pub use self::compat::{html, html_of};
 pub(crate) use self::text::list;
 use self::turns::Turns;
-use crate::update::state::{Recorded, fold};
-use crate::views::progress::Progress;
-use crate::views::trouble::{Account, Heard};
+use crate::aggregate::History;
+use crate::views::trouble::Account;
 
 /// The look of the page that a worker serves, and what a report has beside it.
 const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!("report.css"));
 
-/// The report of an update with this history, as of `at`. `zone` is where its reader is, if that is known: the update's beginning and end are told by
-/// the clock there as well.
-pub fn html(progress: &Progress, history: &[Recorded], at: Timestamp, zone: Option<&TimeZone>) -> String {
-    let mut heard = Heard::default();
-    heard.silent = progress.worker_silent_seconds;
-    heard.held_back = progress.waiting.clone();
-    html_of(&Account::of(progress.update, &fold(history), history, &heard, at), history, at, zone)
-}
-
-/// The same, with what was heard of the update beside its history.
-pub fn html_of(account: &Account, history: &[Recorded], at: Timestamp, zone: Option<&TimeZone>) -> String {
-    let Account { progress, trouble, .. } = account;
+/// The report of an update, as of `at`. `zone` is where its reader is, if that is known: the update's beginning and end are given in it as well.
+pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
+    let (Account { progress, trouble, .. }, history) = (account, whole.recorded());
     let Turns { state, turns } = Turns::of(history, at);
     let began = state.accepted_at.or(state.requested_at).unwrap_or(at);
     let title = summary::title(progress, trouble.as_ref(), &state);
@@ -77,7 +69,7 @@ pub fn html_of(account: &Account, history: &[Recorded], at: Timestamp, zone: Opt
                         }
                     }
                     (summary::summary(&title, account, &state, history, at, zone))
-                    @let picture = picture::picture(progress, &state, &turns, history, at, &TimeZone::UTC, false);
+                    @let picture = picture::picture(progress, &state, &turns, whole, at, &TimeZone::UTC, false);
                     @if !picture.0.is_empty() {
                         section aria-labelledby="timeline" { h2 #timeline { "What happened" } (picture) }
                     }
@@ -85,7 +77,7 @@ pub fn html_of(account: &Account, history: &[Recorded], at: Timestamp, zone: Opt
                     (elections::elections(progress, &state, history, &turns, began))
                     (decisions::decisions(history, began))
                     (checks::checks(&state))
-                    (events::events(history))
+                    (events::events(whole))
                 }
                 footer {
                     p {
@@ -103,7 +95,7 @@ pub fn html_of(account: &Account, history: &[Recorded], at: Timestamp, zone: Opt
 }
 
 /// The time line alone, as a part of a page that has the same style. What others wrote is text in it.
-pub(crate) fn timeline(account: &Account, history: &[Recorded], at: Timestamp, zone: &TimeZone) -> String {
-    let Turns { state, turns } = Turns::of(history, at);
+pub(crate) fn timeline(account: &Account, history: &History, at: Timestamp, zone: &TimeZone) -> String {
+    let Turns { state, turns } = Turns::of(history.recorded(), at);
     text::legible(&picture::picture(&account.progress, &state, &turns, history, at, zone, true).into_string())
 }

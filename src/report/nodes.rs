@@ -8,7 +8,7 @@ use super::turns::{Out, Phase, Turn};
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
-use crate::views::progress::{NodeProgress, Progress};
+use crate::views::progress::{HOOKS_RAN, NOT_COMPLETED, NodeProgress, Progress};
 use crate::views::short_seconds;
 
 pub fn role(role: Role) -> &'static str {
@@ -20,9 +20,11 @@ pub fn role(role: Role) -> &'static str {
 }
 
 /// What has become of a node.
-pub fn result(result: NodeResult, is_in_hand: bool) -> &'static str {
-    match result {
+pub fn result(node: &NodeProgress, is_in_hand: bool) -> &'static str {
+    match node.result {
         NodeResult::Pending if is_in_hand => "in hand",
+        NodeResult::Pending if node.phase == HOOKS_RAN => "prepared by before_node, not changed",
+        NodeResult::RolledBack if node.phase == NOT_COMPLETED => NOT_COMPLETED,
         NodeResult::Pending => "not touched",
         NodeResult::Skipped => "needed nothing",
         NodeResult::Updated => "updated",
@@ -60,6 +62,8 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
         @if let Some(out) = &turn.out {
             div.turn {
                 p {
+                    // The stream does not say when during its task the node went down.
+                    @if out.spent.iter().any(|(phase, _)| *phase == Phase::Task) { "Up to " }
                     strong { (short_seconds(out.seconds())) } " out of service"
                     @if turn.is_way_back { " to get its old type back" }
                     ", " (since(scene.began, out.from))
@@ -73,6 +77,8 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
                     }
                 }
             }
+        } @else if let Some(started) = turn.task {
+            p.turn { "Its task began at " (since(scene.began, started)) ", and no restart was seen" }
         } @else {
             p.turn { "In hand, and never stopped" }
         }
@@ -87,7 +93,7 @@ fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Marku
     let became = match (progress.not_running.contains(&node.name), &state.end) {
         (true, Some(_)) => "does not run",
         (true, None) => "out of service",
-        (false, _) => result(node.result, progress.in_hand.as_ref() == Some(&node.name)),
+        (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name)),
     };
     let is_left_down = state.end.is_some() && progress.not_running.contains(&node.name);
     let zone = state.member(&node.name).and_then(|member| member.zone.as_deref());

@@ -15,11 +15,13 @@ use super::steps::chain;
 use super::story::{Held, Hold, Note, holds, later, leads, notes, without_writes};
 use super::summary::ended_at;
 use super::turns::{Phase, Turn};
+use crate::aggregate::History;
 use crate::domain::ids::NodeName;
+use crate::domain::writes::at_most;
 use crate::update::event::NodeResult;
-use crate::update::state::{Recorded, State};
+use crate::update::state::State;
 use crate::views::overview::Overview;
-use crate::views::progress::NodeProgress;
+use crate::views::progress::{HOOKS_RAN, NodeProgress};
 use crate::views::short_seconds;
 
 /// The least that is drawn, percent: what took less is still to be seen.
@@ -38,7 +40,7 @@ const LETTER: (f64, f64) = (1.75, 1.2);
 struct PictureContext<'a> {
     progress: &'a Overview,
     state: &'a State,
-    history: &'a [Recorded],
+    history: &'a History,
     turns: &'a [Turn],
     clock: TimeAxis,
     /// Whether a node opens to show its turns step by step.
@@ -105,12 +107,12 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
     let is_left_down = scene.progress.not_running.contains(&node.name) && !is_in_hand;
     let turns: Vec<&Turn> = scene.turns.iter().filter(|turn| turn.node == node.name).collect();
     let out: f64 = turns.iter().filter_map(|turn| turn.out.as_ref()).map(|out| out.seconds()).sum();
-    let is_to_come = node.result == NodeResult::Pending && scene.state.end.is_none();
+    let is_to_come = node.result == NodeResult::Pending && node.phase != HOOKS_RAN && scene.state.end.is_none();
     let became = match (is_left_down, is_in_hand, is_to_come) {
         (true, ..) => "does not run",
         (_, true, _) => node.phase.as_str(),
         (.., true) => "to come",
-        _ => result(node.result, false),
+        _ => result(node, false),
     };
     let row = html! {
         p.who { strong { (node.name) } " " span { (role(node.planned_role).trim_start_matches("read-only ")) } }
@@ -222,41 +224,67 @@ fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup 
     }
 }
 
+/// The row for writes: the probe's longest wait if it measured any, else the times in which the cluster may have taken none.
+fn writes(scene: &PictureContext<'_>) -> Markup {
+    let unmeasured = scene.progress.unmeasured_seconds.map(|gap| format!(", {} not measured", short_seconds(gap)));
+    let (label, spans, total) = match &scene.progress.writes {
+        Some(writes) => {
+            let span = writes.longest_gap_since.map(|since| (since, later(since, writes.longest_gap_seconds)));
+            ("Longest write wait", span.into_iter().collect(), at_most(writes.longest_gap_seconds))
+        }
+        None => {
+            let spans = without_writes(scene.state, scene.turns, scene.history.recorded());
+            if spans.is_empty() {
+                return html! {};
+            }
+            let lasted: f64 = spans.iter().map(|(from, to)| to.duration_since(*from).as_secs_f64()).sum();
+            let in_all = if spans.len() > 1 { " in all" } else { "" };
+            ("No writes", spans, format!("up to {}{in_all}", short_seconds(lasted.ceil())))
+        }
+    };
+    html! {
+        div.writes {
+            p { (label) }
+            svg height="12" aria-hidden="true" { @for span in &spans { (scene.bar("none", *span, (2, 8))) } }
+            p { (total) (unmeasured.unwrap_or_default()) }
+        }
+    }
+}
+
 /// The time line of an update with this history, as of `at`, by the clocks of a zone. `opens`: with each node's turns, step by step.
 pub fn picture(
     progress: &Overview,
     state: &State,
     turns: &[Turn],
-    history: &[Recorded],
+    whole: &History,
     at: Timestamp,
     zone: &TimeZone,
     opens: bool,
 ) -> Markup {
     let Some(from) = state.accepted_at.filter(|_| !progress.nodes.is_empty()) else { return html! {} };
+    let history = whole.recorded();
     let to = ended_at(history).filter(|_| state.end.is_some()).unwrap_or(at);
-    let holds = holds(progress.update, history, to);
-    let notes = notes(progress, history, &holds);
+    let holds = holds(progress.update, whole, to);
+    let notes = notes(progress, whole, &holds);
     let clock = TimeAxis::new(from, to, holds.iter().map(|held| (held.from, held.to)));
-    let no_writes = without_writes(state, turns, history);
-    let scene =
-        PictureContext { progress, state, history, turns, clock, opens, leads: leads(history, to), holds: &holds };
+    let scene = PictureContext {
+        progress,
+        state,
+        history: whole,
+        turns,
+        clock,
+        opens,
+        leads: leads(history, to),
+        holds: &holds,
+    };
     let clock = &scene.clock;
-    let lasted: f64 = no_writes.iter().map(|(from, to)| to.duration_since(*from).as_secs_f64()).sum();
     html! {
         figure.timeline {
             div.field {
                 (behind(&holds, &notes, clock))
                 (flags(&notes, &holds, clock))
                 ol.turns { @for (place, node) in progress.nodes.iter().enumerate() { (row(place, node, &scene)) } }
-                @if !no_writes.is_empty() {
-                    div.writes {
-                        p { "No writes" }
-                        svg height="12" aria-hidden="true" {
-                            @for span in &no_writes { (scene.bar("none", *span, (2, 8))) }
-                        }
-                        p { "up to " (short_seconds(lasted.ceil())) @if no_writes.len() > 1 { " in all" } }
-                    }
-                }
+                (writes(&scene))
                 (times(clock, zone))
             }
             (legend(&holds, &scene, clock.gaps().next().is_some()))

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::text::{utc_time, words};
 use super::turns::Turn;
+use crate::aggregate::{Extension, History, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::update::event::{Event, OnFailure, OnSilentNode, Role};
 use crate::update::limits::{CALL_TRIES_MAX, CATCH_UP_STALL, RESIGNATIONS_MAX, STOP_TIMEOUT};
 use crate::update::state::{Body, Recorded, State};
-use crate::update::strategy::Strategy;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 
@@ -45,12 +45,16 @@ impl StepKind {
         StepKind::LetGo,
     ];
 
-    fn name(self) -> &'static str {
+    fn name(self, operation: &Operation) -> &'static str {
         match self {
             StepKind::Take => "Wait until it is safe",
             StepKind::Tag => "Tag",
             StepKind::HandOver => "Hand over the lead",
-            StepKind::Task => "Do what was asked for",
+            StepKind::Task => match operation {
+                Operation::Reboot => "Reboot",
+                Operation::Scavenge(_) => "Scavenge",
+                _ => "Run command",
+            },
             StepKind::Stop => "Stop",
             StepKind::ChangeType => "Change type",
             StepKind::Start => "Start",
@@ -91,6 +95,17 @@ impl StepKind {
         })
     }
 
+    /// The step that an event of an added type belongs to.
+    fn of_added(extension: &Extension) -> Option<Self> {
+        match extension {
+            Extension::ScavengeStarted(_) | Extension::TaskStopRequested(_) => Some(StepKind::Task),
+            Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::RestartNotSeen(_) => {
+                Some(StepKind::Answer)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether that event says that the step is over.
     fn is_over_with(event: &Event) -> bool {
         matches!(
@@ -107,8 +122,9 @@ impl StepKind {
     }
 
     /// What follows if it fails.
-    fn if_it_fails(self, node: &NodeName, state: &State) -> Markup {
+    fn if_it_fails(self, node: &NodeName, state: &State, operation: &Operation) -> Markup {
         let then = match state.on_failure() {
+            OnFailure::RollBackAll if !operation.is_reversible() => "the update ends as failed",
             OnFailure::RollBackNode => "the update ends as failed",
             OnFailure::RollBackAll => "the update fails, and the nodes that are done get their old type back",
             OnFailure::Hold => "the update waits for a person",
@@ -160,26 +176,26 @@ fn event_of(recorded: &Recorded) -> Option<&Event> {
 }
 
 /// The steps of a turn, those to come as well.
-fn steps<'a>(turn: &Turn, state: &State, history: &'a [Recorded]) -> Vec<ReportedStep<'a>> {
+fn steps<'a>(turn: &Turn, whole: &'a History) -> Vec<ReportedStep<'a>> {
+    let (history, operation) = (whole.recorded(), &whole.update().spec().operation);
     let facts = history.get(turn.facts.clone()).unwrap_or_default();
     let mut found: Vec<ReportedStep<'a>> =
         StepKind::ALL.map(|stage| ReportedStep { stage, facts: vec![], is_over: false }).into();
     let mut at = 0;
     let mut leads = false;
     for recorded in facts {
-        let Some(event) = event_of(recorded) else { continue };
-        leads |= matches!(event, Event::NodeSelected(e) if e.role == Role::Leader);
-        let stage = StepKind::of(event);
+        let event = event_of(recorded);
+        leads |= matches!(event, Some(Event::NodeSelected(e)) if e.role == Role::Leader);
+        let stage = event.map_or_else(|| whole.extension(recorded.revision).and_then(StepKind::of_added), StepKind::of);
         at = stage.and_then(|stage| StepKind::ALL.iter().position(|one| *one == stage)).unwrap_or(at);
-        let is_about_it = stage.is_some() || matches!(event, Event::StepDelayed(_) | Event::ForeignChangeSeen(_));
+        let is_about_it = stage.is_some() || matches!(event, Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)));
         if let Some(step) = found.get_mut(at).filter(|_| is_about_it) {
             step.facts.push(recorded);
-            step.is_over |= StepKind::is_over_with(event);
+            step.is_over |= event.is_some_and(StepKind::is_over_with);
         }
     }
     let is_tagged = history.iter().filter_map(event_of).any(|event| matches!(event, Event::TagRequested(_)));
-    let restarts = state.request.as_ref().is_some_and(|request| request.strategy == Strategy::Ec2InstanceRestart);
-    let has_a_task = turn.task.is_some();
+    let has_a_task = !operation.stops_the_instance();
     let last = found.iter().rposition(|step| !step.facts.is_empty()).unwrap_or_default();
     for step in found.iter_mut().take(last) {
         step.is_over = true;
@@ -190,7 +206,7 @@ fn steps<'a>(turn: &Turn, state: &State, history: &'a [Recorded]) -> Vec<Reporte
             StepKind::HandOver => leads,
             StepKind::Task => has_a_task,
             StepKind::Stop | StepKind::Start => !has_a_task,
-            StepKind::ChangeType => !restarts,
+            StepKind::ChangeType => *operation == Operation::Resize,
             StepKind::Take | StepKind::Answer | StepKind::CatchUp | StepKind::LetGo => true,
         };
         // What a turn that is over has left out will not come.
@@ -227,8 +243,8 @@ fn beneath(event: &Event) -> Markup {
     }
 }
 
-fn fact(recorded: &Recorded) -> Markup {
-    let line = Line::of(recorded);
+fn fact(recorded: &Recorded, history: &History) -> Markup {
+    let line = Line::in_history(recorded, history);
     html! {
         li {
             (utc_time(line.at)) " " strong { (words(&line.type_name)) }
@@ -252,8 +268,8 @@ fn lengths(turn: &Turn, steps: &[ReportedStep<'_>]) -> Vec<f64> {
 }
 
 /// The chain of a turn. `place` tells it from the others of the page.
-pub fn chain(turn: &Turn, place: &str, state: &State, history: &[Recorded]) -> Markup {
-    let steps = steps(turn, state, history);
+pub fn chain(turn: &Turn, place: &str, state: &State, history: &History) -> Markup {
+    let (steps, operation) = (steps(turn, history), &history.update().spec().operation);
     let now = steps.iter().position(|step| !step.is_over).filter(|_| !turn.is_over);
     let lasted = lengths(turn, &steps);
     html! {
@@ -263,17 +279,17 @@ pub fn chain(turn: &Turn, place: &str, state: &State, history: &[Recorded]) -> M
                 li class=(is) {
                     details id=(format!("step-{place}-{n}")) {
                         summary {
-                            (step.stage.name())
+                            (step.stage.name(operation))
                             @if let Some(lasted) = lasted.get(n).filter(|_| is != "ahead") { " " span { (short_seconds(*lasted)) } }
                         }
-                        @if !step.facts.is_empty() { ol { @for one in &step.facts { (fact(one)) } } }
-                        @if is != "past" { p { strong { "If it fails: " } (step.stage.if_it_fails(&turn.node, state)) } }
+                        @if !step.facts.is_empty() { ol { @for one in &step.facts { (fact(one, history)) } } }
+                        @if is != "past" { p { strong { "If it fails: " } (step.stage.if_it_fails(&turn.node, state, operation)) } }
                     }
                 }
             }
         }
         @if let Some(step) = now.and_then(|now| steps.get(now)) {
-            p.fails { "If “" (step.stage.name()) "” fails: " (step.stage.if_it_fails(&turn.node, state)) }
+            p.fails { "If “" (step.stage.name(operation)) "” fails: " (step.stage.if_it_fails(&turn.node, state, operation)) }
         }
     }
 }

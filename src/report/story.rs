@@ -7,14 +7,18 @@ use maud::{Markup, html};
 
 use super::decisions::{decided, where_asked};
 use super::elections::{handovers, voters_out_without_a_quorum};
-use super::text::{begun, list, said, who};
+use super::text::{begun, list, remedy, said, who};
 use super::turns::Turn;
+use crate::aggregate::{Extension, History, Operation, Outcome};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::update::event::{AssignedBecause, Event, Role};
 use crate::update::react::change_in_words;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
+use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
+use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
 use crate::views::short_seconds;
+use crate::views::timeline::Line;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::why;
 
@@ -98,8 +102,7 @@ fn held(update: UpdateId, state: &State, at: Timestamp) -> Option<(Hold, String,
         }
         WINDOW_CLOSED => (Hold::Window, html! { "The update’s window was closed" }),
         DWELLING => (Hold::Rest, html! { "The rest between two nodes that was asked for" }),
-        // What to do about it is of no use afterwards.
-        FROZEN => (Hold::Frozen, html! { (why.detail.split("; to end").next().unwrap_or_default()) }),
+        FROZEN => (Hold::Frozen, remedy(&why.detail)),
         // It is told with its length once it is over. What delays a node that is down is seen in its row.
         STORE_AWAY => return None,
         _ if is_told && !is_down => (Hold::Obstacle, html! { (begun(&why.detail)) }),
@@ -117,21 +120,22 @@ fn paused(state: &State) -> Markup {
     }
 }
 
-/// The nodes of which it is said that they do not answer, without the one in hand: how that one is, its turn shows.
-fn silent(state: &State) -> Vec<NodeName> {
-    let parked = state.parked.as_ref().map(|parked| parked.found.as_str());
-    let said = parked.or(state.delayed.as_ref().map(|delay| delay.detail.as_str())).unwrap_or_default();
-    let said = format!(" {said}");
-    let members = state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
-    let others = members.filter(|node| state.in_hand.as_ref().is_none_or(|hand| hand.node != **node));
-    others.filter(|node| said.contains(&format!(" {node} does not answer"))).cloned().collect()
+/// The nodes that did not answer when a delay or park was recorded, without the current one: its turn shows how that one is.
+fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<NodeName> {
+    let mut nodes = match history.extension(recorded.revision).map(Extension::unresponsive) {
+        Some(nodes) if !nodes.is_empty() => nodes.to_vec(),
+        _ if lacks_added_fields(history) => unresponsive_by_text(state),
+        _ => Vec::new(),
+    };
+    nodes.retain(|node| state.in_hand.as_ref().is_none_or(|hand| hand.node != *node));
+    nodes
 }
 
 /// When the update did not go on, in order.
-pub fn holds(update: UpdateId, history: &[Recorded], now: Timestamp) -> Vec<Held> {
+pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
     let mut state = State::default();
     let mut holds: Vec<Held> = Vec::new();
-    for recorded in history {
+    for recorded in history.recorded() {
         let before = state.last_at.unwrap_or(recorded.at);
         state.evolve(recorded);
         let found = held(update, &state, recorded.at);
@@ -157,7 +161,15 @@ pub fn holds(update: UpdateId, history: &[Recorded], now: Timestamp) -> Vec<Held
         // A rest ends without an event.
         let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| hold == Hold::Rest);
         let to = rest.map_or(now, |rest| later(from, rest).min(now)).max(from);
-        holds.push(Held { hold, from, to, is_over: false, code, told, silent: silent(&state) });
+        holds.push(Held {
+            hold,
+            from,
+            to,
+            is_over: false,
+            code,
+            told,
+            silent: unresponsive(recorded, &state, history),
+        });
     }
     holds
 }
@@ -226,7 +238,8 @@ fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &Event)> {
 }
 
 /// What a reader should know, in order: who asked for what, what held it up, what went otherwise than planned, and how it ended.
-pub fn notes(progress: &Overview, history: &[Recorded], holds: &[Held]) -> Vec<Note> {
+pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> {
+    let history = whole.recorded();
     let refused: BTreeSet<Revision> = events(history)
         .filter_map(|(_, event)| if let Event::CommandRefused(e) = event { Some(e.command.revision) } else { None })
         .collect();
@@ -259,6 +272,9 @@ pub fn notes(progress: &Overview, history: &[Recorded], holds: &[Held]) -> Vec<N
             Event::StepDelayed(e) if e.reason == STORE_AWAY && !e.numbers.is_empty() => {
                 Some(html! { (begun(&e.detail)) })
             }
+            Event::NodeRolledBack(e) if progress.operation().is_some_and(|operation| !operation.is_reversible()) => {
+                Some(html! { bdi { (e.node) } " was not completed: " (e.code) })
+            }
             Event::NodeRolledBack(e) if ![CANCELLED, ROLLED_BACK].contains(&e.code.as_str()) => {
                 Some(html! { bdi { (e.node) } " runs again as it was, as " (e.instance_type) })
             }
@@ -278,15 +294,29 @@ pub fn notes(progress: &Overview, history: &[Recorded], holds: &[Held]) -> Vec<N
         };
         notes.extend(told.map(|told| Note::new(recorded.at, told)));
     }
+    notes.extend(history.iter().filter_map(|recorded| note_of_added(recorded, whole)));
     notes.sort_by_key(|note| note.at);
     notes
 }
 
+/// A hook that was skipped, a failing health check, a task that did not succeed, or a restart that was not seen.
+fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
+    let is_trouble = match history.extension(recorded.revision)? {
+        Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,
+        Extension::TaskEnded(result) if matches!(result.outcome, Outcome::Failed | Outcome::Unknown) => true,
+        Extension::HealthChanged(e) if !e.healthy => false,
+        _ => return None,
+    };
+    let Line { at, node, essence, .. } = Line::in_history(recorded, history);
+    Some(Note { at, told: html! { @if let Some(node) = node { bdi { (node) } ": " } (essence) }, is_trouble })
+}
+
 fn wanted(progress: &Overview) -> String {
-    match (&progress.task, &progress.target_instance_type) {
-        (Some(task), _) => format!("{task} for each node"),
-        (None, Some(target)) => target.to_string(),
-        (None, None) => "a restart of each node".to_owned(),
+    match (progress.operation(), &progress.target_instance_type) {
+        (Some(Operation::Restart), _) => "a restart of each node".to_owned(),
+        (Some(Operation::Resize), Some(target)) => target.to_string(),
+        (Some(Operation::Resize) | None, _) => "an update".to_owned(),
+        (Some(operation), _) => format!("the {} on each node", with_arguments(operation)),
     }
 }
 

@@ -8,11 +8,12 @@ use maud::{Markup, html};
 
 use super::nodes::{left_in, result};
 use super::text::{begun, list, moment, remedy, said, span, who};
+use crate::aggregate::Operation;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::words::count;
 use crate::update::event::{Event, Gate, NodeResult};
 use crate::update::state::{Body, End, INSTANCE_TERMINATED, OTHER_TERMINATED, Recorded, State};
-use crate::update::strategy::Strategy;
+use crate::views::operation::{noun, options, with_arguments};
 use crate::views::overview::Overview;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
@@ -25,8 +26,9 @@ const APPROVAL_AWAITED: &str = "approvalAwaited";
 const SOON_SECONDS: f64 = 60.0;
 
 /// Whether somebody had the nodes changed back, and the update ended so.
-fn is_rolled_back(state: &State) -> bool {
-    state.rollback.is_some() && matches!(state.end, Some(End::Cancelled(_)))
+fn is_rolled_back(progress: &Overview, state: &State) -> bool {
+    let is_reversible = progress.operation().is_none_or(Operation::is_reversible);
+    is_reversible && state.rollback.is_some() && matches!(state.end, Some(End::Cancelled(_)))
 }
 
 /// When it ended. Anybody may write to its stream later.
@@ -51,17 +53,20 @@ pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> S
         return format!("The update of {cluster} needs a person: {}.", trouble.headline());
     }
     match &state.end {
-        Some(End::Completed(_)) if down.is_empty() => completed(progress, state, cluster),
+        Some(End::Completed(_)) if down.is_empty() => match progress.warnings.len() {
+            0 => completed(progress, state, cluster),
+            some => format!("The update of {cluster} was completed, with {}.", count(some, "warning")),
+        },
         Some(End::Completed(_)) => format!("The update of {cluster} was completed. {run}"),
         Some(End::Failed(_)) => format!("The update of {cluster} failed. {run}"),
-        Some(End::Cancelled(_)) if is_rolled_back(state) => {
+        Some(End::Cancelled(_)) if is_rolled_back(progress, state) => {
             format!("The update of {cluster} was rolled back. {run}")
         }
         Some(End::Cancelled(_)) => format!("The update of {cluster} was cancelled. {run}"),
         Some(End::Superseded(_)) => format!("Another update of {cluster} took the place of this one. {run}"),
         Some(End::Rejected(_)) => format!("The update of {cluster} was refused. Nothing was changed."),
         None if state.holder.is_none() => format!("The update of {cluster} has not begun."),
-        None if state.goes_back() => format!("The update of {cluster} is being rolled back."),
+        None if progress.rollback.is_some() => format!("The update of {cluster} is being rolled back."),
         None => format!("The update of {cluster} is under way."),
     }
 }
@@ -74,11 +79,11 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
         all => format!("All {all} nodes"),
     };
     let (run, were) = if progress.nodes.len() == 1 { ("runs", "was") } else { ("run", "were") };
-    if let Some(task) = &progress.task {
-        return format!("{nodes} of {cluster} had their {task}.");
-    }
-    match (progress.strategy, &progress.target_instance_type) {
-        (Some(Strategy::Ec2InstanceRestart), _) => format!("{nodes} of {cluster} {were} restarted."),
+    match (progress.operation(), &progress.target_instance_type) {
+        (Some(Operation::Restart), _) => format!("{nodes} of {cluster} {were} restarted."),
+        (Some(Operation::Reboot), _) => format!("{nodes} of {cluster} {were} rebooted."),
+        (Some(Operation::Scavenge(_)), _) => format!("{nodes} of {cluster} {were} scavenged."),
+        (Some(command @ Operation::Run(_)), _) => format!("{nodes} of {cluster} ran {}.", noun(command)),
         (_, Some(target)) if progress.nodes.iter().all(|node| node.instance_type == *target) => {
             format!("{nodes} of {cluster} {run} as {target}.")
         }
@@ -91,12 +96,13 @@ fn wanted(progress: &Overview, state: &State) -> Markup {
     let only = state.request.as_ref().and_then(|request| request.nodes.as_ref());
     let only: Option<Vec<&str>> = only.map(|nodes| nodes.iter().map(NodeName::as_str).collect());
     html! {
-        @match (progress.strategy, &progress.target_instance_type) {
-            _ if progress.task.is_some() => { (progress.task.as_deref().unwrap_or_default()) " for each node" }
-            (Some(Strategy::Ec2InstanceRestart), _) => "Restart of the instances",
-            (Some(Strategy::Ec2InstanceTypeUpdate), Some(target)) => { "New instance type " (target) },
-            (_, _) => "A request that cannot be read",
+        @match (progress.operation(), &progress.target_instance_type) {
+            (Some(Operation::Restart), _) => "Restart of the instances",
+            (Some(Operation::Resize), Some(target)) => { "New instance type " (target) },
+            (Some(Operation::Resize) | None, _) => "A request that cannot be read",
+            (Some(operation), _) => { (begun(&with_arguments(operation))) " on each node" },
         }
+        @for option in progress.spec.iter().flat_map(options) { ", " (option) }
         @if let Some(nodes) = only { ", of " (list(&nodes)) " only" }
     }
 }
@@ -105,7 +111,7 @@ fn wanted(progress: &Overview, state: &State) -> Markup {
 fn results(progress: &Progress) -> String {
     let mut counted: Vec<(&str, usize)> = Vec::new();
     for node in &progress.nodes {
-        let became = result(node.result, progress.in_hand.as_ref() == Some(&node.name));
+        let became = result(node, progress.in_hand.as_ref() == Some(&node.name));
         match counted.iter_mut().find(|(known, _)| *known == became) {
             Some((_, count)) => *count += 1,
             None => counted.push((became, 1)),
@@ -128,9 +134,10 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// What somebody has to do, the most pressing first.
-fn left_to_do(progress: &Progress, state: &State, history: &[Recorded]) -> Vec<Markup> {
+fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<Markup> {
     let update = progress.update;
-    let mut left = Vec::new();
+    let mut left: Vec<Markup> =
+        progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
         if let Some(why) = &progress.waiting {
             left.push(html! { (begun(&why.detail)) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
@@ -151,7 +158,7 @@ fn left_to_do(progress: &Progress, state: &State, history: &[Recorded]) -> Vec<M
     left.extend(progress.reasons.iter().map(|reason| html! { (begun(&reason.found)) ". " (remedy(&reason.remedy)) }));
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);
-        let expected = if is_done && !is_rolled_back(state) { &node.to_type } else { &node.from_type };
+        let expected = if is_done && !is_rolled_back(progress, state) { &node.to_type } else { &node.from_type };
         if node.instance_type != *expected {
             left.push(html! {
                 "See whether this is as you want it: " bdi { (node.name) } " runs as " (node.instance_type) ", and not as " (expected)
@@ -207,6 +214,13 @@ pub fn summary(
         section.summary.asks[asks].alarm[trouble.is_some() && !asks] {
             h1 { (title) }
             dl {
+                @if let Some(failure) = &progress.task_failure {
+                    dt { "Failure" }
+                    dd {
+                        strong { (begun(&failure.message)) }
+                        @if !failure.output.is_empty() { pre.output { (failure.output.join("\n")) } }
+                    }
+                }
                 dt { "Wanted" }
                 dd { (wanted(progress, state)) }
                 dt { "By" }
@@ -218,10 +232,11 @@ pub fn summary(
                 dt { "Result" }
                 dd {
                     strong {
-                        @if is_rolled_back(state) { "Rolled back" } @else { (begun(progress.standing())) }
+                        @if is_rolled_back(progress, state) { "Rolled back" } @else { (begun(progress.standing())) }
                     }
                     @if let Some(code) = &progress.code { " (" (code) ")" }
                     @if !progress.nodes.is_empty() { ": " (results(progress)) }
+                    @if let Some(not_undone) = progress.not_undone_in_words() { p { (begun(&not_undone)) } }
                 }
                 @if let Some(began) = began {
                     dt { "When" }

@@ -11,6 +11,8 @@ use crate::update::state::{Body, InHand, Recorded, State, Step, round_ms};
 /// What is done to a node that is out of service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
+    /// A task that restarts the node, in place of the first three.
+    Task,
     Stop,
     Modify,
     Start,
@@ -28,9 +30,14 @@ impl Phase {
         (Phase::CatchUp, Step::CaughtUp),
     ];
 
+    /// The same for a task.
+    const OF_A_TASK: [(Phase, Step); 3] =
+        [(Phase::Task, Step::Started), (Phase::Rejoin, Step::Rejoined), (Phase::CatchUp, Step::CaughtUp)];
+
     /// For people.
     pub fn name(self) -> &'static str {
         match self {
+            Phase::Task => "task",
             Phase::Stop => "stop",
             Phase::Modify => "change type",
             Phase::Start => "start",
@@ -52,7 +59,12 @@ pub struct Out {
 
 impl Out {
     fn of(hand: &InHand, until: Timestamp) -> Option<Self> {
-        let from = *hand.marks.get(&Step::Stopping)?;
+        // A node whose process outlived its task has served throughout.
+        let was_restarted = hand.marks.contains_key(&Step::Started) && !hand.ran_on();
+        let (from, phases) = match hand.marks.get(&Step::Stopping) {
+            Some(stop) => (*stop, Phase::ALL.as_slice()),
+            None => (*hand.marks.get(&Step::Rebooting).filter(|_| was_restarted)?, Phase::OF_A_TASK.as_slice()),
+        };
         let was_stopped = hand.marks.range(Step::Stopped..=Step::CaughtUp).next().is_some();
         // A stop that came to nothing leaves the node in service.
         if !was_stopped && hand.step != Step::Stopping {
@@ -60,7 +72,7 @@ impl Out {
         }
         let mut spent = Vec::new();
         let mut since = from;
-        for (phase, end) in Phase::ALL {
+        for (phase, end) in phases.iter().copied() {
             match hand.marks.get(&end) {
                 Some(at) => {
                     spent.push((phase, seconds(since, *at)));

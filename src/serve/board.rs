@@ -12,18 +12,19 @@ use futures::future::{join, join_all, join4};
 use serde::Serialize;
 
 use super::on_demand::{Looker, OnDemand, on_demand};
-use crate::cli::store::{Followed, admissions_without_leader, held_back_in};
+use crate::aggregate::{Operation, Warning};
+use crate::cli::store::{admissions_without_leader, held_back_in};
+use crate::cli::tracked::Tracked;
 use crate::codec::{Admissions, written_at};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Reason;
-use crate::update::strategy::Strategy;
 use crate::views::hearing::Hearing;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{
-    AwsEvent, Freeze, Queue, events_of_aws, frozen, hear_without_leader, heir, listen, read_all, read_update,
+    AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, listen, read_all, read_entries, read_without_leader,
 };
 
 /// Rest between two looks, however many ask.
@@ -56,7 +57,11 @@ pub(super) struct Summary {
     pub verdict: &'static str,
     /// The same for people, as `list` says it: `rolled back` where the verdict is `cancelled`.
     pub standing: &'static str,
-    pub strategy: Option<Strategy>,
+    pub strategy: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<Operation>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     pub target_instance_type: Option<InstanceType>,
     pub by: Option<String>,
     pub why: Option<String>,
@@ -71,14 +76,18 @@ pub(super) struct Summary {
 
 impl Summary {
     pub fn of(cluster: &ClusterName, account: Account) -> Self {
-        let standing = account.progress.standing();
-        let progress = account.progress.progress;
+        let overview = account.progress;
+        let (standing, strategy, operation) =
+            (overview.standing(), overview.strategy_name(), overview.operation().cloned());
+        let (progress, warnings) = (overview.progress, overview.warnings);
         Self {
             update: progress.update,
             cluster: cluster.clone(),
             verdict: progress.verdict,
             standing,
-            strategy: progress.strategy,
+            strategy,
+            operation,
+            warnings,
             target_instance_type: progress.target_instance_type,
             by: progress.by,
             why: progress.why,
@@ -94,7 +103,7 @@ impl Summary {
 /// An update with its history, and what only other streams tell of it.
 #[derive(Clone, Debug)]
 pub(super) struct WholeUpdate {
-    pub followed: Arc<Followed>,
+    pub followed: Arc<Tracked>,
     /// Listens to the worker that holds it.
     hearing: Option<Hearing>,
     /// What other streams tell of it: of the worker that holds it, and of what keeps workers from taking it.
@@ -103,13 +112,13 @@ pub(super) struct WholeUpdate {
 
 impl WholeUpdate {
     /// An update of which nothing was heard beside its history.
-    pub fn of(followed: Followed) -> Self {
+    pub fn of(followed: Tracked) -> Self {
         Self { followed: Arc::new(followed), hearing: None, heard: Heard::default() }
     }
 
     /// Whether it is still to be taken by a worker.
     fn is_untaken(&self) -> bool {
-        self.followed.state.holder.is_none() && self.followed.state.end.is_none()
+        self.followed.state().holder.is_none() && self.followed.state().end.is_none()
     }
 
     /// How it is told of.
@@ -277,7 +286,7 @@ impl BoardReader {
 
 /// The workers that hold an update, as of the last look.
 fn holders(clusters: &[ClusterReader]) -> impl Iterator<Item = WorkerName> {
-    let states = clusters.iter().flat_map(|c| c.updates.whole.values()).map(|whole| &whole.followed.state);
+    let states = clusters.iter().flat_map(|c| c.updates.whole.values()).map(|whole| whole.followed.state());
     states.filter(|state| state.end.is_none()).filter_map(|state| Some(state.holder.as_ref()?.worker.clone()))
 }
 
@@ -291,12 +300,13 @@ impl Ways {
     /// Reads on in an update, and listens to the worker that holds it.
     async fn read_on(&self, mut whole: WholeUpdate) -> Result<WholeUpdate, ReadError> {
         let (log, clock) = (&*self.log, &*self.clock);
-        let news = read_update(log, whole.followed.update, whole.followed.next(), clock.now()).await?;
+        let news =
+            read_entries(log, whole.followed.update, whole.followed.history.next_revision(), clock.now()).await?;
         if !news.is_empty() {
-            Arc::make_mut(&mut whole.followed).add(news);
+            Arc::make_mut(&mut whole.followed).history.extend(news);
         }
         let held_back = whole.heard.held_back.take().filter(|_| whole.is_untaken());
-        let state = &whole.followed.state;
+        let state = whole.followed.state();
         let Some(holder) = state.holder.as_ref().filter(|_| state.end.is_none()) else {
             (whole.hearing, whole.heard) = (None, Heard::default());
             whole.heard.held_back = held_back;
@@ -338,7 +348,7 @@ impl ClusterReader {
     async fn read_updates(&mut self, ways: &Ways) -> Result<(), ReadError> {
         let next = self.admissions.last.map_or(Revision(0), Revision::next);
         let stream = self.name.admission_stream();
-        let known = self.updates.whole.values().filter(|whole| whole.followed.state.end.is_none());
+        let known = self.updates.whole.values().filter(|whole| whole.followed.state().end.is_none());
         let known: Vec<WholeUpdate> = known.cloned().collect();
         let name = self.name.clone();
         let frozen = frozen(&*ways.log, &name, ways.clock.wall());
@@ -353,7 +363,7 @@ impl ClusterReader {
         let Admissions { active, ever, .. } = &self.admissions;
         let heir = match active.and_then(|active| self.updates.whole.get(&active)) {
             // Only a request to end in favour of another one makes room for it.
-            Some(whole) if whole.followed.state.cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
+            Some(whole) if whole.followed.state().cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
                 let heir = heir(&*ways.log, &*ways.clock, whole.followed.update, &self.name).await?;
                 heir.filter(|heir| !ever.contains(heir))
             }
@@ -370,7 +380,7 @@ impl ClusterReader {
             let summary = Summary::of(&self.name, whole.followed.account(&Heard::default(), &*ways.clock));
             self.updates.ended.insert(id, Arc::new(summary));
         }
-        let unread = |id: UpdateId| WholeUpdate::of(Followed::unread(id));
+        let unread = |id: UpdateId| WholeUpdate::of(Tracked::unread(id));
         let new = kept.into_iter().filter(|id| !self.updates.whole.contains_key(id)).map(unread).collect();
         self.read_on(new, ways).await
     }
@@ -382,19 +392,18 @@ impl ClusterReader {
             let Admissions { active, ever, .. } = admissions_without_leader(&*ways.log, &self.name).await;
             (self.updates.active, self.updates.order) = (active, ever);
             self.updates.whole =
-                active.map(|active| (active, WholeUpdate::of(Followed::unread(active)))).into_iter().collect();
+                active.map(|active| (active, WholeUpdate::of(Tracked::unread(active)))).into_iter().collect();
         }
-        let under_way = self.updates.whole.values_mut().filter(|whole| whole.followed.state.end.is_none());
+        let under_way = self.updates.whole.values_mut().filter(|whole| whole.followed.state().end.is_none());
         join_all(under_way.map(|whole| async move {
             let update = whole.followed.update;
-            let Some((history, state, heard)) = hear_without_leader(&*ways.log, &*ways.clock, update, away).await
-            else {
+            let Some((history, heard)) = read_without_leader(&*ways.log, &*ways.clock, update, away).await else {
                 whole.heard = Heard::with_store_away(away);
                 return;
             };
             // Those that answer may lag behind what was read before.
-            if history.len() >= whole.followed.history.len() {
-                whole.followed = Arc::new(Followed { update, history, state });
+            if history.next_revision() >= whole.followed.history.next_revision() {
+                whole.followed = Arc::new(Tracked { update, history });
             }
             whole.heard = heard;
         }))
@@ -428,7 +437,7 @@ impl ClusterReader {
 
 /// An update that was released.
 async fn summary(cluster: &ClusterName, update: UpdateId, ways: &Ways) -> Result<Summary, ReadError> {
-    let mut followed = Followed::unread(update);
+    let mut followed = Tracked::unread(update);
     let read = followed.read_on(&*ways.log, &*ways.clock).await;
     let summary = Summary::of(cluster, followed.account(&Heard::default(), &*ways.clock));
     match read {

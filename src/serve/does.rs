@@ -1,21 +1,25 @@
 //! What a command does now, to which nodes: told before anybody gives it.
 
 use super::steer::SteeringCommand;
+use crate::aggregate::Operation;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{Gate, NodeResult};
 use crate::update::state::{End, InHand, State, Step};
-use crate::update::strategy::Strategy;
+use crate::views::gate::Override;
+use crate::views::operation::with_arguments;
 
 /// What a change of leader costs: recorded on clusters of three voters.
 const NO_WRITES: &str = "no writes for 1 to 2 s";
 
 /// What there is to know beside an update's state.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Now<'a> {
     /// The node that leads, as far as it is known.
     pub leader: Option<&'a NodeName>,
-    /// What is done to each node in place of a stop, once that has begun.
-    pub task: Option<&'a str>,
+    /// What is done to each node.
+    pub operation: &'a Operation,
+    /// The gate that `retry` would skip.
+    pub skipped: Option<&'a Override>,
 }
 
 /// `a, b and c`.
@@ -32,11 +36,12 @@ fn verb<'a>(nodes: &[&NodeName], one: &'a str, more: &'a str) -> &'a str {
 fn turn(state: &State, node: &NodeName, now: Now<'_>) -> String {
     let member = state.member(node);
     let to = member.map(|member| if state.goes_back() { &member.old_type } else { &member.new_type });
-    let restarts = state.request.as_ref().is_some_and(|request| request.strategy == Strategy::Ec2InstanceRestart);
-    let done = match (now.task, to) {
-        (Some(task), _) => format!("has its {task}"),
-        (None, Some(to)) if !restarts => format!("is resized to {to}"),
-        (None, _) => "takes its turn".to_owned(),
+    let done = match (now.operation, to) {
+        (Operation::Resize, Some(to)) => format!("is resized to {to}"),
+        (Operation::Resize, None) => "is resized".to_owned(),
+        (Operation::Restart, _) => "is stopped and started".to_owned(),
+        (Operation::Reboot, _) => "is rebooted".to_owned(),
+        (operation, _) => format!("runs the {}", with_arguments(operation)),
     };
     if now.leader == Some(node) {
         format!("{node} hands the lead over ({NO_WRITES}), and then {done}.")
@@ -52,17 +57,21 @@ fn next(state: &State) -> Option<&NodeName> {
 }
 
 /// What becomes of the node in hand where nobody wants its change any more.
-fn let_go(hand: &InHand) -> String {
+fn let_go(hand: &InHand, operation: &Operation) -> String {
     let node = &hand.node;
     match hand.step {
         step if step < Step::Stopping => format!("{node} serves, and stays as it is. "),
+        _ if hand.has_a_task() && operation.leaves_the_node_serving() => format!("The scavenge of {node} is stopped. "),
         step if step < Step::Starting => format!("{node} is started again as {} first. ", hand.old_type),
         _ => format!("{node} is brought back into service first. "),
     }
 }
 
-fn paused(state: &State) -> String {
+fn paused(state: &State, now: Now<'_>) -> String {
     let first = match &state.in_hand {
+        Some(hand) if hand.has_a_task() && now.operation.leaves_the_node_serving() => {
+            format!("The scavenge of {} is suspended. ", hand.node)
+        }
         Some(hand) if hand.step >= Step::Stopping => format!("{} is finished first. ", hand.node),
         Some(hand) => format!("{} serves, and is not stopped. ", hand.node),
         None => String::new(),
@@ -77,7 +86,7 @@ fn rolled_back(state: &State, now: Now<'_>) -> String {
     let in_hand = hand.filter(|hand| hand.step >= Step::Starting && !hand.rolling_back).map(|hand| &hand.node);
     let nodes: Vec<&NodeName> =
         if is_over { state.left_changed().collect() } else { state.to_roll_back().chain(in_hand).collect() };
-    let first = hand.map(let_go).unwrap_or_default();
+    let first = hand.map(|hand| let_go(hand, now.operation)).unwrap_or_default();
     let mut types: Vec<&InstanceType> = nodes.iter().filter_map(|node| Some(&state.member(node)?.old_type)).collect();
     types.dedup();
     let back = if let [one] = types.as_slice() { one.as_str() } else { "their old type" };
@@ -95,7 +104,7 @@ fn rolled_back(state: &State, now: Now<'_>) -> String {
     format!("{first}{back}{leader}{window}{end}")
 }
 
-fn cancelled(state: &State) -> String {
+fn cancelled(state: &State, now: Now<'_>) -> String {
     if state.plan.is_none() {
         return "The update ends before it has begun.".to_owned();
     }
@@ -107,7 +116,7 @@ fn cancelled(state: &State) -> String {
     };
     format!(
         "{}{}{}Then the update ends.",
-        state.in_hand.as_ref().map(let_go).unwrap_or_default(),
+        state.in_hand.as_ref().map(|hand| let_go(hand, now.operation)).unwrap_or_default(),
         so(&changed, "keeps the new type", "keep the new type"),
         so(&untouched, "stays as it is", "stay as they are")
     )
@@ -144,7 +153,7 @@ pub(super) fn does(command: SteeringCommand, state: &State, now: Now<'_>) -> Str
     let goes_on =
         |node: Option<&NodeName>, now| node.map_or("The update goes on.".to_owned(), |node| turn(state, node, now));
     match command {
-        SteeringCommand::Pause => paused(state),
+        SteeringCommand::Pause => paused(state, now),
         SteeringCommand::Resume => {
             let accepts =
                 state.foreign.as_ref().map(|change| format!("What was changed on {} is accepted. ", change.node));
@@ -164,8 +173,8 @@ pub(super) fn does(command: SteeringCommand, state: &State, now: Now<'_>) -> Str
             };
             format!("{doubt}{}", goes_on(node, Now { leader, ..now }))
         }
-        SteeringCommand::Retry => tried_again(state),
+        SteeringCommand::Retry => now.skipped.map_or_else(|| tried_again(state), |skipped| skipped.effect.clone()),
         SteeringCommand::Rollback => rolled_back(state, now),
-        SteeringCommand::Cancel => cancelled(state),
+        SteeringCommand::Cancel => cancelled(state, now),
     }
 }

@@ -40,7 +40,7 @@ pub(super) async fn follow(shown: Arc<Shown>, update: UpdateId, headers: &Header
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(|id| id.parse().ok());
     let next = seen.map_or(Revision(0), |revision| Revision(revision).next());
     let whole = shown.update(update).await?;
-    let state = &whole.followed.state;
+    let state = whole.followed.state();
     if state.end.is_some() && state.last_revision().is_some_and(|last| last < next) {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
@@ -71,9 +71,10 @@ impl Following {
             }
             // What cannot be read now is read at the next look.
             if let Ok(whole) = self.shown.update(self.update).await {
-                let news = whole.followed.history.iter().filter(|recorded| recorded.revision >= self.next);
-                self.read = news.map(Fact::of).collect();
-                self.ended = whole.followed.state.end.is_some();
+                let history = &whole.followed.history;
+                let news = history.recorded().iter().filter(|recorded| recorded.revision >= self.next);
+                self.read = news.map(|recorded| Fact::of(recorded, history)).collect();
+                self.ended = whole.followed.state().end.is_some();
             }
             if self.read.is_empty() && !self.ended {
                 tokio::time::sleep(LOOK_EVERY).await;

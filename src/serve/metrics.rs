@@ -33,6 +33,12 @@ struct OfState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfOperation {
+    cluster: String,
+    operation: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfTrouble {
     cluster: String,
     node: String,
@@ -73,6 +79,8 @@ const ENDED: [&str; 4] = ["completed", "failed", "cancelled", "rejected"];
 struct ClusterMetrics {
     updates: Family<OfState, Gauge>,
     troubles: Family<OfTrouble, Gauge>,
+    operations: Family<OfOperation, Gauge>,
+    warnings: Family<ClusterLabel, Gauge>,
     refusals: Family<OfRefusal, Seconds>,
     elections: Family<ClusterLabel, Counter>,
     out_of_service: Family<ClusterLabel, Gauge>,
@@ -138,6 +146,12 @@ impl ClusterMetrics {
         to.register("updates", "Updates by state; those that ended are missing until all have been read", self.updates);
         to.register("trouble", "1 while a person is needed, with the node and why; 0 where nobody is", self.troubles);
         to.register(
+            "update_operation",
+            "1 for the operation of the update under way, or of the last one",
+            self.operations,
+        );
+        to.register("update_warnings", "Warnings of the update under way, or of the last one", self.warnings);
+        to.register(
             "request_refused_timestamp_seconds",
             "When the last request was made that was refused before a worker took it, by why",
             self.refusals,
@@ -145,7 +159,7 @@ impl ClusterMetrics {
         to.register("elections", "Elections that updates caused", self.elections);
         to.register(
             "nodes_out_of_service",
-            "Nodes that are out of service by an update's doing, from their stop until they have caught up",
+            "Nodes that are out of service by an update's doing, whatever its operation, until they have caught up",
             self.out_of_service,
         );
         to.register(
@@ -181,14 +195,14 @@ impl ClusterMetrics {
         if is_told {
             ENDED.iter().for_each(|word| drop(state(word)));
             let elections = updates.ended.values().map(|ended| u64::from(ended.elections)).sum::<u64>()
-                + updates.whole.values().map(|whole| u64::from(whole.followed.state.elections)).sum::<u64>();
+                + updates.whole.values().map(|whole| u64::from(whole.followed.state().elections)).sum::<u64>();
             self.elections.get_or_create(&of).inc_by(elections);
             for ended in updates.ended.values() {
                 state(ended.verdict).inc();
             }
         }
         for whole in updates.whole.values() {
-            if whole.followed.state.end.is_none() || is_told {
+            if whole.followed.state().end.is_none() || is_told {
                 state(standing(&account(whole, nodes, clock))).inc();
             }
         }
@@ -203,6 +217,12 @@ impl ClusterMetrics {
         }
         let Some(whole) = foremost else { return };
         let Account { progress, trouble, .. } = account(whole, nodes, clock);
+        if let Some(operation) = progress.operation() {
+            self.operations
+                .get_or_create(&OfOperation { cluster: cluster.clone(), operation: operation.name() })
+                .set(1);
+        }
+        self.warnings.get_or_create(&of).set(i64::try_from(progress.warnings.len()).unwrap_or(i64::MAX));
         let of_trouble = |node: Option<NodeName>, code| {
             let node = node.map(|node| node.to_string()).unwrap_or_default();
             self.troubles.get_or_create_owned(&OfTrouble { cluster: cluster.clone(), node, code })
@@ -212,7 +232,7 @@ impl ClusterMetrics {
             Some(Trouble { node, why, .. }) => of_trouble(node, why.code).set(1),
             None => of_trouble(None, String::new()).set(0),
         };
-        let state = &whole.followed.state;
+        let state = whole.followed.state();
         if state.end.is_none() {
             if let Some(at) = state.accepted_at {
                 self.began.get_or_create(&of).set(seconds(at));

@@ -39,7 +39,7 @@ use self::calls::CallMetrics;
 use self::nodes::NodeStatus;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
-use crate::cli::store::Followed;
+use crate::cli::tracked::Tracked;
 use crate::config::Config;
 use crate::domain::ids::{Address, ClusterName, NodeName, UpdateId, WorkerName};
 use crate::ports::{Clock, ClusterAdmin, EventLog};
@@ -172,7 +172,7 @@ impl Shown {
         if let Some(whole) = self.board().await.0.whole(update) {
             return Ok(whole.clone());
         }
-        let mut followed = Followed::unread(update);
+        let mut followed = Tracked::unread(update);
         if followed.read_on(&*self.log, &*self.clock).await? == 0 {
             return Err(ApiProblem::new(
                 axum::http::StatusCode::NOT_FOUND,

@@ -35,6 +35,8 @@ pub(super) struct NodeStatus {
     pub state: Option<NodeState>,
     /// The TLS error, if that is why it does not answer.
     pub tls_error: Option<String>,
+    /// The first of the polls in a row that it did not answer.
+    pub unresponsive_since: Option<jiff::Timestamp>,
 }
 
 /// The nodes of a cluster: those that are configured, and those that they name.
@@ -48,6 +50,7 @@ pub(super) fn watch(
         let mut named: BTreeSet<Address> = BTreeSet::new();
         // What a node that was asked at some address calls itself.
         let mut own: BTreeMap<Address, Address> = BTreeMap::new();
+        let mut unresponsive: BTreeMap<Address, jiff::Timestamp> = BTreeMap::new();
         loop {
             looker.asked().await;
             let began = clock.now();
@@ -74,7 +77,11 @@ pub(super) fn watch(
             if !told.is_empty() {
                 named = told.into_iter().take(MOST).collect();
             }
+            let silent = seen.iter().filter(|(_, (state, _))| state.is_none()).map(|(address, _)| address);
+            let since = |address| unresponsive.get(address).copied().unwrap_or_else(|| clock.wall());
+            unresponsive = silent.map(|address| (address.clone(), since(address))).collect();
             let statuses = seen.into_iter().map(|(address, (state, tls_error))| NodeStatus {
+                unresponsive_since: unresponsive.get(&address).copied(),
                 address,
                 state,
                 tls_error: tls_error.filter(|_| state.is_none()),

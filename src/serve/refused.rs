@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use super::board::Summary;
 use super::on_demand::{OnDemand, on_demand};
 use crate::cli::failure::Failure;
-use crate::cli::store::Followed;
-use crate::cli::waiting_requests::{REJECTED, refused, refused_among};
+use crate::cli::tracked::Tracked;
+use crate::cli::waiting_requests::{REJECTED, refused_among, refused_updates};
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog, Feed, StartFrom};
 use crate::views::trouble::Heard;
@@ -64,14 +64,14 @@ struct Listening {
     feed: mpsc::Receiver<Feed>,
     /// Updates that were refused since, and are not read yet.
     told: Vec<UpdateId>,
-    found: Vec<Followed>,
+    found: Vec<Tracked>,
 }
 
 impl Listening {
     async fn begin(clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<Self, Failure> {
         let end = log.end_of_log().await.map_err(Failure::from)?;
         let feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[UPDATE_PREFIX]).await;
-        Ok(Self { feed, told: Vec::new(), found: refused(log, clock, clusters, MOST).await? })
+        Ok(Self { feed, told: Vec::new(), found: refused_updates(log, clock, clusters, MOST).await? })
     }
 
     async fn go_on(&mut self, clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
@@ -92,8 +92,8 @@ impl Listening {
     }
 
     fn summaries(&self, clock: &dyn Clock) -> Vec<Summary> {
-        let of = |followed: &Followed| {
-            let cluster = &followed.state.request.as_ref()?.cluster;
+        let of = |followed: &Tracked| {
+            let cluster = &followed.state().request.as_ref()?.cluster;
             Some(Summary::of(cluster, followed.account(&Heard::default(), clock)))
         };
         self.found.iter().filter_map(of).collect()

@@ -32,7 +32,6 @@ use super::{Shown, board, events, frozen, links, metrics, nodes, page, plan, sta
 use crate::cli::store::{command, task};
 use crate::cli::{fresh_id, update_id};
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::update::strategy::Strategy;
 
 /// The longest body that a command or a request has.
 const BODY_MAX: usize = 16 * 1024;
@@ -208,17 +207,9 @@ async fn update(
 }
 
 async fn history(State(shown): State<Arc<Shown>>, path: Id) -> Result<Json<Vec<Fact>>, ApiProblem> {
-    let update = id(path)?;
-    let whole = shown.update(update).await?;
-    let mut facts: Vec<Fact> = whole.followed.history.iter().map(Fact::of).collect();
-    let strategy = whole.followed.state.request.as_ref().map(|request| request.strategy);
-    // To the fold a task is a restart.
-    if strategy == Some(Strategy::Ec2InstanceRestart)
-        && let (Some(task), Some(first)) = (task(&*shown.log, update).await?, facts.first_mut())
-    {
-        first.asks_for(&task);
-    }
-    Ok(Json(facts))
+    let whole = shown.update(id(path)?).await?;
+    let history = &whole.followed.history;
+    Ok(Json(history.recorded().iter().map(|recorded| Fact::of(recorded, history)).collect()))
 }
 
 async fn follow(State(shown): State<Arc<Shown>>, path: Id, headers: HeaderMap) -> Result<Response, ApiProblem> {
@@ -307,7 +298,7 @@ async fn report(
 ) -> Result<Response, ApiProblem> {
     let (zone, whole) = (zone(reader)?, shown.update(id(path)?).await?);
     let account = whole.account(&*shown.clock);
-    let html = crate::report::html_of(&account, &whole.followed.history, shown.clock.wall(), zone.as_ref());
+    let html = crate::report::render(&account, &whole.followed.history, shown.clock.wall(), zone.as_ref());
     let name = format!("attachment; filename=\"update-{}.html\"", whole.followed.update);
     let headers = [(CONTENT_TYPE, HTML.to_owned()), (CONTENT_DISPOSITION, name)];
     Ok((headers, html).into_response())
@@ -335,7 +326,7 @@ async fn steer(
         .map_err(|error| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use /api/updates/ID/COMMAND"))?;
     let (update, wanted) = (id(Ok(Path(update)))?, name.parse()?);
     let whole = shown.update(update).await?;
-    let state = &whole.followed.state;
+    let state = whole.followed.state();
     let by = caller.may(wanted, state)?.to_owned();
     let Json(asked) = asked.map_err(|error| {
         ApiProblem::new(

@@ -9,14 +9,15 @@ use super::does::{Now, does};
 use super::nodes::NodeStatus;
 use super::rights::Caller;
 use super::steer::{SteeringCommand, awaited, offered};
-use crate::cli::history::as_asked;
+use crate::aggregate::{History, NewEntry};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, ClusterName, NodeName, Revision};
 use crate::ports::Clock;
-use crate::update::state::{Body, End, Recorded, Step};
-use crate::update::task::Task;
+use crate::update::state::{Body, End, Recorded, State};
+use crate::views::current_node::{Condition, down_since};
+use crate::views::gate::Override;
 use crate::views::timeline::Line;
-use crate::views::trouble::{Account, down_since};
+use crate::views::trouble::Account;
 use crate::worker::Freeze;
 
 /// An update: what `status --output json` prints, and what a page needs beside it.
@@ -33,25 +34,35 @@ pub(super) struct UpdateView {
     does: BTreeMap<SteeringCommand, String>,
     /// Revision of the fact that `approve` or `retry` would answer.
     awaits: Option<Revision>,
+    /// The gate that `retry` would skip.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_skips: Option<&'static str>,
 }
 
 impl UpdateView {
     /// `nodes` are those of its cluster, as they were just asked.
     pub fn of(whole: &WholeUpdate, nodes: &[NodeStatus], caller: &Caller, clock: &dyn Clock) -> Self {
-        let state = &whole.followed.state;
+        let state = whole.followed.state();
+        let update = whole.followed.history.update();
+        let operation = &update.spec().operation;
         let offered = offered(whole.followed.update, state).into_iter();
+        let offered = offered.filter(|command| *command != SteeringCommand::Rollback || operation.is_reversible());
         let goes_on = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
         let commands: Vec<SteeringCommand> = offered.filter(|command| caller.may(*command, state).is_ok()).collect();
         let account = account(whole, nodes, clock);
         let leader = nodes.iter().find(|node| node.state == Some(NodeState::Leader)).map(|node| &node.address);
         let mut members = state.plan.iter().flat_map(|plan| &plan.members);
         let leader = members.find(|member| Some(&member.address) == leader).map(|member| &member.node);
-        let now = Now { leader, task: account.progress.task.as_deref() };
+        let current = state.in_hand.as_ref().map(|hand| &hand.node);
+        let gate = update.parked_gate().filter(|_| state.end.is_none());
+        let skipped = gate.and_then(|gate| Override::of(gate, update.hook_node().or(current)));
+        let now = Now { leader, operation, skipped: skipped.as_ref() };
         Self {
             does: commands.iter().map(|command| (*command, does(*command, state, now))).collect(),
             account,
             next: state.remaining().filter(|_| goes_on).cloned().collect(),
             commands,
+            retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
             awaits: awaited(state).filter(|_| state.end.is_none()),
         }
     }
@@ -59,11 +70,20 @@ impl UpdateView {
 
 /// How an update is told of, now that its nodes were asked: what was left down may serve again.
 pub(super) fn account(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Account {
-    let mut account = whole.account(clock);
-    if whole.followed.state.end.is_some() && !nodes.is_empty() && out_of_service(whole, nodes, clock).is_empty() {
+    let mut heard = whole.heard.clone();
+    let current = current_node(whole.followed.state(), nodes);
+    heard.current_node_unresponsive = current.is_some_and(|node| node.state.is_none() && node.tls_error.is_none());
+    let mut account = whole.followed.account(&heard, clock);
+    if whole.followed.state().end.is_some() && !nodes.is_empty() && out_of_service(whole, nodes, clock).is_empty() {
         account.trouble = None;
     }
     account
+}
+
+/// The current node, as it was just polled.
+fn current_node<'a>(state: &State, nodes: &'a [NodeStatus]) -> Option<&'a NodeStatus> {
+    let member = state.member(&state.in_hand.as_ref()?.node)?;
+    nodes.iter().find(|node| node.address == member.address)
 }
 
 /// An event of an update.
@@ -82,21 +102,19 @@ pub(super) struct Fact {
 }
 
 impl Fact {
-    pub fn of(recorded: &Recorded) -> Self {
-        let Line { at, revision, type_name, node, essence } = Line::of(recorded);
-        let data = match &recorded.body {
-            Body::Event(event) => crate::codec::event_data(event).ok(),
-            Body::Unreadable { .. } | Body::Newer { .. } => None,
+    /// One of the events of `history`.
+    pub fn of(recorded: &Recorded, history: &History) -> Self {
+        let Line { at, revision, type_name, node, essence } = Line::in_history(recorded, history);
+        let stored = match (&recorded.body, history.extension(revision).cloned()) {
+            (Body::Event(event), fields) => Some(NewEntry::Released(event.clone(), fields)),
+            (Body::Newer { .. }, added) => added.map(NewEntry::Added),
+            (Body::Unreadable { .. }, _) => None,
         };
-        Self { revision, at, type_name, node, what: essence, data }
-    }
-
-    /// The same of the request of a task, which the fold knows as that of a restart.
-    pub fn asks_for(&mut self, task: &Task) {
-        self.what = as_asked(&self.what, task);
-        if let Some(data) = &mut self.data {
-            task.put(data);
+        let mut data = stored.and_then(|stored| stored.data().ok());
+        if let Some(request) = data.as_mut().filter(|_| revision == Revision(0) && history.state().request.is_some()) {
+            history.update().spec().put(request);
         }
+        Self { revision, at, type_name, node, what: essence, data }
     }
 }
 
@@ -105,25 +123,27 @@ impl Fact {
 #[serde(rename_all = "camelCase")]
 pub(super) struct OutOfService {
     pub node: NodeName,
-    /// When its stop was asked for; or, where that is not known, when the update ended that left it so.
+    /// When it was taken out of service or found down; or, where that is not known, when the update ended that left it so.
     pub since: Option<jiff::Timestamp>,
     /// Whether a worker brings it back by itself.
     pub comes_back: bool,
 }
 
-/// The nodes that are out of service by an update's doing: the one in hand, from its stop until it has caught up; and those that it left so, until they
-/// serve again.
+/// The nodes that are out of service by an update's doing: the current one, from its stop until it has caught up; and those that it left so, until they
+/// serve again. During a command or a scavenge a node counts only while it does not serve, and while a declared restart is outstanding.
 pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
-    let state = &whole.followed.state;
+    let state = whole.followed.state();
     let Some(end) = &state.end else {
-        let hand = state.in_hand.iter().filter(|hand| hand.step.out_of_service() && !hand.has_a_task());
-        let needs_somebody = whole.account(clock).trouble.is_some();
-        let down = |since: Option<&jiff::Timestamp>, node: &NodeName| OutOfService {
-            node: node.clone(),
-            since: since.copied(),
-            comes_back: !needs_somebody,
-        };
-        return hand.map(|hand| down(hand.marks.get(&Step::Stopping), &hand.node)).collect();
+        let history = &whole.followed.history;
+        let Some(hand) = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()) else { return Vec::new() };
+        let mut since = down_since(history, &hand.node);
+        if Condition::of(state, history) == Some(Condition::InTask) {
+            let polled = current_node(state, nodes).filter(|node| !node.state.is_some_and(is_in_service));
+            let Some(polled) = polled else { return Vec::new() };
+            since = since.max(polled.unresponsive_since.or(Some(clock.wall())));
+        }
+        let comes_back = whole.account(clock).trouble.is_none();
+        return vec![OutOfService { node: hand.node.clone(), since, comes_back }];
     };
     let left = match end {
         End::Completed(e) => &e.not_running,
@@ -197,7 +217,7 @@ impl ClusterView {
         clock: &dyn Clock,
     ) -> Self {
         let whole = updates.foremost();
-        let state = whole.map(|whole| &whole.followed.state);
+        let state = whole.map(|whole| whole.followed.state());
         let members = || state.and_then(|state| state.plan.as_ref()).into_iter().flat_map(|plan| &plan.members);
         let named = |address: &Address| {
             let planned = members().find(|member| member.address == *address).map(|member| member.node.clone());
@@ -207,7 +227,12 @@ impl ClusterView {
         let forgotten = members()
             .filter(|_| state.is_some_and(|state| state.end.is_none()))
             .filter(|member| nodes.iter().all(|node| node.address != member.address))
-            .map(|member| NodeStatus { address: member.address.clone(), state: None, tls_error: None });
+            .map(|member| NodeStatus {
+                address: member.address.clone(),
+                state: None,
+                tls_error: None,
+                unresponsive_since: None,
+            });
         let mut nodes_seen: Vec<NodeView> = nodes
             .iter()
             .cloned()

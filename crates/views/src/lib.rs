@@ -2,16 +2,23 @@
 //!
 //! It decides nothing. Pure: no I/O, no clock, no randomness.
 
-use esdb_rollout_core::{domain, lease, update};
+use esdb_rollout_core::{aggregate, domain, lease, update};
 
 pub mod article;
+#[doc(hidden)]
+pub mod compat;
+pub mod current_node;
+pub mod gate;
 pub mod hearing;
+pub mod old_streams;
+pub mod operation;
 pub mod overview;
 pub mod plan;
 pub mod progress;
 pub mod projected;
 #[cfg(test)]
 mod stories;
+pub mod task_failure;
 pub mod timeline;
 pub mod trouble;
 pub mod why;
@@ -20,6 +27,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use crate::aggregate::Spec;
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, Evidence, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};
@@ -70,6 +78,11 @@ fn members(state: &State) -> impl Iterator<Item = &PlannedMember> {
     let planned = state.plan.iter().flat_map(|plan| &plan.order);
     let others = planned.filter(move |node| !state.order.contains(node));
     state.order.iter().chain(others).filter_map(move |node| state.member(node))
+}
+
+/// Whether a rollback can undo the update. The node lifecycle knows that much of every operation.
+fn is_reversible(state: &State) -> bool {
+    state.request.as_ref().is_none_or(|request| Spec::from(request.strategy).operation.is_reversible())
 }
 
 /// `esdb-1, esdb-2`.

@@ -6,17 +6,19 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
+use super::operation::{noun, options, preposition, with_arguments};
 use super::progress::Progress;
-use super::why::HAS_ITS_TASK;
-use super::{events, plain, short_seconds};
+use super::task_failure::TaskFailure;
+use super::{events, names, plain, short_seconds};
+use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult, WritesProbed};
 use crate::update::plan::foretold;
-use crate::update::state::{Body, End, Recorded, State, TASK_RUNS};
+use crate::update::state::{End, Recorded, State};
 
 /// How far a rollback has come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -51,9 +53,9 @@ impl Rollback {
     }
 }
 
-/// A [`Progress`] in which a rollback is called one.
+/// A [`Progress`] with its operation, its warnings, and a rollback that is called one.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(remote = "Self", rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Overview {
     /// Where the update is.
@@ -62,20 +64,44 @@ pub struct Overview {
     /// The rollback, while it is under way and after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
-    /// What is done to each node in place of a stop, once that has begun.
+    /// The nodes that stay changed, where a rollback was requested and the operation cannot be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_undone: Option<Vec<NodeName>>,
+    /// The operation and its options; absent where the request cannot be read.
+    #[serde(flatten)]
+    pub spec: Option<Spec>,
+    /// What is done to each node in place of a stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
+    /// The last run of a task that failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_failure: Option<TaskFailure>,
+    /// What the update continued in spite of.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// What became of the writes of those who wrote to the cluster meanwhile, where somebody looked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes: Option<ProbedWrites>,
     /// What was worse of them than the request allows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_warning: Option<String>,
+    /// Time of the nodes' turns for which the requested probe recorded nothing, seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmeasured_seconds: Option<f64>,
     /// For about how long it still goes on, by the nodes that are done, or by past updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<f64>,
     #[serde(skip)]
     all_run: bool,
+}
+
+/// The fields as derived, with the operation's own `strategy`: that of [`Progress`] has no name for a reboot, a command or a scavenge.
+impl Serialize for Overview {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut json = Overview::serialize(self, serde_json::value::Serializer).map_err(serde::ser::Error::custom)?;
+        json["strategy"] = self.strategy_name().into();
+        json.serialize(serializer)
+    }
 }
 
 /// A node that takes longer than the others did is about to be done, as far as anybody knows: this part of their time is counted for it still.
@@ -105,32 +131,69 @@ fn seconds_left(progress: &Progress, state: &State) -> Option<f64> {
 }
 
 impl Overview {
-    /// The overview of an update whose history folds to `state`.
+    /// The overview of an update whose history folds to `state`. It knows no operation but a resize and a restart.
     pub fn new(progress: Progress, state: &State) -> Self {
-        let all_run = progress.not_running.is_empty();
-        let seconds_left = seconds_left(&progress, state);
-        let (rollback, task, writes, writes_warning) = (Rollback::of(state), None, None, None);
-        Self { progress, rollback, task, writes, writes_warning, seconds_left, all_run }
+        Self::with_spec(progress, state, state.request.as_ref().map(|request| request.strategy.into()))
     }
 
-    /// With the task that its history tells of.
-    pub(crate) fn with_task(mut self, history: &[Recorded]) -> Self {
-        self.task = history.iter().find_map(|recorded| match &recorded.body {
-            Body::Event(event) => match &**event {
-                Event::TaskStarted(started) => Some(started.task.clone()),
-                _ => None,
-            },
-            Body::Unreadable { .. } | Body::Newer { .. } => None,
-        });
-        if let (Some(task), Some(waiting)) = (&self.task, &mut self.progress.waiting)
-            && waiting.code == TASK_RUNS
-        {
-            waiting.detail = waiting.detail.replace(HAS_ITS_TASK, &format!("is having its {task}"));
-            let in_hand =
-                self.progress.nodes.iter_mut().find(|node| Some(&node.name) == self.progress.in_hand.as_ref());
-            in_hand.into_iter().for_each(|node| node.phase.clone_from(task));
+    fn with_spec(progress: Progress, state: &State, spec: Option<Spec>) -> Self {
+        let operation = spec.as_ref().map(|spec| &spec.operation);
+        let is_reversible = operation.is_none_or(Operation::is_reversible);
+        let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
+        Self {
+            rollback: Rollback::of(state).filter(|_| is_reversible),
+            not_undone: (!is_reversible && state.goes_back())
+                .then(|| state.order.iter().filter(is_updated).cloned().collect()),
+            task: operation.and_then(Operation::task_name).map(str::to_owned),
+            task_failure: None,
+            warnings: Vec::new(),
+            writes: None,
+            writes_warning: None,
+            unmeasured_seconds: None,
+            seconds_left: seconds_left(&progress, state),
+            all_run: progress.not_running.is_empty(),
+            spec,
+            progress,
         }
-        self
+    }
+
+    /// The overview with all that `history` says.
+    pub(crate) fn in_history(progress: Progress, state: &State, history: &History) -> Self {
+        let update = history.update();
+        let spec = state.request.as_ref().map(|_| update.spec().clone());
+        let mut overview = Self::with_spec(progress, state, spec).with_writes(history.recorded());
+        if let Some(changed) = &mut overview.not_undone {
+            // A task that failed, or still runs, may have changed its node as well.
+            let current = state.in_hand.as_ref().filter(|_| update.task_is_running()).map(|hand| &hand.node);
+            let may_be_changed =
+                |node: &&NodeName| changed.contains(node) || update.last_run(node).is_some() || current == Some(node);
+            *changed = state.order.iter().filter(may_be_changed).cloned().collect();
+        }
+        overview.task_failure = TaskFailure::of(update);
+        overview.warnings = update.warnings().to_vec();
+        overview.unmeasured_seconds =
+            update.probe_result().map(|result| result.unmeasured_seconds).filter(|seconds| *seconds > 0.0);
+        overview
+    }
+
+    /// What is done to each node; absent where the request cannot be read.
+    pub fn operation(&self) -> Option<&Operation> {
+        self.spec.as_ref().map(|spec| &spec.operation)
+    }
+
+    /// The `strategy` of a request for the operation.
+    pub fn strategy_name(&self) -> Option<&'static str> {
+        self.operation().map(Operation::strategy_name)
+    }
+
+    /// Says that a rollback has undone nothing, and which nodes stay changed, if that is so.
+    pub fn not_undone_in_words(&self) -> Option<String> {
+        let changed = match self.not_undone.as_deref()? {
+            [] => "no node was changed".to_owned(),
+            [node] => format!("{node} stays changed"),
+            nodes => format!("{} stay changed", names(nodes)),
+        };
+        Some(format!("nothing was undone, since the {} cannot be rolled back: {changed}", noun(self.operation()?)))
     }
 
     /// With what its history tells of writes meanwhile: the worst of it is what was worse than the request allows.
@@ -152,12 +215,19 @@ impl Overview {
     /// What became of writes meanwhile, in a line.
     pub fn writes_in_words(&self) -> Option<String> {
         let warning = self.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}"));
-        warning.or_else(|| self.writes.as_ref().map(ToString::to_string)).map(|line| plain(&line))
+        let measured = warning.or_else(|| self.writes.as_ref().map(ToString::to_string));
+        let line = match (measured, self.unmeasured_seconds.map(short_seconds)) {
+            (Some(measured), Some(gap)) => format!("{measured} while the probe ran; {gap} were NOT MEASURED"),
+            (None, Some(gap)) => format!("writes were NOT MEASURED for {gap}"),
+            (measured, None) => measured?,
+        };
+        Some(plain(&line))
     }
 
     /// What was asked for, in a few words.
     pub fn what(&self) -> String {
-        self.task.clone().unwrap_or_else(|| self.progress.what())
+        let operation = self.operation().filter(|operation| **operation != Operation::Resize);
+        operation.map_or_else(|| self.progress.what(), with_arguments)
     }
 
     /// How it stands, for people: `rolling back` and `rolled back` where the verdict is `running` and `cancelled`.
@@ -171,10 +241,12 @@ impl Overview {
 
     /// The update as a whole in one line.
     pub fn headline(&self) -> String {
+        let preposition = self.operation().map_or("of", preposition);
         let Some(Rollback { to, done, of }) = &self.rollback else {
             let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
             let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
-            return self.headed(&self.what(), self.stands() + &left);
+            let stands = self.stands(self.operation().is_none_or(Operation::is_reversible));
+            return self.headed(&self.what(), preposition, stands + &left);
         };
         let (stands, took) = (self.standing(), short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
@@ -186,7 +258,7 @@ impl Overview {
             "failed" => format!("{stands} after {took}, and rolled back{to}{run}"),
             _ => format!("{stands}{to} after {took}{run}"),
         };
-        self.headed(&self.what(), how)
+        self.headed(&self.what(), preposition, how)
     }
 }
 
@@ -206,8 +278,15 @@ impl DerefMut for Overview {
 
 impl fmt::Display for Overview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &self.headline())?;
-        self.writes_in_words().map_or(Ok(()), |line| writeln!(f, "{line}"))
+        if let Some(failure) = &self.task_failure {
+            write!(f, "{failure}")?;
+        }
+        let options = self.spec.as_ref().map(options).unwrap_or_default();
+        let options = if options.is_empty() { String::new() } else { format!("\noptions: {}", options.join(", ")) };
+        self.write(f, &(self.headline() + &options))?;
+        let warnings = self.warnings.iter().map(|warning| format!("WARNING: {}: {}", warning.code, warning.message));
+        let mut lines = self.not_undone_in_words().into_iter().chain(warnings).chain(self.writes_in_words());
+        lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))
     }
 }
 

@@ -5,18 +5,28 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::current_node::{Condition, is_in_task};
 use super::trouble::called_for;
-use super::why::{START_ANOTHER, Why, why};
-use super::{Span, columns, events, in_ec2s_words, members, names, plain, seconds_between, short_seconds, spans};
+use super::why::{START_ANOTHER, Why, why_in};
+use super::{
+    Span, columns, events, in_ec2s_words, is_reversible, members, names, plain, seconds_between, short_seconds, spans,
+};
+use crate::aggregate::{Entry, History, Operation};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
 use crate::update::react::verdict_word;
-use crate::update::state::{End, InHand, NODE_NOT_REACHED, OTHER_OFF, Recorded, State, Step};
+use crate::update::state::{End, InHand, OTHER_OFF, Recorded, State, Step};
 use crate::update::strategy::Strategy;
 
 #[doc(hidden)]
 pub use super::overview::{Overview, Rollback};
+
+/// The phase of a node whose turn was given up, where the operation has nothing to roll back.
+pub const NOT_COMPLETED: &str = "not completed";
+
+/// The phase of a node for which `before_node` may have run, and which has not been selected.
+pub const HOOKS_RAN: &str = "before_node ran";
 
 /// One node of an update.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -156,14 +166,21 @@ pub struct Progress {
 impl Progress {
     /// Where the update with this history, which folds to `state`, is at `now`.
     pub fn of(update: UpdateId, state: &State, history: &[Recorded], now: jiff::Timestamp) -> Self {
-        let mut progress = Self::with_spans(update, state, &spans(history), now);
+        Self::in_history(update, state, &history.iter().cloned().map(Entry::from_recorded).collect(), now)
+    }
+
+    /// The same, with the operation and the added events.
+    pub(super) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
+        let mut progress = Self::build(update, state, history, &spans(history.recorded()), now);
         progress.waiting = called_for(state, history).or(progress.waiting);
-        let Some((code, said)) = why_not_started(history) else { return progress };
+        let Some((code, message)) = why_not_started(history.recorded()) else { return progress };
         if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
-            *remedy = remedy.replacen(code, said, 1);
+            *remedy = format!("EC2 says {message}; {remedy}");
         }
-        if let Some(waiting) = progress.waiting.as_mut().filter(|why| !why.detail.contains(said)) {
-            waiting.detail = waiting.detail.replacen(code, said, 1);
+        let is_not_started =
+            state.in_hand.as_ref().is_some_and(|h| !h.failed_starts.is_empty() && h.step < Step::Started);
+        if let Some(waiting) = progress.waiting.as_mut().filter(|why| is_not_started && !why.detail.contains(message)) {
+            waiting.detail.push_str(&format!("; EC2 says {message}"));
         }
         progress
     }
@@ -175,6 +192,16 @@ impl Progress {
         spans: &BTreeMap<NodeName, Span>,
         now: jiff::Timestamp,
     ) -> Self {
+        Self::build(update, state, &History::default(), spans, now)
+    }
+
+    fn build(
+        update: UpdateId,
+        state: &State,
+        history: &History,
+        spans: &BTreeMap<NodeName, Span>,
+        now: jiff::Timestamp,
+    ) -> Self {
         let request = state.request.as_ref();
         let running = state.accepted_at.map_or(0.0, |at| seconds_between(at, now));
         let (seconds, not_running) = match &state.end {
@@ -183,7 +210,7 @@ impl Progress {
             Some(End::Cancelled(e)) => (e.seconds, e.not_running.clone()),
             Some(End::Superseded(e)) => (e.seconds, e.not_running.clone()),
             Some(End::Rejected(_)) => (0.0, Vec::new()),
-            None => (running, down(state).into_iter().collect()),
+            None => (running, down(state, history).into_iter().collect()),
         };
         let failure = match &state.end {
             Some(End::Failed(e)) => Some((e.code.clone(), e.remedy.clone())),
@@ -207,11 +234,11 @@ impl Progress {
             paused: state.paused.is_some(),
             cancelling: state.cancelled.is_some() && state.end.is_none(),
             in_hand: state.in_hand.as_ref().map(|h| h.node.clone()),
-            nodes: members(state).map(|member| node(state, member, spans, now)).collect(),
+            nodes: members(state).map(|member| node(state, history, member, spans, now)).collect(),
             elections: state.elections,
             not_running,
             waivers: waivers(state, now),
-            waiting: why(update, state, now),
+            waiting: why_in(update, state, history, now),
             code,
             remedy,
             reasons,
@@ -231,25 +258,26 @@ impl Progress {
 
     /// The update as a whole in one line.
     pub fn headline(&self) -> String {
-        self.headed(&self.what(), self.stands())
+        self.headed(&self.what(), "of", self.stands(true))
     }
 
-    pub(super) fn stands(&self) -> String {
+    /// `reversible`: whether a node that ended as `rolledBack` has had anything undone.
+    pub(super) fn stands(&self, reversible: bool) -> String {
         let mut text = self.standing().to_owned();
         if self.has_begun() {
             text.push_str(&format!(" after {}", short_seconds(self.seconds)));
         }
         if !self.nodes.is_empty() {
-            text.push_str(&format!(", {} of {}", self.done(), count(self.nodes.len(), "node")));
+            text.push_str(&format!(", {} of {}", self.done(reversible), count(self.nodes.len(), "node")));
         }
         text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} of them as {t}")));
         text
     }
 
     /// What was asked for and where, how it stands, and what holds it.
-    pub(super) fn headed(&self, what: &str, stands: String) -> String {
+    pub(super) fn headed(&self, what: &str, preposition: &str, stands: String) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
-        let mut text = format!("{what} of {cluster}: {stands}");
+        let mut text = format!("{what} {preposition} {cluster}: {stands}");
         if self.paused {
             text.push_str(", paused");
         }
@@ -269,10 +297,10 @@ impl Progress {
     }
 
     /// What became of the nodes that are done: `2 updated, 1 skipped`; `0` before there are any.
-    fn done(&self) -> String {
+    fn done(&self, reversible: bool) -> String {
         let all = [
             (NodeResult::Updated, "updated"),
-            (NodeResult::RolledBack, "rolled back"),
+            (NodeResult::RolledBack, if reversible { "rolled back" } else { NOT_COMPLETED }),
             (NodeResult::Failed, "failed"),
             (NodeResult::Skipped, "skipped"),
         ];
@@ -353,20 +381,49 @@ fn types(from: &InstanceType, to: &InstanceType) -> String {
 
 /// The node in hand, from its stop until its process answers again, the worker or, where that cannot reach it, others; or one that somebody
 /// stopped, as last told.
-fn down(state: &State) -> Option<NodeName> {
-    let serves = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
-    let down = |step: Step| step.out_of_service() && step < Step::Rejoined;
-    let ours = state.in_hand.as_ref().filter(|h| down(h.step) && !h.has_a_task() && !serves).map(|h| h.node.clone());
+fn down(state: &State, history: &History) -> Option<NodeName> {
+    let is_down = Condition::of(state, history) == Some(Condition::Down);
+    let ours = state.in_hand.as_ref().filter(|_| is_down).map(|h| h.node.clone());
     ours.or_else(|| state.delayed.as_ref().filter(|d| d.reason == OTHER_OFF)?.node.clone())
 }
 
-fn node(state: &State, member: &PlannedMember, spans: &BTreeMap<NodeName, Span>, now: jiff::Timestamp) -> NodeProgress {
+/// What is being done to the current node.
+fn doing(hand: &InHand, state: &State, history: &History) -> String {
+    let task = history.update().spec().operation.task_name();
+    let phase = match Condition::of(state, history) {
+        Some(Condition::Unreachable) => "unreachable",
+        Some(Condition::AwaitsRestart) => "awaiting restart",
+        Some(Condition::InTask) if !hand.has_a_task() => "rejoining",
+        Some(Condition::InTask) => task.unwrap_or(hand.doing()),
+        Some(Condition::Down) if is_in_task(hand) && history.update().spec().operation == Operation::Reboot => {
+            "rebooting"
+        }
+        Some(Condition::Down) if is_in_task(hand) || hand.step >= Step::Rejoined => "down",
+        _ => hand.doing(),
+    };
+    phase.to_owned()
+}
+
+fn node(
+    state: &State,
+    history: &History,
+    member: &PlannedMember,
+    spans: &BTreeMap<NodeName, Span>,
+    now: jiff::Timestamp,
+) -> NodeProgress {
     let name = &member.node;
     let hand = state.in_hand.as_ref().filter(|h| &h.node == name);
     // One that is taken again, to be brought back, is not done whatever it was before.
     let outcome = state.results.get(name).filter(|_| hand.is_none());
     let result = outcome.map_or(NodeResult::Pending, |o| o.result);
-    let phase = hand.map_or_else(|| result.to_string(), |hand| hand.doing().to_owned());
+    let update = history.update();
+    let is_given_up = result == NodeResult::RolledBack && !is_reversible(state);
+    let phase = match hand {
+        Some(hand) => doing(hand, state, history),
+        None if is_given_up => NOT_COMPLETED.to_owned(),
+        None if result == NodeResult::Pending && update.before_node_ran(name) => HOOKS_RAN.to_owned(),
+        None => result.to_string(),
+    };
     // A failure records no seconds: those on record are of a turn before.
     let recorded = state.phases.get(name).filter(|_| result != NodeResult::Failed);
     let seconds = match (hand, recorded) {
@@ -388,7 +445,7 @@ fn node(state: &State, member: &PlannedMember, spans: &BTreeMap<NodeName, Span>,
         address: member.address.clone(),
         phase,
         result,
-        left_in: outcome.and_then(|_| state.left_in(name)),
+        left_in: outcome.filter(|_| !is_given_up).and_then(|_| state.left_in(name)),
         seconds,
     }
 }
@@ -408,7 +465,9 @@ fn phases_so_far(hand: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     ];
     let mut since = selected;
     for (end, seconds) in ends {
-        match hand.marks.get(&end) {
+        // A task takes the place of the stop, and counts as `start`.
+        let task = hand.marks.get(&Step::Rebooting).filter(|_| !hand.marks.contains_key(&Step::Stopping));
+        match task.filter(|_| end < Step::Started).or(hand.marks.get(&end)) {
             Some(at) => {
                 *seconds = seconds_between(since, *at);
                 since = *at;
@@ -485,7 +544,7 @@ mod tests {
     use super::super::stories::{self, Story, phases};
     use super::*;
     use crate::update::event::*;
-    use crate::update::state::fold;
+    use crate::update::state::{NODE_NOT_REACHED, fold};
 
     fn of(story: &Story) -> Progress {
         Progress::of(stories::UPDATE, &fold(&story.history), &story.history, story.now())

@@ -1,15 +1,19 @@
 //! An update's history for people: one line an event.
 
+mod added;
+
 use std::fmt;
 
+use super::operation::{options, with_arguments};
 use super::why::Why;
 use super::{in_ec2s_words, names, plain, short_seconds};
+use crate::aggregate::{Extension, History, Operation, Spec};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::words::count;
 use crate::update::event::*;
 use crate::update::react::change_in_words;
-use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, PUT_OFF, Recorded, node_of};
+use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, node_of};
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +31,36 @@ pub struct Line {
 }
 
 impl Line {
-    /// The line of an event.
+    /// The line of an event as the released `decode` reads it, without the operation and the added fields.
     pub fn of(recorded: &Recorded) -> Self {
-        let (type_name, node, essence) = match &recorded.body {
-            Body::Event(event) => (event.type_name().to_owned(), node_of(event).cloned(), essence(event)),
-            Body::Unreadable { type_name, problem } => (type_name.clone(), None, format!("cannot be read: {problem}")),
-            Body::Newer { type_name } => {
+        Self::with(recorded, None, None)
+    }
+
+    /// The line of one of the events of `history`.
+    pub fn in_history(recorded: &Recorded, history: &History) -> Self {
+        let spec = (recorded.revision == Revision(0)).then(|| history.update().spec());
+        Self::with(recorded, history.extension(recorded.revision), spec)
+    }
+
+    fn with(recorded: &Recorded, extension: Option<&Extension>, spec: Option<&Spec>) -> Self {
+        let (type_name, node, essence) = match (&recorded.body, extension) {
+            (Body::Event(event), _) => {
+                let essence = match (&**event, spec) {
+                    (Event::UpdateRequested(e), Some(spec)) => request(e, spec),
+                    _ => extended_essence(Some(event), extension),
+                };
+                (event.type_name().to_owned(), node_of(event).cloned(), essence)
+            }
+            (Body::Unreadable { type_name, problem }, _) => {
+                (type_name.clone(), None, format!("cannot be read: {problem}"))
+            }
+            (Body::Newer { type_name }, Some(added)) => {
+                (type_name.clone(), added.node().cloned(), added::essence(added))
+            }
+            (Body::Newer { type_name }, None) if Extension::TYPES.contains(&type_name.as_str()) => {
+                (type_name.clone(), None, String::new())
+            }
+            (Body::Newer { type_name }, None) => {
                 (type_name.clone(), None, "written by a newer version of this program".to_owned())
             }
         };
@@ -90,6 +118,7 @@ fn how_it_ended(e: &TaskEnded) -> String {
         None => String::new(),
         Some(NOT_BEGUN) => "not begun".to_owned(),
         Some(PUT_OFF) => "put off".to_owned(),
+        Some(OUTCOME_UNKNOWN) => "outcome unknown".to_owned(),
         Some(code) => format!("FAILED: {code}"),
     };
     join([how, told(&e.observed.last().cloned(), |line| line.what.clone())])
@@ -116,11 +145,18 @@ fn ticket(used: bool) -> String {
     if used { "unannounced".into() } else { String::new() }
 }
 
-fn request(e: &UpdateRequested) -> String {
+fn request(e: &UpdateRequested, spec: &Spec) -> String {
+    let operation = &spec.operation;
+    let what = match operation {
+        Operation::Run(_) => format!("{} on {}", with_arguments(operation), e.cluster),
+        Operation::Scavenge(_) => format!("{} of {}", with_arguments(operation), e.cluster),
+        _ => format!("{} of {}", operation.strategy_name(), e.cluster),
+    };
     join([
-        format!("{:?} of {}", e.strategy, e.cluster),
+        what,
         told(&e.target_instance_type, |t| format!("to {t}")),
         told(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
+        join(options(spec)),
         asked(&e.by, &e.why),
     ])
 }
@@ -142,10 +178,19 @@ fn end(what: String, seconds: f64, elections: u32, not_running: &[NodeName]) -> 
     [took, down, what].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
+/// What an event says beside its type and node: one of a released type with its added fields, or one of an added type.
+pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) -> String {
+    match (event, extension) {
+        (Some(event), Some(fields)) => added::extended(event, fields, essence(event)),
+        (Some(event), None) => essence(event),
+        (None, added) => added.map(added::essence).unwrap_or_default(),
+    }
+}
+
 /// What an event says beside its type and node, in a few words.
 pub fn essence(event: &Event) -> String {
     match event {
-        Event::UpdateRequested(e) => request(e),
+        Event::UpdateRequested(e) => request(e, &e.strategy.into()),
         Event::PauseRequested(e) => asked(&e.by, &e.why),
         Event::ResumeRequested(e) => asked(&e.by, &e.why),
         Event::CancelRequested(e) => {

@@ -6,16 +6,21 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
+use super::current_node::{self, Condition, NODE_SILENT, out_since};
+use super::gate::gate_name;
+use super::operation::noun;
 use super::overview::Overview;
 use super::progress::Progress;
 use super::why::{NO_WORKER, START_ANOTHER, Why, held_by_a_person};
 use super::{events, names, plain, seconds_between, short_seconds};
+use crate::aggregate::History;
+use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, RESTART_NOT_SEEN};
 use crate::domain::ids::{Address, NodeName, UpdateId};
 use crate::lease::Elders;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TICKET_AFTER;
 use crate::update::react::next_start_after;
-use crate::update::state::{Recorded, State, Step};
+use crate::update::state::{Recorded, State, Step, TLS_FAILED};
 
 /// Code of an update whose worker ends again and again.
 pub const WORKER_KEEPS_ENDING: &str = "workerKeepsEnding";
@@ -40,6 +45,8 @@ pub struct Heard {
     pub store_away: Option<f64>,
     /// Nodes that do not answer meanwhile, though the update has not stopped them.
     pub mute: Vec<NodeName>,
+    /// Whether the reader has just polled the current node, and got no answer.
+    pub current_node_unresponsive: bool,
 }
 
 impl Heard {
@@ -150,30 +157,55 @@ pub struct Account {
 }
 
 impl Account {
-    /// Of an update with this history, which folds to `state`.
-    pub fn of(update: UpdateId, state: &State, history: &[Recorded], heard: &Heard, now: Timestamp) -> Self {
-        Self::with(Progress::of(update, state, history, now), state, history, heard, now)
+    /// Of an update with this history, including its operation and the added events.
+    pub fn in_history(update: UpdateId, history: &History, heard: &Heard, now: Timestamp) -> Self {
+        let state = history.state();
+        Self::build(Progress::in_history(update, state, history, now), state, history, heard, now)
     }
 
-    /// The same where it is known where it is.
-    pub fn with(mut progress: Progress, state: &State, history: &[Recorded], heard: &Heard, now: Timestamp) -> Self {
+    pub(super) fn build(
+        mut progress: Progress,
+        state: &State,
+        history: &History,
+        heard: &Heard,
+        now: Timestamp,
+    ) -> Self {
+        if heard.current_node_unresponsive {
+            report_unresponsive(&mut progress, state, history);
+        }
         progress.worker_silent_seconds = heard.silent;
         progress.waiting = heard.held_back.clone().or(progress.waiting);
         let trouble = Trouble::of(&progress, state, history, heard, now);
         if let Some(trouble) = trouble.as_ref().filter(|_| state.end.is_none()) {
             progress.waiting = Some(trouble.why.clone());
         }
-        Self { progress: Overview::new(progress, state).with_task(history).with_writes(history), trouble }
+        Self { progress: Overview::in_history(progress, state, history), trouble }
+    }
+}
+
+/// A node that may serve during its task does not answer the reader, although the stream does not say so yet.
+fn report_unresponsive(progress: &mut Progress, state: &State, history: &History) {
+    let may_serve = matches!(Condition::of(state, history), Some(Condition::InTask | Condition::AwaitsRestart));
+    let Some(hand) = state.in_hand.as_ref().filter(|_| may_serve) else { return };
+    progress.not_running = vec![hand.node.clone()];
+    progress.nodes.iter_mut().filter(|node| node.name == hand.node).for_each(|node| node.phase = "down".to_owned());
+    if state.parked.is_none() {
+        let (code, when) = if hand.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+        let task = noun(&history.update().spec().operation);
+        progress.waiting = Some(Why::new(code, format!("{} does not answer {when} {task}", hand.node)));
     }
 }
 
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut progress = self.progress.clone();
+        if let Some(failure) = progress.task_failure.take() {
+            write!(f, "{failure}")?;
+        }
         if let Some(trouble) = &self.trouble {
             writeln!(f, "{}", trouble.headline())?;
         }
-        // The first line, and what it waits for, say the same of nodes that are down and of a silent worker.
-        let mut progress = self.progress.clone();
+        // That line, and what it waits for, say the same of nodes that are down and of a silent worker.
         progress.worker_silent_seconds = None;
         if self.trouble.is_some() {
             progress.not_running.clear();
@@ -184,14 +216,15 @@ impl fmt::Display for Account {
 
 impl Trouble {
     /// The trouble of an update with this history, which folds to `state` and stands at `progress`; `None` where nobody is needed.
-    fn of(progress: &Progress, state: &State, history: &[Recorded], heard: &Heard, now: Timestamp) -> Option<Self> {
+    fn of(progress: &Progress, state: &State, history: &History, heard: &Heard, now: Timestamp) -> Option<Self> {
         let (why, lasted) = match of_worker(progress, state, heard).or_else(|| of_store(state, heard)) {
             Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
             None => (of_update(progress, state)?, None),
         };
         let mute = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
-        let node = mute.or_else(|| node(progress, state, &why));
-        let call = last_call(state, history).filter(|_| lasted.is_none());
+        let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
+        let node = mute.or(hooked).or_else(|| node(progress, state, &why));
+        let call = last_call(state, history.recorded()).filter(|_| lasted.is_none());
         let code = call.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
         let of = match &state.awaited {
             // Each approval is asked for anew.
@@ -199,11 +232,11 @@ impl Trouble {
             Some(_) | None => node.as_ref().map(ToString::to_string).unwrap_or_default(),
         };
         let key = format!("{code} {of}").trim_end().to_owned();
-        let next_try = if lasted.is_none() { next_try(state, history, now) } else { None };
+        let next_try = if lasted.is_none() { next_try(state, history.recorded(), now) } else { None };
         // After its end somebody may have brought it back.
         let down = progress.not_running.first().filter(|_| state.end.is_none());
-        let since = down.and_then(|down| down_since(history, down));
-        let (title, lasted) = (title(progress, &heard.mute, &why), lasted.unwrap_or_default());
+        let since = down.and_then(|down| current_node::down_since(history, down));
+        let (title, lasted) = (title(progress, history, &heard.mute, node.as_ref(), &why), lasted.unwrap_or_default());
         Some(Self { title, node, since, next_try, why, key, lasted, at: now })
     }
 
@@ -320,9 +353,9 @@ fn last_call<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
 }
 
 /// What a person was called for, and what holds still while another try is made.
-pub(super) fn called_for(state: &State, history: &[Recorded]) -> Option<Why> {
-    let (parked, is_over) = last_call(state, history).filter(|_| state.parked.is_none())?;
-    (!is_over).then(|| Why::of_parked(parked).since_the_rollback(state))
+pub(super) fn called_for(state: &State, history: &History) -> Option<Why> {
+    let (parked, is_over) = last_call(state, history.recorded()).filter(|_| state.parked.is_none())?;
+    (!is_over).then(|| Why::of_parked(parked).since_the_rollback(state, history))
 }
 
 /// The node that a trouble is about.
@@ -336,10 +369,7 @@ fn node(progress: &Progress, state: &State, why: &Why) -> Option<NodeName> {
 
 /// When a node was taken out of service the last time.
 pub fn down_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
-    let is_taken = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
-    let is_stopped = |event: &Event| matches!(event, Event::InstanceStopRequested(e) if e.node == *node);
-    let last_turn = events(history).rev().take_while(|(_, event)| !is_taken(event));
-    last_turn.filter(|(_, event)| is_stopped(event)).last().map(|(first, _)| first.at)
+    out_since(history, node)
 }
 
 /// When an instance that did not start is started again.
@@ -352,7 +382,8 @@ fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Times
     failures.next()?.0.at.checked_add(next_start_after(hand)?).ok()
 }
 
-fn title(progress: &Progress, mute: &[NodeName], why: &Why) -> String {
+fn title(progress: &Progress, history: &History, mute: &[NodeName], node: Option<&NodeName>, why: &Why) -> String {
+    let node = node.map_or("a node", NodeName::as_str);
     let down = &progress.not_running;
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
     match (why.code.as_str(), mute.is_empty(), down.is_empty()) {
@@ -360,6 +391,13 @@ fn title(progress: &Progress, mute: &[NodeName], why: &Why) -> String {
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", do_not_answer(mute), names(down)),
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update stands still: its worker does not live".to_owned(),
         ("approvalAwaited", _, true) => "the update waits for an approval".to_owned(),
+        (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
+        (TLS_FAILED, _, true) => format!("TLS error with {node}"),
+        (HOOKS_MISSING, _, true) => "the worker lacks a hook that the update needs".to_owned(),
+        (HOOK_FAILED, _, true) => match history.update().parked_gate() {
+            Some(gate) => format!("the {} hook fails", gate_name(gate)),
+            None => "a hook fails".to_owned(),
+        },
         (_, _, true) => "the update waits for a person".to_owned(),
         // It has ended. Perhaps somebody has brought them back since.
         (_, _, false) if progress.waiting.is_none() => format!("{} {was} left DOWN", names(down)),

@@ -2,7 +2,12 @@
 
 use serde::Serialize;
 
-use super::{seconds_between, short_seconds};
+use super::current_node::{Condition, NODE_SILENT, down_since, is_in_task};
+use super::old_streams::{lacks_added_fields, without_rollback_advice};
+use super::operation::noun;
+use super::{is_reversible, seconds_between, short_seconds};
+use crate::aggregate::codes::{HOOK_RUNS, RESTART_AWAITED};
+use crate::aggregate::{History, Operation, RestartKind};
 use crate::domain::ids::UpdateId;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
@@ -41,12 +46,14 @@ impl Why {
     }
 
     /// The same where a rollback was asked for since: it is not recommended again.
-    pub(crate) fn since_the_rollback(mut self, state: &State) -> Self {
+    pub(crate) fn since_the_rollback(mut self, state: &State, history: &History) -> Self {
         if state.rollback_at > state.parked_at {
             self.detail.push_str("; the rollback was asked for");
-            let ways = self.remedy.iter().flat_map(|remedy| remedy.split("; "));
-            let left: Vec<&str> = ways.filter(|way| !way.contains("esdb-rollout rollback ")).collect();
-            self.remedy = Some(left.join("; ")).filter(|left| !left.is_empty());
+            self.remedy = match self.remedy {
+                Some(remedy) if lacks_added_fields(history) => without_rollback_advice(&remedy),
+                // While the update stays parked, the worker records the remedy again if the rollback changes it.
+                remedy => remedy.filter(|_| state.parked.is_some()),
+            };
         }
         self
     }
@@ -95,14 +102,21 @@ fn in_words(number: &Number) -> Option<String> {
 
 /// What the update is waiting for, from the most to the least pressing; `None` once it has ended.
 pub fn why(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
+    why_in(update, state, &History::default(), now)
+}
+
+/// The same, with what `history` says of the operation and the hooks. An empty one says nothing.
+pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     if state.end.is_some() {
         return None;
     }
     let broken = state.broken.as_ref();
     let broken = broken.map(|why| Why::new("historyIllegal", why.as_str()).remedy(HISTORY_ILLEGAL_REMEDY));
     let why = broken
-        .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).since_the_rollback(state)))
+        .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).since_the_rollback(state, history)))
+        .or_else(|| running_hook(state, history, now))
         .or_else(|| held_up(update, state))
+        .or_else(|| in_task(state, history, now))
         .or_else(|| delayed(state, now))
         .or_else(|| not_begun(state, now))
         .or_else(|| in_hand(state, now))
@@ -183,8 +197,53 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
     Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| see(old))))
 }
 
-/// What is said of the node in hand while its task is done. [`Overview`](super::overview::Overview) puts the task's name into it.
-pub(super) const HAS_ITS_TASK: &str = "is having its task";
+/// A hook that has been started and has not ended. A delay with its code says more: that the worker which started it is gone.
+fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
+    let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
+    let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
+    let (key, so_far) = (hook.hook.key(), short_seconds(seconds_between(started, now)));
+    Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({so_far} so far)", hook.command, hook.node)))
+}
+
+/// What the current node does during its task and until it rejoins, unless a recorded delay says more.
+fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
+    let hand = state.in_hand.as_ref().filter(|hand| is_in_task(hand))?;
+    let (node, update, condition) = (&hand.node, history.update(), Condition::of(state, history)?);
+    let operation = &update.spec().operation;
+    let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
+    let so_far = since(hand.marks.get(&hand.step).copied());
+    let task = if operation.stops_the_instance() { "its task".to_owned() } else { noun(operation) };
+    // These delays say no more than the condition, and may be older than it.
+    let is_implied = |code: &str| [NODE_SILENT, RESTART_AWAITED].contains(&code);
+    if state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason)) {
+        return None;
+    }
+    let (code, detail) = match (condition, update.awaited_restart()) {
+        (Condition::AwaitsRestart, Some(restart)) => {
+            let what = if restart.kind == RestartKind::Machine { "machine" } else { "process" };
+            let limit = short_seconds(restart.wait_seconds);
+            let detail =
+                format!("waiting for the {what} of {node} to restart after {task} ({so_far} of up to {limit})");
+            (RESTART_AWAITED, detail)
+        }
+        (Condition::InTask, _) if hand.has_a_task() => {
+            (TASK_RUNS, format!("running {task} on {node} ({so_far} so far)"))
+        }
+        (Condition::InTask, _) => {
+            ("answerAwaited", format!("{task} has ended; checking that {node} answers ({so_far} so far)"))
+        }
+        (Condition::Down, _) if *operation == Operation::Reboot => {
+            let code = if hand.has_a_task() { TASK_RUNS } else { "answerAwaited" };
+            (code, format!("{node} is rebooting ({} so far)", since(down_since(history, node))))
+        }
+        (Condition::Down, _) => {
+            let (code, when) = if hand.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+            (code, format!("{node} does not answer {when} {task} ({} so far)", since(down_since(history, node))))
+        }
+        _ => return None,
+    };
+    Some(Why::new(code, detail))
+}
 
 fn in_hand(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let hand = state.in_hand.as_ref()?;
@@ -205,7 +264,6 @@ fn in_hand(state: &State, now: jiff::Timestamp) -> Option<Why> {
         Step::Starting => ("startAwaited", "is being started"),
         Step::StartFailed => ("startAwaited", "did not start, and is tried again"),
         Step::Started => ("answerAwaited", "is booting: its instance runs, and it does not answer yet"),
-        Step::Rebooting if hand.has_a_task() => (TASK_RUNS, HAS_ITS_TASK),
         Step::Rebooting => ("answerAwaited", "is being rebooted, since it did not answer"),
         Step::Rejoined => ("catchUpAwaited", "is catching up with the leader"),
         Step::CaughtUp => ("catchUpAwaited", "has caught up"),
@@ -259,8 +317,11 @@ fn going_back(state: &State) -> Option<Why> {
     if state.cancelled.is_some() {
         return Some(Why::new("cancelling", "it was cancelled, and ends once every node runs"));
     }
-    let back = || Why::new("rollingBack", "the nodes done so far get their old types back");
-    state.goes_back().then(back)
+    let detail = match is_reversible(state) {
+        true => "the nodes done so far get their old types back",
+        false => "the operation cannot be undone; the update ends once every node runs",
+    };
+    state.goes_back().then(|| Why::new("rollingBack", detail))
 }
 
 #[cfg(test)]

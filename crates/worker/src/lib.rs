@@ -46,7 +46,7 @@ pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unkno
 pub use discovery::{StartPoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
-pub use listening::{hear_without_leader, listen};
+pub use listening::{hear_without_leader, listen, read_without_leader};
 pub use maintenance::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use neighbours::{Neighbours, neighbours};
 pub use preview::{Preview, preview, preview_among};

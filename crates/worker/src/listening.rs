@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::heartbeat::{beat_of, elders_of};
-use crate::codec::{decode, written_at};
+use crate::aggregate::{Entry, History};
+use crate::codec::written_at;
 use crate::domain::ids::{Address, UPDATE_PREFIX, UpdateId};
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{Clock, EventLog, StoredEvent};
-use crate::update::state::{Recorded, State, fold};
+use crate::update::state::{Recorded, State};
 use crate::views::hearing::{Hearing, LastBeat};
 use crate::views::trouble::Heard;
 
@@ -61,14 +62,24 @@ pub async fn hear_without_leader(
     update: UpdateId,
     away: Duration,
 ) -> Option<(Vec<Recorded>, State, Heard)> {
+    let (history, heard) = read_without_leader(log, clock, update, away).await?;
+    Some((history.recorded().to_vec(), history.state().clone(), heard))
+}
+
+/// The same, with the update's operation and the added events.
+pub async fn read_without_leader(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+    away: Duration,
+) -> Option<(History, Heard)> {
     let copies = log.read_everywhere(&update.stream()).await;
     let answering: Vec<Address> = copies.iter().map(|copy| copy.node.clone()).collect();
     let events = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len).filter(|events| !events.is_empty())?;
-    let history: Vec<Recorded> = events.iter().map(|event| decode(event, clock.now())).collect();
-    let state = fold(&history);
-    let away = away.max(without_heartbeat(&state, log, clock).await);
-    let heard = Heard::with_store_away(away).answered_by(&state, &answering);
-    Some((history, state, heard))
+    let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
+    let away = away.max(without_heartbeat(history.state(), log, clock).await);
+    let heard = Heard::with_store_away(away).answered_by(history.state(), &answering);
+    Some((history, heard))
 }
 
 /// How old the last heartbeat is that such a store has taken of the worker that holds the update: it was away before anybody asked.

@@ -130,8 +130,9 @@ const roles = { Leader: 'leads', Follower: 'follows', ReadOnlyReplica: 'read-onl
 const plain = type => sentence(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase()).slice(0, -1);
 
 function goal(update) {
-  if (update.task) return `${/^[aeiou]/i.test(update.task) ? 'an' : 'a'} ${update.task}`;
-  if (update.strategy === 'Ec2InstanceRestart') return 'a restart';
+  const { name, command, arguments: given, throttlePercent } = update.operation ?? {};
+  if (name === 'command') return `the command “${[command, ...Object.entries(given ?? {}).map(pair => pair.join('='))].join(' ')}”`;
+  if (name && name !== 'resize') return `a ${name}${throttlePercent ? ` (throttle ${throttlePercent}%)` : ''}`;
   return update.targetInstanceType ?? 'something that cannot be read';
 }
 
@@ -185,6 +186,15 @@ function verdict(cluster) {
     const rest = isDown || outOfService.length > 0 ? '' : ' Every node runs.';
     return { alarm: true, short: isDown ? `${trouble.node} down` : 'needs you', title: sentence(trouble.title) + rest };
   }
+  const untrusted = nodes.filter(node => node.tlsError);
+  if (untrusted.length > 0) {
+    return {
+      alarm: true,
+      short: 'TLS error',
+      title: `TLS error with ${list(untrusted.map(node => node.name))}.`,
+      lead: `${sentence(untrusted[0].tlsError)} Check that the cluster’s ca_file holds the CA that signed the node’s certificate.`,
+    };
+  }
   if (mute.length > 0) {
     return {
       alarm: true,
@@ -194,8 +204,11 @@ function verdict(cluster) {
     };
   }
   const done = update?.nodes.filter(node => node.result !== 'pending').length;
+  if (update?.waiting?.code === 'restartAwaited' && outOfService.length > 0) {
+    return { short: `${outOfService[0].node} to restart`, title: `Waiting for ${outOfService[0].node} to restart.` };
+  }
   if (outOfService.length > 0) {
-    const isPlanned = steps.includes(update.waiting?.code);
+    const isPlanned = !update.taskFailure && steps.includes(update.waiting?.code);
     const why = update.rollback ? ', to get its old type back' : ', as planned';
     const far = update?.secondsLeft ? ` ${done} of ${update.nodes.length} done${left(update)}.` : '';
     return { short: `${outOfService[0].node} out`, title: `${outOfService[0].node} is out of service${isPlanned ? why : ''}.${far}` };
@@ -254,6 +267,20 @@ function remedies(update, said, offered, you) {
 /** How an update ended, for people. */
 const became = update => update.rollback && update.verdict === 'cancelled' ? 'rolled back' : update.verdict;
 
+/** The failure of a task, with the last lines of its output. */
+const failure = failed => failed ? [el('p', {}, el('strong', {}, sentence(failed.message))), ...failed.output.length > 0 ? [el('pre', { class: 'output' }, failed.output.join('\n'))] : []] : [];
+
+/** What the update continued in spite of, and what a rollback did not undo. */
+function warnings(update) {
+  const changed = update?.notUndone;
+  return [
+    ...update?.warnings?.map(warning => warning.message) ?? [],
+    update?.writesWarning,
+    update?.unmeasuredSeconds && `writes were not measured for ${took(update.unmeasuredSeconds)}`,
+    changed && `nothing was undone, since ${goal(update)} cannot be rolled back: ${changed.length === 0 ? 'no node was' : `${list(changed)} ${changed.length === 1 ? 'stays' : 'stay'}`} changed`,
+  ].filter(Boolean);
+}
+
 /** Who asked for what, and when. */
 function about(update, isPast) {
   if (!update) return [];
@@ -284,7 +311,7 @@ const startUpdate = starter({ ask, post, el, remedy, sentence, took, started: ()
 
 function nodeTile(node, live, down, isInHand) {
   const state = live?.state;
-  const role = !live ? plain(node.roleAtSelection ?? node.plannedRole).toLowerCase() : state === null ? 'no answer' : roles[state] ?? plain(state).toLowerCase();
+  const role = !live ? plain(node.roleAtSelection ?? node.plannedRole).toLowerCase() : live.tlsError ? 'TLS error' : state === null ? 'no answer' : roles[state] ?? plain(state).toLowerCase();
   const alarm = down?.comesBack === false || (state === null && !down);
   const type = node.type && el('span', {}, isInHand ? `${plain(node.phase).toLowerCase()}, ${node.type}` : node.type);
   return el('li', { class: alarm ? 'alarm' : isInHand && 'now' }, el('strong', {}, node.name), el('span', { class: state === 'Leader' && 'leads' }, role), type);
@@ -331,7 +358,7 @@ let asking;
 /** What may be asked of the update and of its cluster, and beside it what that would do now. */
 function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
-  const ofUpdate = offered.map(command => [command, words[command], update.does[command]]);
+  const ofUpdate = offered.map(command => [command, command === 'retry' && update.retrySkips ? `Skip ${update.retrySkips}` : words[command], update.does[command]]);
   const ofCluster = [
     seen.mayPlan && !isUnderWay && ['start', 'Start', 'You say what is wanted, and see the plan before anything begins.'],
     seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `No further node of ${cluster.name} is taken until the time that you name, whatever update asks for it.`],
@@ -339,7 +366,7 @@ function showCommands(cluster, update, offered, seen) {
   ].filter(Boolean);
   show('commands', [cluster.name, update?.update, update?.awaits, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does], place) => {
     // Whoever had it cancelled does not want it again.
-    const isFirst = place === 0 && ['approve', 'retry', 'resume'].includes(command) && update.verdict !== 'cancelled';
+    const isFirst = place === 0 && ['approve', 'retry', 'resume'].includes(command) && update.verdict !== 'cancelled' && !(command === 'retry' && update.retrySkips);
     const button = el('button', { type: 'button', class: isFirst && 'first', 'aria-describedby': `does-${command}` }, `${word}…`);
     button.addEventListener('click', () => {
       if (command === 'start') return startUpdate(cluster.name);
@@ -437,7 +464,7 @@ function showPast(cluster, updates, current) {
     const isDown = update.notRunning.length > 0 && update.verdict !== 'running';
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
-      el('span', { class: isDown && 'alarm' }, isDown ? `${update.standing}, node down` : update.standing),
+      el('span', { class: isDown && 'alarm' }, isDown ? `${update.standing}, node down` : update.warnings ? `${update.standing}, ${plural(update.warnings.length, 'warning')}` : update.standing),
       el('span', { class: 'what' }, goal(update), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
       el('span', { class: 'took soft' }, took(update.seconds))));
   }));
@@ -500,6 +527,8 @@ function render(seen, cluster, update, isPast) {
   $('verdict').className = said.alarm ? 'alarm' : said.asks ? 'asks' : '';
   $('cluster').textContent = cluster.name;
   if ($('title').textContent !== said.title) $('title').textContent = said.title;
+  show('failure', update?.taskFailure ?? null, failure);
+  show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), `${text}.`)));
   show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
   show('remedy', remedies(update, said, offered, seen.you), texts => texts.flatMap(remedy));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));

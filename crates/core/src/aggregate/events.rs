@@ -149,6 +149,13 @@ stored! {
         gate: GateName,
     }
 
+    /// Added to `StepDelayed`, and to `UpdateParked` at no gate, while nodes do not answer.
+    #[non_exhaustive]
+    struct UnresponsiveNodes {
+        /// The nodes that did not answer the worker.
+        unresponsive: Vec<NodeName>,
+    }
+
     /// Added to `WritesProbed`: when the worker's own probe was writing.
     #[derive(Copy)]
     #[non_exhaustive]
@@ -370,6 +377,8 @@ extensions! {
         TaskStarted(CommandTerms): "TaskStarted" if "timeoutSeconds",
         TaskEnded(TaskResult): "TaskEnded" if "outcome",
         Parked(ParkedFields): "UpdateParked" if "gate",
+        DelayedWithout(UnresponsiveNodes): "StepDelayed" if "unresponsive",
+        ParkedWithout(UnresponsiveNodes): "UpdateParked" if "unresponsive",
         Probed(ProbeInterval): "WritesProbed" if "measuredFrom",
     }
     types {
@@ -435,6 +444,16 @@ pub struct Entry {
     pub extension: Option<Extension>,
     /// What it asks for, if it is the request at revision 0.
     pub spec: Option<Spec>,
+}
+
+impl Extension {
+    /// The nodes that did not answer when a delay or park was recorded.
+    pub fn unresponsive(&self) -> &[NodeName] {
+        match self {
+            Self::DelayedWithout(nodes) | Self::ParkedWithout(nodes) => &nodes.unresponsive,
+            _ => &[],
+        }
+    }
 }
 
 impl DeclaredRestart {

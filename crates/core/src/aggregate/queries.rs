@@ -2,7 +2,7 @@
 
 use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN};
 use super::fold::Folded;
-use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, Outcome, Update};
+use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, Outcome, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
@@ -67,6 +67,18 @@ impl Update {
     /// How the last run of a node's task ended. A run that did not start does not replace an earlier one.
     pub fn last_run(&self, node: &NodeName) -> Option<&LastRun> {
         self.task.last_runs.get(node)
+    }
+
+    /// The `before_node` or `after_node` hook that has been started and has not ended, and when it was started.
+    pub fn running_hook(&self) -> Option<(&HookStarted, jiff::Timestamp)> {
+        let cycle = self.hooks.cycle.as_ref()?;
+        cycle.after.open.as_ref().or(cycle.before.open.as_ref()).map(|(announced, started)| (started, announced.at))
+    }
+
+    /// The node whose hook the update is parked for.
+    pub fn hook_node(&self) -> Option<&NodeName> {
+        let is_hook = matches!(self.parked_gate(), Some(GateName::BeforeNode | GateName::AfterNode));
+        self.hooks.cycle.as_ref().filter(|_| is_hook).map(|cycle| &cycle.node)
     }
 
     /// Whether `before_node` may have run for this node.

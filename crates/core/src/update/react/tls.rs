@@ -6,8 +6,7 @@ use super::super::state::TLS_FAILED;
 use super::{Hand, Next, Situation};
 use crate::domain::ids::NodeName;
 
-const REMEDY: &str =
-    "add the CA that signed its certificate to the cluster's ca_file, or give the node a certificate of a CA in that file";
+const REMEDY: &str = "add the CA that signed its certificate to the cluster's ca_file, or give the node a certificate of a CA in that file";
 
 impl Situation<'_> {
     fn tls_error(&self, node: &NodeName) -> Option<&str> {

@@ -1,0 +1,107 @@
+//! The condition of the current node, whatever the operation.
+
+use jiff::Timestamp;
+
+use super::events;
+use crate::aggregate::codes::INSTANCE_STOPPED;
+use crate::aggregate::{Extension, History, Operation};
+use crate::domain::ids::NodeName;
+use crate::update::event::Event;
+use crate::update::state::{Body, InHand, NODE_NOT_REACHED, Recorded, State, Step, TLS_FAILED};
+
+/// Code of a wait or park for a node that does not answer.
+pub(crate) const NODE_SILENT: &str = "nodeSilent";
+
+/// What the stream says about the process of the current node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Condition {
+    /// It has not been taken out of service yet, or its process is back.
+    Up,
+    /// Its task is running or has just ended, and nothing says that it is down.
+    InTask,
+    /// Its command has ended, and nothing says that the declared restart has begun.
+    AwaitsRestart,
+    /// It runs, but the worker cannot connect to it.
+    Unreachable,
+    /// Its process does not answer.
+    Down,
+}
+
+impl Condition {
+    /// The condition of the current node of `state`, if there is one.
+    pub fn of(state: &State, history: &History) -> Option<Self> {
+        let (hand, update) = (state.in_hand.as_ref()?, history.update());
+        let tls_failed = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&hand.node));
+        let tls_failed = tls_failed.is_some_and(|delay| delay.reason == TLS_FAILED);
+        let is_rebooted = update.spec().operation == Operation::Reboot;
+        Some(if !hand.step.out_of_service() {
+            Self::Up
+        } else if tls_failed || state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED) {
+            Self::Unreachable
+        } else if hand.step >= Step::Rejoined {
+            if recorded_down(state, history).is_some() { Self::Down } else { Self::Up }
+        } else if !is_in_task(hand) || is_rebooted || recorded_down(state, history).is_some() {
+            Self::Down
+        } else if update.awaited_restart().is_some() {
+            Self::AwaitsRestart
+        } else if hand.has_a_task() || hand.ran_on() {
+            Self::InTask
+        } else {
+            Self::Down
+        })
+    }
+}
+
+/// Whether a task has taken the place of the node's stop, and its process has not been seen since.
+pub(crate) fn is_in_task(hand: &InHand) -> bool {
+    let was_stopped = hand.marks.range(Step::Stopping..Step::Started).next().is_some();
+    hand.has_a_task() || hand.step == Step::Started && !was_stopped
+}
+
+/// Whether a wait or park with this code says that the current node is down.
+fn says_down(code: &str) -> bool {
+    [NODE_SILENT, INSTANCE_STOPPED].contains(&code)
+}
+
+/// When the worker recorded that the current node is down, unless it has recorded an answer of the node since.
+pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestamp> {
+    let delayed = state.delayed.as_ref().is_some_and(|delay| says_down(&delay.reason));
+    if !delayed && !state.parked.as_ref().is_some_and(|parked| says_down(&parked.code)) {
+        return None;
+    }
+    let mut since = None;
+    for recorded in history.recorded().iter().rev() {
+        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
+        match (event, history.extension(recorded.revision)) {
+            (Some(Event::StepDelayed(delay)), _) if says_down(&delay.reason) => since = Some(recorded.at),
+            (Some(Event::UpdateParked(parked)), _) if says_down(&parked.code) => since = Some(recorded.at),
+            (Some(Event::StepDelayed(_)), _) if since.is_some() => break,
+            (Some(event), _) if event.node_in_turn().is_some() => break,
+            (_, Some(Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::ScavengeStarted(_))) => {
+                break;
+            }
+            _ => {}
+        }
+    }
+    // A state without its events, as a projection gives it.
+    since.or(state.last_at.filter(|_| history.recorded().is_empty()))
+}
+
+/// When a node's last turn took it out of service: by its first stop, else by the last start of its task.
+pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
+    let is_selected = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
+    let turn = || events(history).rev().take_while(|(_, event)| !is_selected(event));
+    let stop = turn().filter(|(_, event)| matches!(event, Event::InstanceStopRequested(e) if e.node == *node)).last();
+    let task = || turn().find(|(_, event)| matches!(event, Event::TaskStarted(e) if e.node == *node));
+    stop.or_else(task).map(|(recorded, _)| recorded.at)
+}
+
+/// Since when a node has been down by this update. A node that served during its task counts from when the worker found it down.
+pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
+    let state = history.state();
+    let may_have_served = state.in_hand.as_ref().is_some_and(|hand| hand.node == *node && is_in_task(hand))
+        && history.update().spec().operation != Operation::Reboot;
+    let found_down = recorded_down(state, history).filter(|_| may_have_served);
+    found_down.or_else(|| out_since(history.recorded(), node))
+}

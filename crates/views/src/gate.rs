@@ -1,0 +1,52 @@
+//! How a gate is named, and what overriding it means.
+
+use crate::aggregate::GateName;
+use crate::domain::ids::NodeName;
+
+/// Its name in a sentence.
+pub fn gate_name(gate: GateName) -> &'static str {
+    match gate {
+        GateName::Freeze => "freeze",
+        GateName::Checks => "checks",
+        GateName::HooksMissing => "missing hooks",
+        GateName::WriteGap => "write gap",
+        GateName::WhileOut => "while_out",
+        GateName::Capacity => "capacity",
+        GateName::BeforeNode => "before_node",
+        GateName::AfterNode => "after_node",
+        GateName::Restart => "restart",
+        _ => "unnamed",
+    }
+}
+
+/// What `retry` does to an update that is parked at a gate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Override {
+    /// What it skips: `before_node`.
+    pub skips: &'static str,
+    /// What follows from that, as a sentence.
+    pub effect: String,
+}
+
+impl Override {
+    /// `None`: the gate cannot be overridden, so `retry` only checks it again. `node` is the node that the gate is about.
+    pub fn of(gate: GateName, node: Option<&NodeName>) -> Option<Self> {
+        let node = node.map_or("the next node", NodeName::as_str);
+        let (skips, effect) = match gate {
+            GateName::BeforeNode => ("before_node", format!("{node} is changed although the hook has not prepared it")),
+            GateName::AfterNode => ("after_node", format!("the update continues, and {node} may stay drained")),
+            GateName::WhileOut => ("while_out", format!("{node} is changed although the health check fails")),
+            GateName::WriteGap => {
+                ("the write gap limit", format!("{node} is changed although writes may wait as long again"))
+            }
+            GateName::HooksMissing => ("the missing hooks", format!("{node} is changed without them")),
+            GateName::Restart => (
+                "the wait for the restart",
+                format!("the update continues, and {node} may restart while another node is down"),
+            ),
+            _ => return None,
+        };
+        Some(Self { skips, effect: format!("Skips {skips}, once: {effect}.") })
+    }
+}

@@ -1,0 +1,27 @@
+//! Streams of older workers lack some fields. For those alone, the same facts are read from the text of their events.
+
+use super::events;
+use crate::aggregate::{Extension, History};
+use crate::domain::ids::NodeName;
+use crate::update::event::Event;
+use crate::update::state::State;
+
+/// Whether the update was accepted by a worker that recorded none of the added fields.
+pub fn lacks_added_fields(history: &History) -> bool {
+    let accepted = events(history.recorded()).find(|(_, event)| matches!(event, Event::UpdateAccepted(_)));
+    !matches!(accepted.and_then(|(recorded, _)| history.extension(recorded.revision)), Some(Extension::Accepted(_)))
+}
+
+/// The nodes that the text of the current park or delay calls unresponsive.
+pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
+    let parked = state.parked.as_ref().map(|parked| parked.found.as_str());
+    let text = format!(" {}", parked.or(state.delayed.as_ref().map(|delay| delay.detail.as_str())).unwrap_or_default());
+    let members = state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
+    members.filter(|node| text.contains(&format!(" {node} does not answer"))).cloned().collect()
+}
+
+/// A remedy without its advice to roll back. Older workers did not record a new remedy after a rollback was requested.
+pub(crate) fn without_rollback_advice(remedy: &str) -> Option<String> {
+    let left: Vec<&str> = remedy.split("; ").filter(|way| !way.contains("esdb-rollout rollback ")).collect();
+    Some(left.join("; ")).filter(|left| !left.is_empty())
+}

@@ -1,0 +1,126 @@
+//! The lines of the event types and fields that were added after `Event` was released.
+
+use super::{join, told, tried};
+use crate::aggregate::{
+    CapacityReserved, DeclaredRestart, Extension, Hook, HookEnded, Operation, Outcome, RestartKind, StopReason,
+    TaskResult,
+};
+use crate::gate::gate_name;
+use crate::operation::{options, with_arguments};
+use crate::short_seconds;
+use crate::update::event::{Event, TaskEnded};
+use crate::update::state::OUTCOME_UNKNOWN;
+
+/// What an event of an added type says.
+pub(super) fn essence(extension: &Extension) -> String {
+    match extension {
+        Extension::HookStarted(e) => tried(e.attempt, hook(e.hook, &e.command)),
+        Extension::HookEnded(e) => hook_ended(e),
+        Extension::HookSkipped(e) => format!("WARNING: {} was skipped: {}", e.hook.key(), e.reason),
+        Extension::HealthChanged(e) => {
+            let answer = if e.healthy { "healthy" } else { "UNHEALTHY" };
+            format!("{}: {answer}{}", hook(Hook::WhileOut, &e.command), because(&e.reason))
+        }
+        Extension::RestartAwaited(_) => "still serving; waiting for the machine to restart".to_owned(),
+        Extension::RestartSeen(_) => "restarted: a new process answers".to_owned(),
+        Extension::RestartNotSeen(e) => {
+            format!("WARNING: no restart within {} after {}; continuing", short_seconds(e.waited_seconds), e.task)
+        }
+        Extension::ScavengeStarted(e) => {
+            format!("scavenge {}{}", e.scavenge_id, if e.adopted { ", found running" } else { "" })
+        }
+        Extension::TaskStopRequested(e) => {
+            let reason = match e.reason {
+                StopReason::TimeLimit => "the node's time limit has passed",
+                _ => "the update is paused, ending, or outside its window",
+            };
+            tried(e.attempt, format!("stop scavenge {}: {reason}", e.scavenge_id))
+        }
+        Extension::CapacityReserved(e) => capacity(e),
+        // Fields of a released type: see `extended`.
+        _ => String::new(),
+    }
+}
+
+/// What an event of a released type says with its added fields. `released` is what it says without them.
+pub(super) fn extended(event: &Event, extension: &Extension, released: String) -> String {
+    match (event, extension) {
+        (_, Extension::Accepted(e)) => {
+            let operation = &e.spec.operation;
+            let named = (!matches!(operation, Operation::Resize)).then(|| with_arguments(operation));
+            join(named.into_iter().chain(options(&e.spec)).chain([released]))
+        }
+        (_, Extension::Planned(e)) => {
+            let all = [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode];
+            let hooks = join(all.into_iter().filter_map(|one| Some(hook(one, e.hooks.get(one)?))));
+            if hooks.is_empty() { released } else { format!("{released}; hooks: {hooks}") }
+        }
+        (_, Extension::TaskStarted(terms)) => {
+            let restart = told(&terms.restart, |restart| format!("restarts the {}", restarted(restart)));
+            join([released, format!("timeout {}", short_seconds(terms.timeout_seconds)), restart])
+        }
+        (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
+        (_, Extension::Parked(e)) => format!("at the {} gate: {released}", gate_name(e.gate)),
+        (_, Extension::Probed(interval)) => {
+            let seconds = interval.measured_until.duration_since(interval.measured_from).as_secs_f64();
+            format!("{released} (measured for {})", short_seconds(seconds))
+        }
+        _ => released,
+    }
+}
+
+fn hook(hook: Hook, command: &str) -> String {
+    format!("{} `{command}`", hook.key())
+}
+
+fn because(reason: &Option<String>) -> String {
+    told(reason, |reason| format!(": {reason}"))
+}
+
+fn restarted(restart: &DeclaredRestart) -> &'static str {
+    if restart.kind == RestartKind::Machine { "machine" } else { "process" }
+}
+
+fn outcome(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Succeeded => "succeeded",
+        Outcome::Failed => "FAILED",
+        Outcome::Suspended => "suspended",
+        Outcome::NotStarted => "not started",
+        _ => "OUTCOME UNKNOWN",
+    }
+}
+
+fn hook_ended(e: &HookEnded) -> String {
+    let last_line = e.output.last().filter(|_| e.outcome != Outcome::Succeeded).cloned().unwrap_or_default();
+    join([format!("{} {}{}", hook(e.hook, &e.command), outcome(e.outcome), because(&e.reason)), last_line])
+}
+
+fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
+    let detail = match (result.outcome, e.code.as_deref()) {
+        (Outcome::Failed | Outcome::Unknown, Some(code)) if code != OUTCOME_UNKNOWN => format!(": {code}"),
+        _ => String::new(),
+    };
+    let last = match result.bytes_freed.filter(|_| result.outcome == Outcome::Succeeded) {
+        Some(bytes) => format!("reclaimed {}", size(bytes.max(0) as f64)),
+        None => told(&e.observed.last(), |line| line.what.clone()),
+    };
+    let restart = told(&result.restart_pending, |restart| {
+        format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restarted(restart))
+    });
+    join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
+}
+
+fn size(bytes: f64) -> String {
+    if bytes < 1e9 { format!("{:.1} MB", bytes / 1e6) } else { format!("{:.1} GB", bytes / 1e9) }
+}
+
+fn capacity(e: &CapacityReserved) -> String {
+    let result = match e.outcome {
+        Outcome::Succeeded => "reserved",
+        Outcome::Unknown => "perhaps reserved",
+        _ => "NOT RESERVED",
+    };
+    let id = told(&e.reservation_id, |id| format!(" as {id}"));
+    format!("{} {result}{id}{}", e.instance_type, because(&e.reason))
+}
