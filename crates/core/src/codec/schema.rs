@@ -1,5 +1,7 @@
 //! The stored events as JSON Schema and as the tables of `docs/events.md`: both are made from the types, and this holds them to it.
 
+mod added;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
@@ -7,7 +9,9 @@ use std::path::Path;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
+use crate::aggregate::{Extension, Spec};
 use crate::update::event::{AdmissionEvent, Event, Kind};
+use crate::update::strategy::Strategy;
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
 const SCHEMA: &str = "docs/events.schema.json";
@@ -23,7 +27,7 @@ fn definitions() -> Definitions {
     let events = generator.subschema_for::<Event>();
     let admissions = generator.subschema_for::<AdmissionEvent>();
     assert!(events.get("$ref").is_some() && admissions.get("$ref").is_some(), "both are definitions");
-    generator.take_definitions(true).into_iter().collect()
+    added::extended(generator)
 }
 
 fn schema(definitions: &Definitions) -> String {
@@ -71,6 +75,7 @@ fn type_in_words(definitions: &Definitions, schema: &Value) -> String {
         let words: Vec<String> = words(definition).iter().map(|(word, _)| format!("`{word}`")).collect();
         return match fields(definition) {
             Some(_) => "object".into(),
+            None if name == "Strategy" => "text, [see above](#operations-and-options)".into(),
             None if words.is_empty() => type_in_words(definitions, definition),
             None => words.join(", "),
         };
@@ -133,7 +138,9 @@ fn tables(definitions: &Definitions) -> String {
         }
     };
     let events = stored_types(definitions, "Event");
-    let of_kind = |kind| events.iter().filter(|(n, ..)| Event::kind_of(n) == Some(kind)).copied().collect::<Vec<_>>();
+    let of_kind = |kind| {
+        events.iter().filter(|(n, ..)| Event::kind_of(n).unwrap_or(Kind::Fact) == kind).copied().collect::<Vec<_>>()
+    };
     section("Commands", &of_kind(Kind::Command));
     section("Facts", &of_kind(Kind::Fact));
     section("Facts of `updatedCluster-{cluster}`", &stored_types(definitions, "AdmissionEvent"));
@@ -167,7 +174,7 @@ fn the_schema_and_the_page_are_what_the_types_give() {
 fn every_type_has_its_schema() {
     let definitions = definitions();
     let types: Vec<&str> = stored_types(&definitions, "Event").iter().map(|(name, ..)| *name).collect();
-    assert_eq!(types, Event::TYPES);
+    assert_eq!(types, [Event::TYPES, Extension::TYPES].concat());
 }
 
 /// What a schema says against a value: types, words, what must be there.
@@ -201,11 +208,11 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
         found.extend(items.iter().flat_map(|item| objections(definitions, &schema["items"], item, at)));
     }
     if let Value::Object(map) = value {
-        let known = fields(schema).expect("an object has fields");
+        let others = Some(&schema["additionalProperties"]).filter(|others| others.is_object());
         found
             .extend(required(schema).iter().filter(|f| !map.contains_key(**f)).map(|f| format!("{at}.{f} is missing")));
         for (name, within) in map {
-            match known.get(name) {
+            match schema["properties"].get(name).or(others) {
                 Some(schema) => found.extend(objections(definitions, schema, within, &format!("{at}.{name}"))),
                 None => found.push(format!("{at}.{name} is of no schema")),
             }
@@ -214,30 +221,104 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
     found
 }
 
+fn assert_valid(definitions: &Definitions, type_name: &str, data: &Value, source: &str) {
+    let events = stored_types(definitions, "Event").into_iter().chain(stored_types(definitions, "AdmissionEvent"));
+    let (.., definition) = events.into_iter().find(|(name, ..)| *name == type_name).expect(type_name);
+    let found = objections(definitions, &definitions[definition], data, type_name);
+    assert!(found.is_empty(), "{source}: {found:#?}");
+}
+
+/// Name and text of each file in a folder of the repository that ends like this.
+fn files(folder: &str, extension: &str) -> Vec<(String, String)> {
+    let paths = std::fs::read_dir(root().join(folder)).expect(folder).map(|entry| entry.expect(folder).path());
+    let read = |path: std::path::PathBuf| {
+        let name = path.file_name()?.to_str()?.strip_suffix(extension)?.to_owned();
+        Some((name, std::fs::read_to_string(&path).expect("text")))
+    };
+    paths.filter_map(read).collect()
+}
+
 #[test]
 fn the_frozen_events_are_as_their_schemas_say() {
     let definitions = definitions();
+    let (released, added) = (files("tests/events", ".json"), files("tests/events/added", ".json"));
     let events = stored_types(&definitions, "Event").into_iter().chain(stored_types(&definitions, "AdmissionEvent"));
     for (name, _, data) in events {
-        let file = |name: &str| std::fs::read_to_string(root().join(format!("tests/events/{name}.json"))).ok();
-        let text = file(name).expect("a full file");
-        let full: Value = serde_json::from_str(&text).expect("JSON");
-        let minimal: Value =
-            file(&format!("{name}.minimal")).map_or(full.clone(), |t| serde_json::from_str(&t).expect("JSON"));
+        let of_type = released.iter().chain(&added).filter(|(file, _)| file.split('.').next() == Some(name));
+        let examples: Vec<Value> = of_type.map(|(_, text)| serde_json::from_str(text).expect("JSON")).collect();
+        examples.iter().for_each(|example| assert_valid(&definitions, name, example, "tests/events"));
+        // Every field has an example; and what the schema asks for cannot be left out.
         let schema = &definitions[data];
-        for value in [&full, &minimal] {
-            let found = objections(&definitions, schema, value, name);
-            assert!(found.is_empty(), "{found:#?}");
-        }
-        // The full file has every field; and what the schema asks for cannot be left out.
-        let fields: Vec<&String> = fields(schema).into_iter().flat_map(Map::keys).collect();
-        for field in fields {
-            let mut without = full.as_object().expect("an object").clone();
-            assert!(without.remove(field).is_some(), "{name}.json has no {field}");
+        for field in fields(schema).into_iter().flat_map(Map::keys) {
+            let example = examples.iter().find(|example| example.get(field).is_some());
+            let mut without = example.unwrap_or_else(|| panic!("no example of {name} has {field}")).clone();
+            without.as_object_mut().expect("an object").remove(field);
             let must = required(schema).contains(field.as_str());
-            let reads = serde_json::from_value::<Event>(json!({ "type": name, "data": without }));
-            let known = Event::TYPES.contains(&name);
-            assert!(!known || reads.is_err() == must, "{name}.{field}: {reads:?}, and the schema says {must}");
+            let reads = if Extension::TYPES.contains(&name) {
+                Extension::read(name, &without).map(drop)
+            } else if Event::TYPES.contains(&name) {
+                // The released type reads no other operation.
+                without.get_mut("request").map(Spec::take).transpose().expect("a request");
+                if name == "UpdateRequested" {
+                    without["strategy"] = json!(Strategy::default());
+                }
+                Event::read(name, without).map(drop)
+            } else {
+                continue;
+            };
+            assert!(reads.is_err() == must, "{name}.{field}: {reads:?}, and the schema says {must}");
         }
     }
+}
+
+#[test]
+fn what_workers_wrote_is_valid() {
+    let definitions = definitions();
+    let streams = [files("tests/projections", ".jsonl"), files("tests/streams/725c8da", ".jsonl")].concat();
+    assert!(streams.len() > 20, "{} streams", streams.len());
+    for (name, text) in streams {
+        for line in text.lines() {
+            let event: Value = serde_json::from_str(line).expect("JSON");
+            assert_valid(&definitions, event["type"].as_str().expect("a type"), &event["data"], &name);
+        }
+    }
+}
+
+#[test]
+fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
+    let definitions = definitions();
+    for spec in added::specs() {
+        let mut request = json!({ "cluster": "prod" });
+        spec.put(&mut request);
+        assert_valid(&definitions, "UpdateRequested", &request, "a spec");
+        assert_valid(
+            &definitions,
+            "UpdateAccepted",
+            &json!({ "clusterId": "", "request": request, "spec": spec }),
+            "a spec",
+        );
+    }
+    for wrong in [
+        json!({ "cluster": "prod", "strategy": "ScavengeWithCapacity" }),
+        json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade", "arguments": { "version": 24 } } }),
+    ] {
+        assert!(!objections(&definitions, &definitions["UpdateRequested"], &wrong, "").is_empty(), "{wrong}");
+    }
+}
+
+#[test]
+fn the_requests_in_the_manual_are_valid_and_show_every_operation() {
+    let definitions = definitions();
+    let mut operations = BTreeSet::new();
+    for (page, text) in files("docs", ".md") {
+        let objects = text.match_indices('{').map(|(at, _)| &text[at..]);
+        for source in objects.filter(|source| source[1..].trim_start().starts_with("\"cluster\"")) {
+            let request = serde_json::Deserializer::from_str(source).into_iter::<Value>().next();
+            let mut request =
+                request.and_then(Result::ok).unwrap_or_else(|| panic!("{page} has a request that is no JSON"));
+            assert_valid(&definitions, "UpdateRequested", &request, &page);
+            operations.insert(Spec::take(&mut request).expect(&page).operation.name());
+        }
+    }
+    assert_eq!(operations, added::specs().iter().map(|spec| spec.operation.name()).collect());
 }

@@ -1,11 +1,15 @@
 //! The stored JSON of every type, frozen (`tests/events/*.json`). These files are the storage contract: they are changed by hand, by adding,
 //! never by renaming. `Type.json` has every field; `Type.minimal.json` has none that may be absent.
+//! `added/` has the types and fields that the released `Event` cannot hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use esdb_rollout_core::aggregate::{
+    Entry, Extension, GateName, Hook, NewEntry, OnRestartTimeout, Outcome, RestartKind, StopReason,
+};
 use esdb_rollout_core::codec::{
     Admissions, CHECKPOINT, CheckpointMoved, HEARTBEAT, WorkerHeartbeat, Writer, decode, decode_admission,
     encode_admission, encode_command, encode_facts, encode_record, event_data,
@@ -40,9 +44,12 @@ fn folder() -> PathBuf {
 
 /// All files: name without `.json`, and text.
 fn files() -> BTreeMap<String, String> {
+    files_in(&folder())
+}
+
+fn files_in(folder: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    for entry in fs::read_dir(folder()).unwrap() {
-        let path = entry.unwrap().path();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
         let name = path.file_name().unwrap().to_str().unwrap().strip_suffix(".json").expect("a .json file").to_owned();
         found.insert(name, fs::read_to_string(path).unwrap());
     }
@@ -50,7 +57,7 @@ fn files() -> BTreeMap<String, String> {
 }
 
 fn type_of(file: &str) -> &str {
-    file.strip_suffix(".minimal").unwrap_or(file)
+    file.split_once('.').map_or(file, |(type_name, _)| type_name)
 }
 
 fn is_of_an_update(file: &str) -> bool {
@@ -158,6 +165,29 @@ fn files_decode_and_encode_back_to_the_byte() {
         let new = encoded(&event);
         assert_eq!(new.event_type, type_of(&file));
         assert_eq!(canonical(&new.data), text, "{file}");
+    }
+}
+
+#[test]
+fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
+    let files = files_in(&folder().join("added"));
+    assert!(Extension::TYPES.iter().all(|type_name| files.contains_key(*type_name)), "{:?}", files.keys());
+    for (file, text) in files {
+        let event = StoredEvent {
+            revision: Revision(0),
+            ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), ours())
+        };
+        let Entry { recorded, extension, spec, .. } = Entry::decode(&event, Moment::default());
+        let fact = match recorded.body {
+            Body::Event(event) => NewEntry::Released(event, extension),
+            Body::Newer { .. } => NewEntry::Added(extension.expect(&file)),
+            Body::Unreadable { problem, .. } => panic!("{file}: {problem}"),
+        };
+        let mut data = fact.data().unwrap();
+        if let Some(spec) = spec {
+            spec.put(&mut data);
+        }
+        assert_eq!((fact.type_name(), canonical(&data)), (type_of(&file), text));
     }
 }
 
@@ -380,6 +410,28 @@ fn words_are_frozen() {
         ("handedOver", AssignedBecause::HandedOver),
     ]);
     check(&[("Leader", Role::Leader), ("Follower", Role::Follower), ("ReadOnlyReplica", Role::ReadOnlyReplica)]);
+    check(&[
+        ("succeeded", Outcome::Succeeded),
+        ("failed", Outcome::Failed),
+        ("suspended", Outcome::Suspended),
+        ("notStarted", Outcome::NotStarted),
+        ("unknown", Outcome::Unknown),
+    ]);
+    check(&[("beforeNode", Hook::BeforeNode), ("afterNode", Hook::AfterNode), ("whileOut", Hook::WhileOut)]);
+    check(&[
+        ("freeze", GateName::Freeze),
+        ("checks", GateName::Checks),
+        ("hooksMissing", GateName::HooksMissing),
+        ("writeGap", GateName::WriteGap),
+        ("whileOut", GateName::WhileOut),
+        ("capacity", GateName::Capacity),
+        ("beforeNode", GateName::BeforeNode),
+        ("afterNode", GateName::AfterNode),
+        ("restart", GateName::Restart),
+    ]);
+    check(&[("process", RestartKind::Process), ("machine", RestartKind::Machine)]);
+    check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);
+    check(&[("suspended", StopReason::Suspended), ("timeLimit", StopReason::TimeLimit)]);
     check(&[("call", RestoredBy::Call), ("restart", RestoredBy::Restart)]);
     check(&[
         ("pending", NodeResult::Pending),

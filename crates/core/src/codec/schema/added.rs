@@ -1,0 +1,106 @@
+//! Extends the schemas of the released types with what they cannot hold: the other operations, the options, and [`Extension`].
+
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Value, json};
+
+use super::Definitions;
+use crate::aggregate::*;
+use crate::domain::ids::UpdateId;
+use crate::domain::scavenge::Scavenge;
+use crate::update::task::Run;
+
+/// The fields that `Spec::take` removes from a request.
+#[derive(JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[expect(dead_code, reason = "only its schema is used")]
+struct RequestFields {
+    /// The command to run on each node. Required by the strategy `Command`.
+    run: Option<Run>,
+    /// Options of the strategy `Scavenge`.
+    scavenge: Option<Scavenge>,
+    /// Measure write availability, with any strategy.
+    probe: Option<ProbeSpec>,
+    /// The ended update that this one undoes. A freeze does not block it.
+    rollback_of: Option<UpdateId>,
+}
+
+/// Adds `T` to the generator's definitions, and returns its name there.
+fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> String {
+    generator.subschema_for::<T>();
+    T::schema_name().into_owned()
+}
+
+/// The generator's definitions, with everything that was added.
+pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
+    let g = &mut generator;
+    let fields = [
+        ("UpdateRequested", define::<RequestFields>(g)),
+        ("UpdateAccepted", define::<AcceptedFields>(g)),
+        ("UpdatePlanned", define::<PlannedFields>(g)),
+        ("TaskStarted", define::<CommandTerms>(g)),
+        ("TaskEnded", define::<TaskResult>(g)),
+        ("UpdateParked", define::<ParkedFields>(g)),
+        ("WritesProbed", define::<ProbeInterval>(g)),
+    ];
+    let types = [
+        define::<HookStarted>(g),
+        define::<HookEnded>(g),
+        define::<HookSkipped>(g),
+        define::<HealthChanged>(g),
+        define::<RestartAwaited>(g),
+        define::<RestartSeen>(g),
+        define::<RestartNotSeen>(g),
+        define::<ScavengeStarted>(g),
+        define::<TaskStopRequested>(g),
+        define::<CapacityReserved>(g),
+    ];
+    let mut all = Value::Object(generator.take_definitions(true));
+    for (event, added) in fields {
+        // Older workers do not write them, so none is required.
+        let added = all.as_object_mut().and_then(|all| all.remove(&added)).expect("a definition");
+        for (name, schema) in super::fields(&added).expect("fields") {
+            all[event]["properties"][name] = schema.clone();
+        }
+    }
+    all["Event"]["oneOf"].as_array_mut().expect("variants").extend(types.map(|name| {
+        let properties =
+            json!({ "type": { "const": name, "type": "string" }, "data": { "$ref": format!("#/$defs/{name}") } });
+        json!({ "type": "object", "properties": properties, "required": ["type", "data"] })
+    }));
+    let strategies = strategies(&all["Operation"]);
+    all["Strategy"]["oneOf"] = strategies;
+    serde_json::from_value(all).expect("an object")
+}
+
+/// Every operation, with every combination of the options that it allows.
+pub(super) fn specs() -> Vec<Spec> {
+    let tasks = [Operation::Reboot, Operation::Run(Run::of("upgrade")), Operation::Scavenge(Scavenge::default())];
+    let mut specs = Vec::new();
+    for operation in [Operation::Resize, Operation::Restart].into_iter().chain(tasks) {
+        for hold_capacity in [false, true].into_iter().filter(|hold| !hold || operation.stops_the_instance()) {
+            for probe in [None, Some(ProbeSpec { max_write_gap_seconds: Some(5.0) })] {
+                specs.push(Spec { hold_capacity, probe, ..Spec::new(operation.clone()) });
+            }
+        }
+    }
+    specs
+}
+
+/// The `strategy` of each spec, described as its operation is.
+fn strategies(operation: &Value) -> Value {
+    let operations = operation["oneOf"].as_array().expect("variants");
+    let specs = specs();
+    let strategies = operations.iter().flat_map(|operation| {
+        let name = &operation["properties"]["name"]["const"];
+        assert!(specs.iter().any(|spec| name == spec.operation.name()), "`specs` lacks the operation {name}");
+        specs.iter().filter(move |spec| name == spec.operation.name()).map(move |spec| {
+            let mut request = json!({});
+            spec.put(&mut request);
+            let capacity = if spec.hold_capacity { " Reserve capacity before each stop." } else { "" };
+            let probe = if spec.probe.is_some() { " Measure write availability." } else { "" };
+            let description = format!("{}{capacity}{probe}", super::sentence(operation));
+            json!({ "const": request["strategy"], "description": description, "type": "string" })
+        })
+    });
+    strategies.collect()
+}
