@@ -8,6 +8,7 @@ use std::mem::discriminant;
 use std::path::Path;
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::{Entry, Update};
 use esdb_rollout_core::codec::{decode, written_at};
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
@@ -26,18 +27,26 @@ use replay::{Scripts, recorded_world, replay};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-const STREAMS: [&str; 10] = [
-    "resize",
-    "restart",
-    "reboot",
-    "command",
-    "command-taken-over",
-    "command-failed",
-    "scavenge-paused",
-    "resize-with-capacity-and-probe",
-    "reboot-with-probe",
-    "restart-with-hooks",
-];
+/// Each recorded stream, with its spec.
+fn streams() -> [(&'static str, Value); 10] {
+    let plain = |name: &str| json!({ "operation": { "name": name } });
+    let command = |name: &str| json!({ "operation": { "name": "command", "command": name } });
+    let upgrade = json!({ "name": "command", "command": "upgrade", "arguments": { "version": "24.10.14" } });
+    let options =
+        json!({ "operation": { "name": "resize" }, "holdCapacity": true, "probe": { "maxWriteGapSeconds": 30.0 } });
+    [
+        ("resize", plain("resize")),
+        ("restart", plain("restart")),
+        ("reboot", plain("reboot")),
+        ("command", json!({ "operation": upgrade })),
+        ("command-taken-over", command("rotate")),
+        ("command-failed", command("fails")),
+        ("scavenge-paused", json!({ "operation": { "name": "scavenge", "throttlePercent": 25 } })),
+        ("resize-with-capacity-and-probe", options),
+        ("reboot-with-probe", json!({ "operation": { "name": "reboot" }, "probe": {} })),
+        ("restart-with-hooks", plain("restart")),
+    ]
+}
 
 /// The events of a recorded stream, and the summary of its release's fold after each.
 fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
@@ -80,14 +89,17 @@ fn summary(state: &State) -> String {
 
 #[test]
 fn every_prefix_folds_as_it_did_in_its_release() {
-    for name in STREAMS {
+    for (name, spec) in streams() {
         let (events, folded) = recorded(name);
-        let history = decoded(&events);
+        let (history, mut update) = (decoded(&events), Update::default());
         for (at, then) in folded.iter().enumerate() {
             assert!(matches!(history[at].body, Body::Event(_)), "{name} {at}: {:?}", history[at].body);
             let state = fold(&history[..=at]);
             assert_eq!(&summary(&state), then, "{name} {at}");
+            update.evolve(&Entry::decode(&events[at], Moment::default()));
+            assert_eq!((update.state(), json!(update.spec())), (&state, spec.clone()), "{name} {at}");
         }
+        assert_eq!(update.warnings(), [], "{name}");
     }
 }
 
