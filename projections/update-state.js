@@ -4,7 +4,7 @@
 // read the whole log of the store from its beginning, once at its start and again after every reset: too dear where the store is a
 // production cluster.
 //
-// For people: `status`, `inHand` with its `phase`, `counts`, `waiting`. For `esdb-rollout list`: enough to say what the fold of the stream
+// For people: `status`, `spec`, `inHand` with its `phase`, `counts`, `waiting`, `warnings`. For `Projected`: enough to say what the fold of the stream
 // says. A copy of the rules of a fold can only ever be second: at whatever it does not know for sure (an unknown type, a fact out of order,
 // a number in an odd form) it stops vouching for the stream, `odd` says so for good, and readers fold the stream themselves.
 //
@@ -16,7 +16,7 @@
     var LONGEST = 262144;
     // Of longer ones the reader may take less, or nothing.
     var COMMAND_MOST = 20000, SAID_MOST = 2000;
-    var UNANSWERED_MOST = 200;
+    var UNANSWERED_MOST = 200, WARNINGS_MOST = 1000;
     // The server faults a projection, with all its streams, once a state is longer than 16 MiB. Beside what is counted, a state holds each of
     // a handful of last words once, none longer than LONGEST.
     var TAKEN_MOST = 2097152;
@@ -61,6 +61,11 @@
             return true;
         };
     }
+    function exactly(fields) {
+        var check = obj(fields);
+        return function (v) { return check(v) && Object.keys(v).every(function (key) { return has(fields, key); }); };
+    }
+    function both(first, second) { return function (v) { return first(v) && second(v); }; }
     function uuid(v) { return str(v) && /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/.test(v); }
     function time(v) {
         var m = str(v) && /^((?:19|20)[0-9][0-9])-([01][0-9])-([0-3][0-9])T([01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:\.[0-9]{1,9})?Z$/.exec(v);
@@ -74,8 +79,8 @@
     var i32 = whole(-2147483648, 2147483647), u32 = whole(0, 4294967295), i64 = whole(-9007199254740991, 9007199254740991),
         revision = whole(0, 9007199254740991);
     // A whole number written as 1.0 or 1e0 is none to the reader, and looks the same to us once it is parsed.
-    var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|commit|doubled|elections|epoch|errors|leaderCommit|leaderWriter|minutes|missing|nodeCommit|nodeWriter|original|' +
-        'originalPriority|places|port|priority|revision|voters|writer)"\\s*:\\s*-?[0-9]+[.eE]');
+    var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|bytesFreed|commit|doubled|elections|epoch|errors|exitCode|leaderCommit|leaderWriter|minutes|missing|nodeCommit|nodeWriter|original|' +
+        'originalPriority|places|port|priority|request|revision|threshold|throttlePercent|voters|writer)"\\s*:\\s*-?[0-9]+[.eE]');
 
     var role = one("Leader", "Follower", "ReadOnlyReplica"), gate = one("beforeLeader", "afterFirst", "eachNode", "dataUnknown");
     var reason = obj({ code: str, found: str, wanted: str, remedy: str });
@@ -85,15 +90,43 @@
     var process = one("Initializing", "DiscoverLeader", "Unknown", "PreReplica", "CatchingUp", "Clone", "Follower", "PreLeader", "Leader",
         "Manager", "ShuttingDown", "Shutdown", "ReadOnlyLeaderless", "PreReadOnlyReplica", "ReadOnlyReplica", "ResigningLeader");
     var seconds = obj({ prepare: num, stop: num, modify: num, start: num, rejoin: num, catchUp: num, total: num });
-    var request = obj({
-        cluster: str, strategy: def(one("Ec2InstanceTypeUpdate", "Ec2InstanceRestart", "Ec2InstanceReboot", "Command", "Ec2InstanceTypeUpdateWithCapacity",
-            "Ec2InstanceRestartWithCapacity")), targetInstanceType: opt(str),
+
+    var OPERATIONS = { Ec2InstanceTypeUpdate: "resize", Ec2InstanceRestart: "restart", Ec2InstanceReboot: "reboot", Command: "command", Scavenge: "scavenge" };
+    var STRATEGY = /^(?:(Ec2InstanceTypeUpdate|Ec2InstanceRestart)(WithCapacity)?|(Ec2InstanceReboot|Command|Scavenge))(WithProbe)?$/;
+    function texts(v) { return isObject(v) && Object.keys(v).every(function (key) { return name(key) && str(v[key]); }); }
+    var run = exactly({ command: str, arguments: def(texts), expectVersion: opt(str) });
+    var scavenge = exactly({ throttlePercent: opt(whole(1, 100)), threshold: opt(u32) });
+    var probe = exactly({ maxWriteGapSeconds: opt(function (v) { return num(v) && v >= 0.1 && v <= 3600; }) });
+
+    // The operation and options of a well-formed request, in the form of `UpdateAccepted.spec`.
+    function specOf(r) {
+        var parts = STRATEGY.exec(r.strategy || "Ec2InstanceTypeUpdate"), found = { operation: { name: OPERATIONS[parts[1] || parts[3]] } };
+        var options = (parts[3] === "Command" && r.run) || (parts[3] === "Scavenge" && r.scavenge) || {};
+        Object.keys(options).forEach(function (key) { found.operation[key] = options[key]; });
+        if (parts[2]) { found.holdCapacity = true; }
+        if (parts[4] || r.probe) { found.probe = r.probe || {}; }
+        if (r.rollbackOf) { found.rollbackOf = r.rollbackOf; }
+        return found;
+    }
+
+    function operation(v) {
+        if (!isObject(v) || has(v, "__proto__")) { return false; }
+        var options = only(Object.keys(v).filter(function (key) { return key !== "name"; }), v);
+        return v.name === "command" ? run(options) : v.name === "scavenge" ? scavenge(options) : one("resize", "restart", "reboot")(v.name);
+    }
+    var spec = obj({ operation: operation, holdCapacity: def(bool), probe: opt(probe), rollbackOf: opt(uuid) });
+    var outcome = one("succeeded", "failed", "suspended", "notStarted", "unknown"), hook = one("beforeNode", "afterNode", "whileOut");
+    var restart = obj({ kind: one("process", "machine"), waitSeconds: num, onTimeout: one("continue", "park") });
+
+    var request = both(obj({
+        cluster: str, strategy: def(function (v) { return str(v) && STRATEGY.test(v); }), targetInstanceType: opt(str),
+        run: def(run), scavenge: def(scavenge), probe: opt(probe), rollbackOf: opt(uuid),
         nodes: opt(list(str)), fallbackTypes: opt(list(str)), onFailure: opt(one("rollBackNode", "rollBackAll", "hold")),
         onSilentNode: opt(one("hold", "reboot")), nodeTimeoutSeconds: opt(num), planDigest: opt(str), gates: opt(list(gate)),
         notBefore: opt(time), window: opt(obj({ cron: str, minutes: u32, timeZone: str })), dwellSeconds: opt(num),
         acceptDowntime: opt(bool), replicasTogether: opt(bool), supersedes: opt(uuid),
         resumes: opt(list(obj({ node: str, done: def(bool), originalPriority: opt(i32), spentSeconds: opt(num) }))), by: opt(str), why: opt(str)
-    });
+    }), function (r) { return has(r, "run") === /^Command/.test(r.strategy || ""); });
     var plain = { by: opt(str), why: opt(str) };
     var answering = { answers: revision, check: opt(str), node: opt(str), until: opt(time), by: opt(str), why: opt(str) };
 
@@ -118,9 +151,10 @@
     };
     var FACTS = {
         WorkerAssigned: obj({ worker: str, incarnation: uuid, reason: one("admitted", "silent", "handedOver") }),
-        UpdateAccepted: obj({ request: request, clusterId: str }),
+        UpdateAccepted: obj({ request: request, clusterId: str, spec: def(spec) }),
         UpdateRejected: obj({ reasons: list(reason) }),
         UpdatePlanned: obj({
+            hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })),
             voters: u32, order: list(name), digest: str, checks: list(obj({
                 code: str, found: str, outcome: opt(one("passed", "failed", "unknown")), severity: opt(one("refuse", "warn", "info")),
                 node: opt(str), wanted: opt(str), remedy: opt(str), waivedBy: opt(str), why: opt(str), until: opt(time)
@@ -146,10 +180,13 @@
         InstanceRebootRequested: node({ instance: str, type: str }),
         InstanceRebooted: node({ instance: str, type: str, ec2: ec2, code: opt(str) }),
         TaskStarted: node({
-            instance: str, task: str, run: uuid, process: opt(uuid),
+            instance: str, task: str, run: uuid, process: opt(uuid), timeoutSeconds: def(num), restart: opt(restart),
             baseline: opt(obj({ nodeWriter: i64, nodeCommit: i64, leaderWriter: i64, leaderCommit: i64 }))
         }),
-        TaskEnded: node({ task: str, run: uuid, restarted: bool, code: opt(str) }),
+        TaskEnded: node({
+            task: str, run: uuid, restarted: bool, code: opt(str), outcome: def(outcome), exitCode: opt(i32), scavengeId: opt(str),
+            bytesFreed: opt(i64), restartPending: opt(restart)
+        }),
         CapacityRequested: node({ instance: str, type: str, places: u32, until: time }), CapacityReleaseRequested: node({}), CapacityReleased: node({}),
         TagRequested: node({ instance: str, type: str, value: str, remove: def(bool) }),
         Tagged: node({ instance: str, type: str, value: str, ec2: ec2 }),
@@ -167,14 +204,30 @@
         StepDelayed: obj({
             node: opt(str), step: str, reason: str, detail: str, numbers: def(list(obj({ name: str, value: num })))
         }),
-        WritesProbed: obj({
-            by: str, limitSeconds: opt(num), writes: obj({
+        WritesProbed: both(obj({
+            by: str, measuredFrom: def(time), measuredUntil: def(time), limitSeconds: opt(num), writes: obj({
                 acknowledged: revision, longestGapSeconds: num, longestGapSince: opt(time), errors: revision, missing: revision, doubled: revision
             })
-        }),
+        }), function (v) { return has(v, "measuredFrom") === has(v, "measuredUntil"); }),
         ApprovalAwaited: obj({ gate: gate, node: opt(str), detail: str }), UpdatePaused: obj(plain), UpdateResumed: obj(plain),
-        UpdateParked: obj({ code: str, found: str, remedy: str }), UpdateCompleted: end({}), UpdateFailed: end({ code: str, remedy: str }),
+        UpdateParked: obj({
+            code: str, found: str, remedy: str,
+            gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart"))
+        }),
+        UpdateCompleted: end({}), UpdateFailed: end({ code: str, remedy: str }),
         UpdateCancelled: end({ by: opt(str), why: opt(str) }), UpdateSuperseded: end({ supersededBy: uuid })
+    };
+    // Facts that do not change the lifecycle of a node.
+    var ADDED = {
+        HookStarted: obj({ node: str, hook: hook, command: str, run: uuid, attempt: u32, timeoutSeconds: num }),
+        HookEnded: obj({ node: str, hook: hook, command: str, run: uuid, outcome: outcome, exitCode: opt(i32), reason: opt(str), output: def(list(str)) }),
+        HookSkipped: obj({ node: str, hook: hook, reason: str }),
+        HealthChanged: obj({ node: str, command: str, healthy: bool, reason: opt(str) }),
+        RestartAwaited: obj({ node: str, process: uuid }), RestartSeen: obj({ node: str, process: uuid }),
+        RestartNotSeen: obj({ node: str, task: str, waitedSeconds: num }),
+        ScavengeStarted: obj({ node: str, scavengeId: str, adopted: def(bool) }),
+        TaskStopRequested: obj({ node: str, attempt: u32, scavengeId: str, reason: one("suspended", "timeLimit") }),
+        CapacityReserved: obj({ node: str, request: revision, type: str, outcome: outcome, reservationId: opt(str), reason: opt(str), transient: def(bool) })
     };
 
     // ---- Reading an event; what throws is odd ----
@@ -209,6 +262,8 @@
     function bodyOf(e, metadata) {
         var command = has(COMMANDS, e.eventType);
         var check = command ? COMMANDS[e.eventType] : has(FACTS, e.eventType) ? FACTS[e.eventType] : null;
+        // The reader knows an added type only where a worker wrote it.
+        if (has(ADDED, e.eventType) && has(metadata, "incarnation")) { check = ADDED[e.eventType]; }
         if (!check) { odd("an unknown type"); }
         if (e.isJson !== true || typeof e.bodyRaw !== "string") { odd("data that is not marked as JSON"); }
         if (FRACTION.test(e.bodyRaw)) { odd("a whole number with a fraction"); }
@@ -267,6 +322,14 @@
         if (hand.step !== step && !has(hand.marks, STEPS[step])) { hand.marks[STEPS[step]] = at; }
         hand.step = step;
         hand.intent = intent;
+    }
+
+    function warn(s, code, n) { if (s.warnings.length < WARNINGS_MOST) { s.warnings.push(take(s, { code: code, node: n })); } }
+
+    function added(s, type, body) {
+        if (type === "HookSkipped") { warn(s, "hookSkipped", body.node); }
+        if (type === "RestartNotSeen") { warn(s, "restartNotSeen", body.node); }
+        if (s.inHand && (type === "RestartSeen" || type === "RestartNotSeen")) { s.inHand.restartPending = false; }
     }
 
     function fail(s, body) { if (!s.failure) { s.failure = { code: body.code, remedy: body.remedy, revision: s.revision }; } }
@@ -487,7 +550,9 @@
         },
         TaskEnded: function (s, h, b, at) {
             legal(h.step === REBOOTING && h.ticket === null);
-            if (b.code === "notBegun" || b.code === "putOff") { go(h, SELECTED, false, at); return; }
+            h.restartPending = Boolean(b.outcome && b.restartPending);
+            if (b.code === "outcomeUnknown") { warn(s, b.code, b.node); }
+            if (b.code === "notBegun" || b.code === "putOff" || b.code === "interrupted") { go(h, SELECTED, false, at); return; }
             h.rebooted = true;
             h.ticket = s.revision;
             go(h, STARTED, false, at);
@@ -547,11 +612,13 @@
         if (s.revision === 0) {
             if (type !== "UpdateRequested") { odd("another event than a request first"); }
             s.request = take(s, body);
+            s.spec = take(s, specOf(body));
             s.requestedAt = at;
             return;
         }
         if (has(COMMANDS, type)) { command(s, type, body); return; }
         if (at === null) { odd("a fact without its time"); }
+        if (has(ADDED, type)) { added(s, type, body); return; }
         if (s.end) { legal(type === "CommandRefused"); answer(s, body.command.revision); return; }
         if (type === "WritesProbed") { return; }
         var waits = ["StepDelayed", "CommandRefused", "WorkerAssigned", "UpdateParked", "CapacityRequested", "CapacityReleaseRequested"];
@@ -590,6 +657,7 @@
         if (!s.worker) { return { code: "noWorker", detail: "no worker has taken it" }; }
         if (s.inHand) { return null; }
         if (s.cancelled) { return { code: "cancelling", detail: "it ends as soon as every node runs" }; }
+        if (goesBack(s) && s.spec.operation.name !== "resize") { return { code: "rollingBack", detail: "only a resize can be undone, so the update ends" }; }
         if (goesBack(s)) { return { code: "rollingBack", detail: "the nodes done so far are brought back to their old types" }; }
         return null;
     }
@@ -601,10 +669,17 @@
         return s.parkedAt > h.ticket || (h.step < STARTED && has(h.marks, STEPS[STARTED]));
     }
 
+    var TASK_PHASES = { command: "running the command", scavenge: "scavenging" };
+
+    function phase(s, h) {
+        if (h.step === REBOOTING && h.ticket === null) { return TASK_PHASES[s.spec.operation.name] || STEPS[h.step]; }
+        return h.step === STARTED && h.restartPending ? "awaiting the restart" : STEPS[h.step];
+    }
+
     function describe(s) {
         var needsPerson = s.parked || s.awaited || (s.paused && s.foreign) || parkedForItsNode(s);
         s.status = s.end ? ENDS[s.end.type] : needsPerson ? "parked" : "running";
-        if (s.inHand) { s.inHand.phase = STEPS[s.inHand.step]; }
+        if (s.inHand) { s.inHand.phase = phase(s, s.inHand); }
         s.counts = { events: s.revision + 1, planned: s.plan ? s.plan.order.length : 0, skipped: 0, updated: 0, rolledBack: 0, failed: 0 };
         for (var n in s.results) { s.counts[s.results[n].result] += 1; }
         s.waiting = waiting(s);
@@ -613,6 +688,7 @@
     fromCategory("clusterUpdate").foreachStream().when({
         $init: function () {
             return { format: FORMAT, revision: -1, status: "running", counts: { events: 0 }, waiting: null, requestedAt: null, request: null,
+                spec: null, warnings: [],
                 worker: null, acceptedAt: null, plan: null, order: [], roles: {}, results: {}, phases: {}, types: {}, spans: {}, inHand: null,
                 unanswered: [], granting: [], waivers: [], paused: null, cancelled: null, rollback: null, rollbackFailed: false,
                 foreign: null, foreignNodes: {}, awaited: null, parked: null, parkedAt: null, delayed: null, failure: null, elections: 0, end: null, taken: 0, odd: null };

@@ -7,7 +7,6 @@ mod play;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use esdb_rollout::codec::decode;
 use esdb_rollout::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout::domain::time::Moment;
 use esdb_rollout::ports::StoredEvent;
@@ -17,6 +16,7 @@ use esdb_rollout::update::event::Event;
 use esdb_rollout::update::state::{Body, Recorded, fold};
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::projected::Projected;
+use esdb_rollout_core::aggregate::{Entry, Extension, History, Spec};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -62,8 +62,11 @@ impl Line {
 }
 
 fn recorded(name: &str) -> Vec<Line> {
-    let path = file(&format!("{name}.jsonl"));
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    lines_of(&file(&format!("{name}.jsonl")))
+}
+
+fn lines_of(path: &Path) -> Vec<Line> {
+    let text = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let lines = text.lines().map(|line| {
         let line: Value = serde_json::from_str(line).unwrap();
         let text = |key: &str| line[key].to_string();
@@ -91,8 +94,12 @@ fn records(lines: &[Line]) -> Vec<Record> {
     lines.iter().enumerate().map(|(i, line)| record(STREAM, i, line)).collect()
 }
 
-/// As the adapter of the store reads it.
 fn event(record: &Record) -> Recorded {
+    entry(record).recorded
+}
+
+/// As the adapter of the store reads it.
+fn entry(record: &Record) -> Entry {
     let json = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let data = if record.is_json { json(&record.data) } else { None };
     let created = jiff::Timestamp::from_nanosecond(i128::from(record.created_ticks) * 100).unwrap();
@@ -107,7 +114,7 @@ fn event(record: &Record) -> Recorded {
         metadata: json(&record.metadata).unwrap_or_default(),
         created,
     };
-    decode(&stored, Moment::default())
+    Entry::decode(&stored, Moment::default())
 }
 
 fn engine(text: &str, emit: bool) -> Run {
@@ -130,13 +137,18 @@ fn both(records: &[Record]) -> Option<(Progress, Progress)> {
 fn compared(state: &Value, records: &[Record]) -> Option<(Progress, Progress)> {
     let now: jiff::Timestamp = "2026-01-01T06:00:00Z".parse().unwrap();
     let mut projected = Projected::read(state)?;
-    let history: Vec<Recorded> = records.iter().map(event).collect();
+    let whole: History = records.iter().map(entry).collect();
+    let (aggregate, history) = (whole.update(), whole.recorded());
+    assert_eq!(projected.spec(), aggregate.spec());
+    assert_eq!(&serde_json::from_value::<Spec>(state["spec"].clone()).unwrap(), aggregate.spec());
+    let warnings = aggregate.warnings().iter().map(|warning| json!({ "code": warning.code, "node": warning.node }));
+    assert_eq!(state["warnings"], Value::from_iter(warnings));
     assert_eq!(Some(projected.revision()), history.last().map(|r| r.revision));
     if !projected.knows_when() {
         projected.requested(history[0].at);
     }
-    let folded = Progress::of(update(), &fold(&history), &history, now);
-    Some((projected.progress(update(), now), without_sentences(folded, &history)))
+    let folded = Progress::of(update(), whole.state(), history, now);
+    Some((projected.progress(update(), now), without_sentences(folded, history)))
 }
 
 /// The projection keeps the codes of EC2, and not the sentences that follow them in the facts.
@@ -199,6 +211,76 @@ fn states_of_the_recorded_histories_are_as_kept() {
         let (projected, folded) = both(&records).expect("it vouches for it");
         assert_eq!(projected, folded);
     }
+}
+
+fn released_stream(name: &str) -> Vec<Line> {
+    lines_of(&file(&format!("../streams/725c8da/{name}.jsonl")))
+}
+
+/// Asserts that the projection agrees with the fold after every event, and returns the phases that it names.
+fn followed(name: &str, records: &[Record]) -> BTreeSet<String> {
+    let (mut run, mut phases) = (engine(UPDATE_STATE, false), BTreeSet::new());
+    for (at, record) in records.iter().enumerate() {
+        run.process(record).unwrap();
+        let state = run.state(STREAM).unwrap();
+        let (projected, folded) = compared(&state, &records[..=at]).unwrap_or_else(|| panic!("{name} {at}: {state}"));
+        assert_eq!(projected, folded, "{name} {at}");
+        phases.extend(state["inHand"]["phase"].as_str().map(str::to_owned));
+    }
+    phases
+}
+
+#[test]
+fn every_operation_and_option_of_the_last_release_is_followed_and_named() {
+    for (name, phase) in [
+        ("reboot", "rebooting"),
+        ("reboot-with-probe", "rebooting"),
+        ("command", "running the command"),
+        ("command-taken-over", "running the command"),
+        ("command-failed", "running the command"),
+        ("scavenge-paused", "scavenging"),
+        ("resize-with-capacity-and-probe", "changing type"),
+        ("restart-with-hooks", "stopping"),
+    ] {
+        let phases = followed(name, &records(&released_stream(name)));
+        assert!(phases.contains(phase) && phases.contains("rebooting") == (phase == "rebooting"), "{name}: {phases:?}");
+    }
+}
+
+#[test]
+fn added_types_and_fields_are_followed_where_the_reader_can_read_them() {
+    let lines = released_stream("command");
+    let mut run = engine(UPDATE_STATE, false);
+    let mut tried = 0;
+    for file in std::fs::read_dir(file("../events/added")).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = file.file_name().unwrap().to_str().unwrap().split('.').next().unwrap();
+        let position = |name: &str| lines.iter().position(|line| line.event_type == name);
+        // In place of the first of its type, or else while the command runs.
+        let at = position(name).or(position("TaskEnded")).unwrap();
+        let mut records = records(&lines[..=at]);
+        let before = (at > 0).then(|| state_after(&records[..at]));
+        let example = Line::new(name, &serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap());
+        let example = before.as_ref().map_or(example.clone(), |state| fitted(&example, state));
+        let example: Value = serde_json::from_str(&example.data).unwrap();
+        for data in spoilt(&example).into_iter().chain([example.clone()]) {
+            records[at] = record(STREAM, at, &Line::new(name, &data));
+            resume(&mut run, &before);
+            run.process(&records[at]).unwrap();
+            tried += 1;
+            let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) else {
+                assert_ne!(data, example, "{}", run.state(STREAM).unwrap());
+                continue;
+            };
+            let read = entry(&records[at]);
+            assert!(matches!(read.recorded.body, Body::Event(_)) || read.extension.is_some(), "{name}: {data}");
+            assert_eq!(projected, folded, "{name}: {data}");
+        }
+        if Extension::TYPES.contains(&name) {
+            records[at].metadata = br#"{"at":"2026-01-01T00:00:00Z"}"#.to_vec();
+            assert_eq!(state_after(&records)["status"], "odd", "{name} that no worker wrote");
+        }
+    }
+    assert!(tried > 1000, "{tried}");
 }
 
 #[test]

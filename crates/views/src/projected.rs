@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::Span;
 use super::progress::Progress;
+use crate::aggregate::Spec;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::event::*;
@@ -46,6 +47,7 @@ const STEPS: [Step; 19] = [
 #[derive(Clone, Debug)]
 pub struct Projected {
     revision: Revision,
+    spec: Spec,
     state: State,
     spans: BTreeMap<NodeName, Span>,
 }
@@ -81,10 +83,12 @@ impl Projected {
         };
         let waiver = |w: &Value| Some(Waiver::of(get(w, "revision")?, &get(w, "data")?));
         let waivers: Option<Vec<_>> = get::<Vec<Value>>(stored, "waivers")?.iter().map(waiver).collect();
+        let mut request = stored["request"].clone();
+        let spec = Spec::take(&mut request).ok()?;
         let mut state = State {
             last: Some((revision, Uuid::nil())),
             requested_at: get(stored, "requestedAt")?,
-            request: Some(get(stored, "request")?),
+            request: Some(serde_json::from_value(request).ok()?),
             holder: get::<Option<_>>(stored, "worker")?.map(holder),
             accepted_at: get(stored, "acceptedAt")?,
             plan: get(stored, "plan")?,
@@ -120,12 +124,17 @@ impl Projected {
             // What for stands in its history alone.
             return None;
         }
-        Some(Projected { revision, state, spans: get(stored, "spans")? })
+        Some(Projected { revision, spec, state, spans: get(stored, "spans")? })
     }
 
     /// Revision of the last event that it has seen.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// The operation and its options.
+    pub fn spec(&self) -> &Spec {
+        &self.spec
     }
 
     /// What it comes to, as far as the projection keeps it.
