@@ -10,6 +10,7 @@ mod fuzzed;
 mod notify;
 mod projections;
 mod report;
+mod requests;
 mod steering;
 mod supersede;
 mod troubleshooting;

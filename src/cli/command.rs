@@ -1,25 +1,25 @@
 //! `pause`, `resume`, `cancel`, `retry`, `rollback`, `approve`: commands to a running update; `retry` and `rollback` of one that has ended ask
 //! for a new update.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 
+use crate::aggregate::Update;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::Failure;
+use crate::cli::follow_up::{FollowUp, nothing_undone, same_again, way_back, way_back_in_window};
 use crate::cli::heard::silence;
 use crate::cli::store::{self, Followed};
+use crate::cli::tracked::Tracked;
 use crate::cli::{fresh_id, note, print, update_id};
 use crate::config::Config;
-use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
+use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
 use crate::update::react::verdict_word;
-use crate::update::state::{Body, End, State, Step};
-use crate::update::strategy::{Strategy, wanted_text};
-use crate::update::task::Task;
+use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
 use crate::views::plain;
 use crate::views::plan::not_yet;
@@ -187,7 +187,11 @@ prints the revision of the command, and waits up to 10 s for the worker's answer
 This begins at once, also where the update is paused or its window is closed. To have it wait for the window, use --in-window: the update then ends
 with every node running, and a new one, whose id is printed, gives the nodes their old type back in the same window.
 
-If the update has ended, a new one is asked for, with the types that the nodes had before, and its id is printed.
+If the update has ended, a new one is asked for, with the types that the nodes had before, and its id is printed. It keeps --hold-capacity and
+--max-write-gap, and a freeze does not block it.
+
+A restart, reboot, command or scavenge cannot be undone. `rollback` then names the nodes that stay changed, and only ends the update. Exit code 3 if
+it has ended already.
 
 Examples:
   esdb-rollout rollback ID --why 'slower than before'
@@ -215,12 +219,11 @@ pub struct RollbackArgs {
 
 /// Tries again what an update waits at; of one that has ended, asks for the same in a new one.
 pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let followed = Followed::read(log, clock, args.id).await?;
+    let tracked = Tracked::read(log, clock, args.id).await?;
     let ByAndWhy { by, why } = args.asked;
-    let state = &followed.state;
+    let state = tracked.state();
     if state.end.is_some() {
-        let task = store::task(log, args.id).await?;
-        return ask_anew(args.id, same_again(state, args.id, by, why)?, task, log, clock).await;
+        return ask_anew(args.id, same_again(tracked.history.update(), args.id, by, why)?, log, clock).await;
     }
     if state.cancelled.is_some() {
         return Err(Failure::refused(format!(
@@ -246,13 +249,13 @@ pub async fn rollback_when(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let followed = Followed::read(log, clock, args.id).await?;
-    let (id, state, ByAndWhy { by, why }) = (args.id, &followed.state, args.asked);
+    let tracked = Tracked::read(log, clock, args.id).await?;
+    let (id, update, state, ByAndWhy { by, why }) = (args.id, tracked.history.update(), tracked.state(), args.asked);
     if added.in_window {
-        return ask_anew(id, way_back_in_window(state, id, by, why)?, None, log, clock).await;
+        return ask_anew(id, way_back_in_window(update, id, by, why)?, log, clock).await;
     }
     if state.end.is_some() {
-        return ask_anew(id, way_back(state, id, by, why)?, None, log, clock).await;
+        return ask_anew(id, way_back(update, id, by, why)?, log, clock).await;
     }
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
     let closed = window.and_then(|window| closed(window, clock.wall()));
@@ -266,8 +269,7 @@ pub async fn rollback_when(
 
 async fn ask_anew(
     of: UpdateId,
-    request: UpdateRequested,
-    task: Option<Task>,
+    FollowUp { request, spec }: FollowUp,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
@@ -277,116 +279,11 @@ async fn ask_anew(
         None => format!("update {of} has ended, so this is a new one"),
     };
     let later = not_yet(&request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
-    store::request_of(log, clock, update, &[request.into()], task.as_ref()).await?;
+    store::request_of(log, clock, update, &[request.into()], Some(&spec)).await?;
     print(&update.to_string())?;
     note(&format!("{before}{later}"));
     store::tell_the_answer(log, clock, &Config::default(), update).await?;
     Ok(Exit::Completed)
-}
-
-/// The request of an update that has ended once more, without what belonged to its moment.
-pub(crate) fn same_again(
-    state: &State,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<UpdateRequested, Failure> {
-    let Some(request) = &state.request else {
-        return Err(Failure::refused(format!(
-            "the request of update {of} cannot be read; ask anew with `esdb-rollout start`"
-        )));
-    };
-    if matches!(state.end, Some(End::Completed(_))) {
-        return Err(Failure::refused(format!("update {of} has completed, so there is nothing to retry")));
-    }
-    let restarts = request.strategy == Strategy::Ec2InstanceRestart;
-    let mut resumes = request.resumes.clone().unwrap_or_default();
-    // A type tells that a node is done, and nothing that can be seen tells of a restart.
-    let is_done = |outcome: &NodeOutcome| matches!(outcome.result, NodeResult::Updated | NodeResult::Skipped);
-    for (node, _) in state.results.iter().filter(|(_, outcome)| restarts && is_done(outcome)) {
-        match resumes.iter_mut().find(|resumed| resumed.node == *node) {
-            Some(resumed) => resumed.done = true,
-            None => resumes.push(ResumedNode {
-                node: node.clone(),
-                done: true,
-                original_priority: None,
-                spent_seconds: None,
-            }),
-        }
-    }
-    Ok(UpdateRequested {
-        plan_digest: None,
-        not_before: None,
-        supersedes: None,
-        resumes: (!resumes.is_empty()).then_some(resumes),
-        // Older ones named some, which nobody would have tried.
-        fallback_types: request.fallback_types.clone().filter(|_| !restarts),
-        by,
-        why: Some(why.unwrap_or_else(|| format!("retry of {of}"))),
-        ..request.clone()
-    })
-}
-
-/// The types that the nodes had before an update that has ended, as a request.
-pub(crate) fn way_back(
-    state: &State,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<UpdateRequested, Failure> {
-    way_back_of(state.left_changed().collect(), state, of, by, why)
-}
-
-fn way_back_of(
-    changed: BTreeSet<&NodeName>,
-    state: &State,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<UpdateRequested, Failure> {
-    let had = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
-    let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(had).collect();
-    let Some((request, old)) = state.request.as_ref().zip(wanted_text(&types)) else {
-        return Err(Failure::refused(format!(
-            "update {of} left every node with the type it had before, so there is nothing to roll back"
-        )));
-    };
-    Ok(UpdateRequested {
-        target_instance_type: Some(old),
-        nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
-        fallback_types: None,
-        plan_digest: None,
-        not_before: None,
-        window: None,
-        supersedes: None,
-        resumes: None,
-        by,
-        why: Some(why.unwrap_or_else(|| format!("rollback of {of}"))),
-        ..request.clone()
-    })
-}
-
-/// The same in the window of the update, which is ended first where it runs. Older workers know such a request, and keep to its window as well.
-fn way_back_in_window(
-    state: &State,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<UpdateRequested, Failure> {
-    let Some(window) = state.request.as_ref().and_then(|request| request.window.clone()) else {
-        return Err(Failure::usage(format!("update {of} has no window; leave out --in-window, and it begins at once")));
-    };
-    if state.end.is_some() {
-        return Ok(UpdateRequested { window: Some(window), ..way_back(state, of, by, why)? });
-    }
-    let hand = state.in_hand.iter().map(|hand| &hand.node);
-    let mut changed: BTreeSet<&NodeName> = state.left_changed().chain(hand).collect();
-    if !changed.is_empty() {
-        // Others may have their new type by the time at which the update ends; those that do not are skipped.
-        changed.extend(state.remaining());
-    }
-    let back = way_back_of(changed, state, of, by, why)?;
-    Ok(UpdateRequested { window: Some(window), supersedes: Some(of), ..back })
 }
 
 /// Grants an approval.
@@ -417,25 +314,28 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
     let revision = store::command(log, clock, update, &command).await?;
     print(&revision.to_string())?;
     let began = clock.now();
-    let mut followed = Followed::read(log, clock, update).await?;
+    let mut followed = Tracked::read(log, clock, update).await?;
     loop {
         if let Some(reasons) = refusal(&followed, revision) {
             let told = |r: &Reason| format!("{} ({}); {}", r.found, r.code, r.remedy);
             let reasons: Vec<String> = reasons.iter().map(told).collect();
             return Err(Failure::refused(format!("refused: {}", reasons.join("; "))));
         }
-        if obeyed(&followed.state, revision, &command) {
-            let held = held_all_the_same(update, &followed.state, &command);
-            note(&held.unwrap_or_else(|| said(update, &followed.state, &command)));
+        if obeyed(followed.state(), revision, &command) {
+            let held = held_all_the_same(update, followed.state(), &command);
+            note(&held.unwrap_or_else(|| said(update, followed.history.update(), &command)));
             return Ok(Exit::Completed);
         }
-        if followed.state.end.is_some() {
-            let verdict = verdict_word(&followed.state);
+        if followed.state().end.is_some() {
+            let verdict = verdict_word(followed.state());
             return Err(Failure::refused(format!(
                 "update {update} has ended meanwhile ({verdict}); see how: esdb-rollout status {update}"
             )));
         }
         if clock.now().since(began) >= ANSWER_WITHIN {
+            if let (Event::RollbackRequested(_), Some(text)) = (&command, nothing_undone(followed.history.update())) {
+                note(&text);
+            }
             note(&format!(
                 "no worker has answered within {} s. The command is stored, and a worker obeys it when it looks; see that one runs",
                 ANSWER_WITHIN.as_secs()
@@ -458,16 +358,24 @@ fn obeyed(state: &State, revision: Revision, command: &Event) -> bool {
     }
 }
 
-fn said(update: UpdateId, state: &State, command: &Event) -> String {
+fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
+    let state = folded.state();
     match command {
         Event::RollbackRequested(_) => {
+            let effect = match nothing_undone(folded) {
+                Some(text) => format!("{text}. The update ends once every node runs"),
+                None => "the nodes that are done get their old type back, and then the update ends".to_owned(),
+            };
+            format!("{effect}. Follow it with: esdb-rollout watch {update}")
+        }
+        Event::RetryRequested(_)
+            if folded.spec().operation.is_reversible()
+                && state.in_hand.as_ref().is_some_and(|h| h.step == Step::Started) =>
+        {
             format!(
-                "the nodes that are done get their old type back, and then the update ends. Follow it with: esdb-rollout watch {update}"
+                "it waits for the node once more. If that stays silent, have it started with its old type: esdb-rollout rollback {update}"
             )
         }
-        Event::RetryRequested(_) if state.in_hand.as_ref().is_some_and(|h| h.step == Step::Started) => format!(
-            "it waits for the node once more. If that stays silent, have it started with its old type: esdb-rollout rollback {update}"
-        ),
         Event::PauseRequested(_) => {
             format!("the node in hand is finished, and no other is stopped until you run: esdb-rollout resume {update}")
         }
@@ -497,8 +405,8 @@ fn left_by_the_rollback(update: UpdateId, state: &State) -> Option<String> {
     })
 }
 
-fn refusal(followed: &Followed, revision: Revision) -> Option<Vec<Reason>> {
-    followed.history.iter().find_map(|recorded| {
+fn refusal(followed: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
+    followed.history.recorded().iter().find_map(|recorded| {
         let Body::Event(event) = &recorded.body else { return None };
         let Event::CommandRefused(refused) = &**event else { return None };
         (refused.command.revision == revision).then(|| refused.reasons.clone())

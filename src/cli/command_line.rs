@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::named::{self, ShortId};
-use crate::cli::{Global, command, freeze, history, init, list, parsing, plan, start, status, watch, worker};
+use crate::cli::{
+    Global, command, freeze, history, init, list, operation, parsing, plan, start, status, watch, worker,
+};
 #[cfg(feature = "store")]
 use crate::cli::{notify, probe, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -47,7 +49,7 @@ pub(crate) struct CommandLine {
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum CliCommand {
     /// Show whether an update can begin, and what it would do
-    #[command(mut_arg("strategy", start::with_every_strategy))]
+    #[command(mut_arg("strategy", operation::with_every_strategy))]
     Plan {
         #[command(flatten)]
         args: plan::PlanArgs,
@@ -57,7 +59,7 @@ pub(crate) enum CliCommand {
         operation: start::TaskArgs,
     },
     /// Ask for an update of a cluster
-    #[command(mut_arg("strategy", start::with_every_strategy))]
+    #[command(mut_arg("strategy", operation::with_every_strategy))]
     Start {
         #[command(flatten)]
         args: start::StartArgs,

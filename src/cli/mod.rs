@@ -10,6 +10,7 @@ pub mod failure;
 #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
 pub mod follow;
+pub(crate) mod follow_up;
 pub mod freeze;
 pub mod heard;
 pub mod history;
@@ -20,6 +21,7 @@ pub mod log_lines;
 pub mod named;
 #[cfg(feature = "store")]
 pub mod notify;
+mod operation;
 mod parsing;
 pub mod plan;
 #[cfg(feature = "store")]

@@ -8,10 +8,11 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Args, ValueEnum};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
+use crate::aggregate::{Operation, Spec};
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::Failure;
+use crate::cli::operation::{TaskArgs, gap, named_operation, strategy_parser};
 use crate::cli::request::word;
-use crate::cli::start::{TaskArgs, gap, strategy_of, strategy_or_task};
 use crate::cli::{Output, duration, fresh_id, note, print};
 use crate::config::Settings;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -26,9 +27,7 @@ use crate::serve::{self, Sights};
 use crate::sim::model::Fault;
 use crate::update::event::{OnFailure, OnSilentNode};
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
-use crate::update::probing::Probing;
 use crate::update::strategy::Strategy;
-use crate::update::task::Task;
 use crate::views::timeline::Line;
 use crate::views::{self, columns, plain};
 
@@ -125,26 +124,25 @@ pub struct RehearsalExtras {
     freeze: Option<Duration>,
     /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
     #[arg(skip)]
-    strategy: Option<&'static str>,
+    named: Option<Operation>,
 }
 
 impl RehearsalExtras {
     pub(super) fn read_strategy(&mut self, options: &ArgMatches) {
-        self.strategy = strategy_of(options);
+        self.named = named_operation(options);
     }
 
-    fn task(&self) -> Option<Task> {
-        let mut operation = TaskArgs::default();
-        (operation.run, operation.strategy, operation.hold_capacity) =
-            (self.run.clone(), self.strategy, self.hold_capacity);
-        let task = operation.task();
-        self.max_write_gap.map(|gap| Task::Probed(Probing::new(Some(gap)).with(task.clone()))).or(task)
+    /// The spec that `start` makes of the same options.
+    fn spec(&self, strategy: StrategyName) -> Result<Spec, Failure> {
+        let Self { run, hold_capacity, max_write_gap, named, .. } = self.clone();
+        let options = TaskArgs { run, hold_capacity, max_write_gap, named, ..TaskArgs::default() };
+        options.spec(Some(strategy.into()), Spec::default()).map_err(Failure::usage)
     }
 }
 
 /// Extends `--strategy` by the strategies that are no [`StrategyName`].
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
-    strategy.value_parser(strategy_or_task(StrategyName::InstanceType, StrategyName::Restart))
+    strategy.value_parser(strategy_parser(StrategyName::InstanceType, StrategyName::Restart))
 }
 
 fn after_help() -> String {
@@ -218,6 +216,7 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
         print(&faults())?;
         return Ok(Exit::Completed);
     }
+    let spec = added.spec(args.strategy)?;
     let options = Options {
         wishes: Wishes {
             seed: args.seed.unwrap_or_else(fresh_seed),
@@ -235,20 +234,16 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
             tls: args.tls.then_some(Folder::Temporary),
             atom_pub: false,
         },
-        strategy: match added.task() {
-            // To all but the worker such a task is a restart.
-            Some(task) if task.replaces_the_stop() => Strategy::Ec2InstanceRestart,
-            Some(_) | None => args.strategy.into(),
-        },
+        strategy: spec.operation.lifecycle_strategy(),
         on_failure: args.on_failure,
         on_silent_node: args.on_silent_node,
         kill_worker: args.kill_worker,
         time_limit: args.timeout,
     };
-    let beside = Beside { task: added.task(), hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
+    let beside = Beside { hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
     let mut display = RehearsalDisplay::new(args.output, beside.asides.clone());
     let mut shown = |progress: RehearsalProgress<'_>| display.show(progress, &options);
-    let report = crate::rehearsal::run_with(&options, &beside, &mut shown).await;
+    let report = crate::rehearsal::rehearse(&options, &spec, &beside, &mut shown).await;
     display.finish();
     let report = report.map_err(failure)?;
     match args.output {

@@ -9,6 +9,7 @@ use clap::{Args, builder::TypedValueParser};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::aggregate::Spec;
 use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::{cluster_or_only, update_id};
@@ -18,7 +19,6 @@ use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::update::event::{CheckWaived, Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
 use crate::update::plan::waiver_refusal;
 use crate::update::strategy::Strategy;
-use crate::update::task::Task;
 use crate::update::window::check;
 use crate::views::article;
 
@@ -26,7 +26,7 @@ use crate::views::article;
 pub const FROM_HELP: &str = "\
 --from reads the request from a JSON file; options on the command line outrank it. Its fields are cluster, strategy, targetInstanceType, nodes,
 fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds, acceptDowntime,
-replicasTogether, supersedes, resumes, by and why.
+replicasTogether, supersedes, resumes, by, why, run, scavenge and probe. An option replaces only the field that it names.
 
 --from also takes the documents of the article \"Scaling up/down EventStoreDB without downtime\": the input document (UpdateStrategy,
 TargetInstanceType, MaxNumberOfIterationsPerNodeUpdate, each of which allows a node 5 s), and the status document, as `status --output article`
@@ -158,22 +158,17 @@ pub struct Wish {
 }
 
 impl RequestArgs {
-    /// What is asked for, a document read.
+    /// The request with its document read, and the spec of that document.
     ///
     /// # Errors
     /// A document that cannot be read or understood, and a waiver of what may not be waived.
-    pub fn wish(&self, config: &Config) -> Result<Wish, Failure> {
-        self.wish_and_task(config).map(|(wish, _)| wish)
-    }
-
-    /// The same, and what the document wants done to each node in place of a stop.
-    pub(crate) fn wish_and_task(&self, config: &Config) -> Result<(Wish, Option<Task>), Failure> {
+    pub(super) fn read(&self, config: &Config) -> Result<(Wish, Spec), Failure> {
         let mut document = self.from.as_ref().map(read_document).transpose()?;
-        let task = document.as_mut().map(taken).transpose()?.flatten();
+        let spec = document.as_mut().map(take_spec).transpose()?.unwrap_or_default();
         let wish = self.wish_with(document, config)?;
         match wish.waivers.iter().find_map(waiver_refusal) {
             Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
-            None => Ok((wish, task)),
+            None => Ok((wish, spec)),
         }
     }
 
@@ -192,9 +187,17 @@ impl RequestArgs {
     }
 }
 
-/// Takes out of a document what it wants done to each node in place of a stop.
-pub(crate) fn taken(document: &mut Value) -> Result<Option<Task>, Failure> {
-    Task::take(document).map_err(|found| Failure::usage(found).during("the request document"))
+/// Removes the operation and its options from a request document of either kind.
+pub(crate) fn take_spec(document: &mut Value) -> Result<Spec, Failure> {
+    let spec = if article::Input::recognises(document) { article::take_spec(document) } else { Spec::take(document) };
+    // It exempts an update from a freeze, so it must not come along in a copied request.
+    let spec = spec.and_then(|spec| match spec.rolls_back {
+        Some(undone) => {
+            Err(format!("only a rollback sets `rollbackOf`; remove it, or run: esdb-rollout rollback {undone}"))
+        }
+        None => Ok(spec),
+    });
+    spec.map_err(|found| Failure::usage(found).during("the request document"))
 }
 
 fn read_document(path: &PathBuf) -> Result<Value, Failure> {

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
-use crate::views::article::StatusDocument;
+use crate::views::article::status_document;
 
 /// How a status is printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -32,7 +32,8 @@ pub enum StatusOutput {
 #[command(after_help = format!("\
 {JSON_HELP}
 
---output article prints the status document of the article \"Scaling up/down EventStoreDB without downtime\", field for field.
+--output article prints the status document of the article \"Scaling up/down EventStoreDB without downtime\", field for field. UpdateStrategy
+names the real operation; Run, Scavenge, HoldCapacity and Probe are added where the update uses them, so that `start --from` continues the same one.
 
 With --exit-code it ends with 1 while the update runs, and else with the update's code.
 
@@ -69,7 +70,7 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
         }
         StatusOutput::Json => show_account(&told.account(clock), Output::Json)?,
         StatusOutput::Article => {
-            let document = StatusDocument::of(state, &told.followed.history, clock.wall());
+            let document = status_document(&told.tracked.history, clock.wall());
             print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?)?;
         }
     }

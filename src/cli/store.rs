@@ -5,15 +5,15 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use crate::aggregate::Spec;
 use crate::cli::failure::Failure;
 use crate::cli::{fresh_id, note};
-use crate::codec::{Admissions, encode_command, task_of};
+use crate::codec::{Admissions, encode_command};
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, ReadError};
 use crate::update::event::{Event, Number, Reason};
 use crate::update::state::{End, Recorded, State, fold};
-use crate::update::task::Task;
 use crate::views::plain;
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
@@ -276,22 +276,17 @@ pub async fn request(
     request_of(log, clock, update, commands, None).await
 }
 
-/// What an update does to each node in place of a stop, if that was asked for.
-pub(crate) async fn task(log: &dyn EventLog, update: UpdateId) -> Result<Option<Task>, ReadError> {
-    Ok(log.read(&update.stream(), Revision(0), 1).await?.first().and_then(task_of))
-}
-
-/// Begins an update that does a task to each node, if one is named.
+/// Begins an update with this spec. Without one, the request's own strategy is the operation.
 pub(crate) async fn request_of(
     log: &dyn EventLog,
     clock: &dyn Clock,
     update: UpdateId,
     commands: &[Event],
-    task: Option<&Task>,
+    spec: Option<&Spec>,
 ) -> Result<(), Failure> {
     let mut events = commands.iter().map(|c| written(c, update, clock)).collect::<Result<Vec<_>, _>>()?;
-    if let (Some(task), Some(request)) = (task, events.first_mut()) {
-        task.put(&mut request.data);
+    if let (Some(spec), Some(request)) = (spec, events.first_mut()) {
+        spec.put(&mut request.data);
     }
     match send(log, update, Expected::NoStream, &events).await {
         Ok(_) => Ok(()),

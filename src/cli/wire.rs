@@ -90,7 +90,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
 }
 
 async fn show_plan(
-    mut args: plan::PlanArgs,
+    args: plan::PlanArgs,
     display: &plan::AddedArgs,
     operation: &start::TaskArgs,
     settings: &Settings,
@@ -98,14 +98,14 @@ async fn show_plan(
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
-    let (wish, task) = operation.wish(&mut args.request, config)?;
+    let (wish, spec) = operation.request(&args.request, config)?;
     let cluster = plan::cluster_of(&wish, config)?;
     let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
     let own = OwnInstance::default().among(&fleet).await;
     let cluster = handle(cluster, fleet.running_on(own))?;
     let neighbours = neighbours(config, &wish.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let shown = plan::PlanContext { verbose: display.verbose, typed: &typed, task };
+    let shown = plan::PlanContext { verbose: display.verbose, typed: &typed, task: spec.task() };
     plan::show(&args, shown, wish, (&cluster, &neighbours), log, Arc::new(clock)).await
 }
 

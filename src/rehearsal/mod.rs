@@ -5,6 +5,7 @@
 
 mod asides;
 mod commands;
+mod compat;
 mod fleet;
 mod follow;
 mod freezing;
@@ -25,6 +26,7 @@ use uuid::Uuid;
 
 pub use asides::{Aside, Asides};
 pub use commands::UPGRADE;
+pub use compat::{run, run_with};
 pub use report::{NodeReport, RehearsalVerdict, Report, Writes};
 pub use secure::{Folder, Renewal, Secrets, WORKER};
 pub use stage::{
@@ -33,6 +35,7 @@ pub use stage::{
 };
 pub use waits::Waits;
 
+use crate::aggregate::{Operation, Spec};
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, Revision, StreamName, UpdateId, WorkerName};
@@ -195,34 +198,25 @@ pub enum RehearsalError {
     Probe(#[from] ProbeError),
 }
 
-/// Runs a rehearsal to its end.
+/// Rehearses an update with this spec, which takes the place of `options.strategy` and `beside.task`.
 ///
 /// # Errors
 /// Whatever keeps it from coming to a report; an update that fails is a report.
-pub async fn run(
+pub(crate) async fn rehearse(
     options: &Options,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
-) -> Result<Report, RehearsalError> {
-    run_with(options, &Beside::default(), progress).await
-}
-
-/// The same, with something beside it.
-///
-/// # Errors
-/// Those of [`run`].
-pub async fn run_with(
-    options: &Options,
+    spec: &Spec,
     beside: &Beside,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
-    let result = on_stage(options, beside, &stage, progress).await;
+    let result = on_stage(options, spec, beside, &stage, progress).await;
     stage.close().await;
     result
 }
 
 async fn on_stage(
     options: &Options,
+    spec: &Spec,
     beside: &Beside,
     stage: &Stage,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
@@ -254,7 +248,7 @@ async fn on_stage(
     let elections_before = stage.world.with(|w| w.elections());
     let update = UpdateId(derived(seed, "update"));
     let began = clock.now();
-    request(options, beside.task.as_ref(), &log, update).await?;
+    request(options, spec, &log, update).await?;
 
     let mut history: Vec<Recorded> = Vec::new();
     let mut state = State::default();
@@ -326,7 +320,7 @@ async fn on_stage(
         speed: options.wishes.speed,
         elections,
         wall,
-        waits: Waits::of(&changed(options, beside, stage.world.with(|w| w.config().clone())), wall),
+        waits: Waits::of(&changed(options, spec, stage.world.with(|w| w.config().clone())), wall),
         writes: Writes::compare(seen, &stored),
         timed_out,
     };
@@ -346,13 +340,13 @@ fn derived(seed: u64, what: &str) -> Uuid {
 }
 
 /// The world without the nodes that keep their type, where only some get another; and without stops, where a task takes their place.
-fn changed(options: &Options, beside: &Beside, mut world: WorldConfig) -> WorldConfig {
-    if beside.task.as_ref().is_some_and(Task::replaces_the_stop) {
+fn changed(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
+    if !spec.operation.stops_the_instance() {
         (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
     }
     let wanted = wanted_types(options.wishes.target_type.as_str()).into_iter().map(|(node, _)| node);
     if let Some(nodes) = wanted.collect::<Option<BTreeSet<NodeName>>>()
-        && options.strategy == Strategy::Ec2InstanceTypeUpdate
+        && spec.operation == Operation::Resize
     {
         let (voters, replicas) = world.names.split_at(world.voters);
         let count =
@@ -391,19 +385,11 @@ async fn prepare(
 }
 
 /// Appends the request, as any client of the store would.
-async fn request(
-    options: &Options,
-    task: Option<&Task>,
-    log: &EventStoreLog,
-    update: UpdateId,
-) -> Result<(), RehearsalError> {
-    let target = match options.strategy {
-        Strategy::Ec2InstanceTypeUpdate => Some(options.wishes.target_type.clone()),
-        Strategy::Ec2InstanceRestart => None,
-    };
+async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: UpdateId) -> Result<(), RehearsalError> {
+    let target = (spec.operation == Operation::Resize).then(|| options.wishes.target_type.clone());
     let request = UpdateRequested {
         cluster: CLUSTER.into(),
-        strategy: options.strategy,
+        strategy: spec.operation.lifecycle_strategy(),
         target_instance_type: target,
         nodes: None,
         fallback_types: Some(options.wishes.fallback_types.clone()).filter(|types| !types.is_empty()),
@@ -425,9 +411,7 @@ async fn request(
     };
     let id = derived(options.wishes.seed, "request");
     let mut event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
-    if let Some(task) = task {
-        task.put(&mut event.data);
-    }
+    spec.put(&mut event.data);
     let sent = log.append(&update.stream(), Expected::NoStream, vec![event]).await;
     sent.map(drop).map_err(|source| RehearsalError::Append { what: "the request", source })
 }

@@ -50,8 +50,8 @@ pub(super) async fn plan(
     wanted: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<Plan>, ApiProblem> {
     let by = caller.with(Permission::Start)?;
-    let (wish, task) = wanted_of(wanted)?.wish(by, &shown.config)?;
-    caller.may_do(task.as_ref())?;
+    let (wish, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
+    caller.may_do(&spec)?;
     let cluster = &wish.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
         let error = format!("there is no cluster `{cluster}`");
@@ -69,7 +69,7 @@ pub(super) async fn plan(
     let others = neighbours(&shown.handles, cluster);
     let found = preview_among(handle, &others, &*shown.log, &shown.clock, request, &waivers).await;
     let mut refused = found.refused;
-    refused.extend(never_held(task.as_ref(), &found.assessment.checks));
+    refused.extend(never_held(spec.task().as_ref(), &found.assessment.checks));
     let view = PlanView::of(request, &found.assessment, refused);
     Ok(Json(Plan {
         sizes: sizes(&view, &found.survey, &*handle.admin).await,

@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use super::problem::ApiProblem;
 use super::steer::SteeringCommand;
+use crate::aggregate::{Operation, Spec};
 use crate::update::event::Gate;
 use crate::update::state::State;
-use crate::update::task::Task;
 
 /// What not everybody may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -118,8 +118,8 @@ impl Caller {
     }
 
     /// Whether they may have that done to each node.
-    pub fn may_do(&self, task: Option<&Task>) -> Result<(), ApiProblem> {
-        if let Some(Task::Command(_)) = task.and_then(|task| task.clone().parted().1) {
+    pub fn may_do(&self, spec: &Spec) -> Result<(), ApiProblem> {
+        if let Operation::Run(_) = spec.operation {
             self.with(Permission::Run)?;
         }
         Ok(())

@@ -26,10 +26,10 @@ use super::nodes::NodeStatus;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use super::start::StartBody;
-use super::steer::{SteeringBody, SteeringCommand, SteeringOutcome, outcome};
+use super::steer::{SteeringBody, SteeringOutcome, outcome};
 use super::view::{ClusterView, Fact, UpdateView};
 use super::{Shown, board, events, frozen, links, metrics, nodes, page, plan, start};
-use crate::cli::store::{command, task};
+use crate::cli::store::command;
 use crate::cli::{fresh_id, update_id};
 use crate::domain::ids::{ClusterName, UpdateId};
 
@@ -335,16 +335,14 @@ async fn steer(
             "send JSON, such as {\"why\": \"month-end run\"}, as application/json",
         )
     })?;
-    match outcome(update, state, wanted, asked, by)? {
+    match outcome(update, whole.followed.history.update(), wanted, asked, by)? {
         SteeringOutcome::Command(event) => {
             let revision = command(&*shown.log, &*shown.clock, update, &event).await?;
             Ok((StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response())
         }
-        SteeringOutcome::Anew(request) => {
-            // What a rollback undoes is a type.
-            let task = if wanted == SteeringCommand::Retry { task(&*shown.log, update).await? } else { None };
-            caller.may_do(task.as_ref())?;
-            start::start_anew(&shown, UpdateId(fresh_id()), request, task.as_ref()).await
+        SteeringOutcome::Anew(follow_up) => {
+            caller.may_do(&follow_up.spec)?;
+            start::start_anew(&shown, UpdateId(fresh_id()), follow_up).await
         }
     }
 }

@@ -16,17 +16,18 @@ use super::Shown;
 use super::links::link;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
+use crate::aggregate::Spec;
 use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
-use crate::cli::request::{RequestArgs, Wish, taken as task_taken, waived};
+use crate::cli::follow_up::FollowUp;
+use crate::cli::request::{RequestArgs, Wish, take_spec, waived};
 use crate::cli::start::refusals;
 use crate::cli::store::answered;
 use crate::codec::{encode_command, event_data};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{AppendError, Expected, NewEvent};
-use crate::update::event::{Event, UpdateRequested};
-use crate::update::task::Task;
+use crate::update::event::Event;
 
 /// For so long the worker's answer is awaited before the caller gets one: a worker tells at once that another update is active, and callers may have
 /// little patience.
@@ -46,7 +47,7 @@ pub(super) struct StartBody {
 }
 
 impl StartBody {
-    pub fn wish(self, by: &str, config: &Config) -> Result<(Wish, Option<Task>), ApiProblem> {
+    pub fn wish(self, by: &str, config: &Config) -> Result<(Wish, Spec), ApiProblem> {
         let Self { waive, waive_until, why, mut document } = self;
         let unfit = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
@@ -59,8 +60,8 @@ impl StartBody {
         let asked = ByAndWhy { by: Some(by.to_owned()), why };
         let options = RequestArgs { waive, waive_until, asked, ..RequestArgs::default() };
         let mut document = Value::Object(document);
-        let task = task_taken(&mut document)?;
-        Ok((options.wish_with(Some(document), config)?, task))
+        let spec = take_spec(&mut document)?;
+        Ok((options.wish_with(Some(document), config)?, spec))
     }
 }
 
@@ -84,8 +85,8 @@ pub(super) async fn start(
     wanted: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
     let by = caller.with(Permission::Start)?;
-    let (wish, task) = wanted_of(wanted)?.wish(by, &shown.config)?;
-    caller.may_do(task.as_ref())?;
+    let (wish, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
+    caller.may_do(&spec)?;
     if !wish.waivers.is_empty() {
         caller.with(Permission::Waive)?;
     }
@@ -93,7 +94,7 @@ pub(super) async fn start(
         // That one ends, as if it were cancelled.
         caller.with(Permission::Steer)?;
     }
-    let events = written(shown, update, &wish, task.as_ref())?;
+    let events = written(shown, update, &wish, &spec)?;
     // What holds an update up today is no answer to who asks again for one that was started.
     let first = shown.log.read(&update.stream(), Revision(0), 1).await?;
     if let Some(first) = first.first() {
@@ -116,20 +117,19 @@ pub(super) async fn start(
 pub(super) async fn start_anew(
     shown: &Shown,
     update: UpdateId,
-    request: UpdateRequested,
-    task: Option<&Task>,
+    FollowUp { request, spec }: FollowUp,
 ) -> Result<Response, ApiProblem> {
     let wish = Wish { request, waivers: Vec::new() };
-    append(shown, update, written(shown, update, &wish, task)?).await
+    append(shown, update, written(shown, update, &wish, &spec)?).await
 }
 
 /// The request with its waivers, ready to append. The id of each event is derived from all that is asked for.
-fn written(shown: &Shown, update: UpdateId, wish: &Wish, task: Option<&Task>) -> Result<Vec<NewEvent>, ApiProblem> {
+fn written(shown: &Shown, update: UpdateId, wish: &Wish, spec: &Spec) -> Result<Vec<NewEvent>, ApiProblem> {
     let waivers = wish.waivers.iter().cloned().map(Event::from);
     let events: Vec<Event> = std::iter::once(wish.request.clone().into()).chain(waivers).collect();
     let mut data = events.iter().map(event_data).collect::<Result<Vec<Value>, _>>().map_err(Failure::other)?;
-    if let (Some(task), Some(request)) = (task, data.first_mut()) {
-        task.put(request);
+    if let Some(request) = data.first_mut() {
+        spec.put(request);
     }
     let at = shown.clock.wall();
     let at = jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at);

@@ -7,7 +7,8 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use super::problem::ApiProblem;
-use crate::cli::command::{same_again, way_back};
+use crate::aggregate::Update;
+use crate::cli::follow_up::{FollowUp, same_again, way_back};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::update::event::*;
 use crate::update::react::verdict_word;
@@ -87,16 +88,18 @@ fn retried(state: &State) -> Option<Revision> {
 }
 
 /// What makes sense to ask for now.
-pub(super) fn offered(update: UpdateId, state: &State) -> Vec<SteeringCommand> {
+pub(super) fn offered(update: UpdateId, folded: &Update) -> Vec<SteeringCommand> {
+    let state = folded.state();
     let goes_on = state.end.is_none() && state.cancelled.is_none();
     let makes_sense = |command: &SteeringCommand| match command {
         SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
-            anew(update, state, *command, None, None).is_ok()
+            anew(update, folded, *command, None, None).is_ok()
         }
         SteeringCommand::Approve => goes_on && state.awaited.is_some(),
         SteeringCommand::Retry => goes_on && retried(state).is_some(),
         SteeringCommand::Resume => goes_on && state.paused.is_some(),
         SteeringCommand::Pause => goes_on && state.paused.is_none() && state.plan.is_some(),
+        SteeringCommand::Rollback if !folded.spec().operation.is_reversible() => false,
         SteeringCommand::Rollback => {
             goes_on && state.rollback.is_none() && (state.in_hand.is_some() || state.to_roll_back().next().is_some())
         }
@@ -110,24 +113,24 @@ pub(super) enum SteeringOutcome {
     /// A command for the update.
     Command(Event),
     /// A request for a new update: this one has ended.
-    Anew(UpdateRequested),
+    Anew(FollowUp),
 }
 
 /// The request that takes up an update that has ended.
 fn anew(
     update: UpdateId,
-    state: &State,
+    folded: &Update,
     command: SteeringCommand,
     by: Option<String>,
     why: Option<String>,
-) -> Result<UpdateRequested, ApiProblem> {
+) -> Result<FollowUp, ApiProblem> {
     match command {
-        SteeringCommand::Retry => Ok(same_again(state, update, by, why)?),
-        SteeringCommand::Rollback => Ok(way_back(state, update, by, why)?),
+        SteeringCommand::Retry => Ok(same_again(folded, update, by, why)?),
+        SteeringCommand::Rollback => Ok(way_back(folded, update, by, why)?),
         SteeringCommand::Approve | SteeringCommand::Resume | SteeringCommand::Pause | SteeringCommand::Cancel => {
             Err(ApiProblem::new(
                 StatusCode::CONFLICT,
-                format!("update {update} has ended: {}", verdict_word(state)),
+                format!("update {update} has ended: {}", verdict_word(folded.state())),
                 "start a new one, or ask for `retry` or `rollback` of this one",
             ))
         }
@@ -137,12 +140,12 @@ fn anew(
 /// What is to be written for a command.
 pub(super) fn outcome(
     update: UpdateId,
-    state: &State,
+    folded: &Update,
     command: SteeringCommand,
     asked: SteeringBody,
     by: String,
 ) -> Result<SteeringOutcome, ApiProblem> {
-    let why = asked.why.trim();
+    let (state, why) = (folded.state(), asked.why.trim());
     // Whoever holds an update has no time for a reason, and nothing is lost by it.
     if why.is_empty() && !matches!(command, SteeringCommand::Pause | SteeringCommand::Resume) {
         return Err(ApiProblem::new(
@@ -153,7 +156,7 @@ pub(super) fn outcome(
     }
     let (by, why) = (Some(by), Some(why.to_owned()).filter(|why| !why.is_empty()));
     if state.end.is_some() {
-        return anew(update, state, command, by, why).map(SteeringOutcome::Anew);
+        return anew(update, folded, command, by, why).map(SteeringOutcome::Anew);
     }
     let conflict = |error: String, remedy: &str| ApiProblem::new(StatusCode::CONFLICT, error, remedy);
     let answered = |awaited: Option<Revision>| match (awaited, asked.answers) {

@@ -45,8 +45,7 @@ impl UpdateView {
         let state = whole.followed.state();
         let update = whole.followed.history.update();
         let operation = &update.spec().operation;
-        let offered = offered(whole.followed.update, state).into_iter();
-        let offered = offered.filter(|command| *command != SteeringCommand::Rollback || operation.is_reversible());
+        let offered = offered(whole.followed.update, update).into_iter();
         let goes_on = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
         let commands: Vec<SteeringCommand> = offered.filter(|command| caller.may(*command, state).is_ok()).collect();
         let account = account(whole, nodes, clock);

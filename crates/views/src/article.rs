@@ -1,13 +1,17 @@
 //! The article's documents: its input, taken as a request; its status document, field for field, as a view of an update.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::{members, spans};
+use crate::aggregate::{History, Operation, ProbeSpec, Spec};
 use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
+use crate::domain::scavenge::Scavenge;
 use crate::update::event::{NodeResult, PlannedMember, ResumedNode, Role, UpdateRequested};
 use crate::update::limits::NODE_TIMEOUT;
 use crate::update::state::{End, InHand, Recorded, State, Step};
 use crate::update::strategy::Strategy;
+use crate::update::task::Run;
 
 /// Seconds between two runs of the article's machine.
 const ITERATION_SECONDS: f64 = 5.0;
@@ -198,6 +202,81 @@ impl StatusDocument {
     }
 }
 
+/// The status document with the real operation. The fields that the article lacks are present only where the update uses them.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct FullDocument<'a> {
+    event_store_node_updates: Vec<NodeUpdate>,
+    cluster_update_status: Status,
+    update_strategy: &'static str,
+    target_instance_type: Option<InstanceType>,
+    max_number_of_iterations_per_node_update: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run: Option<&'a Run>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scavenge: Option<&'a Scavenge>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    hold_capacity: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    probe: Option<ProbeSpec>,
+}
+
+/// The status document of an update at `now`. [`take_spec`] reads the same operation and options from it.
+pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serialize {
+    let (state, spec) = (history.state(), history.update().spec());
+    let article = StatusDocument::of(state, history.recorded(), now);
+    let limit = state.request.as_ref().and_then(|request| request.node_timeout_seconds);
+    FullDocument {
+        event_store_node_updates: article.event_store_node_updates,
+        cluster_update_status: article.cluster_update_status,
+        update_strategy: spec.operation.strategy_name(),
+        target_instance_type: article.target_instance_type,
+        max_number_of_iterations_per_node_update: iterations(
+            limit.unwrap_or(spec.operation.default_node_timeout().as_secs_f64()),
+        ),
+        run: if let Operation::Run(run) = &spec.operation { Some(run) } else { None },
+        scavenge: if let Operation::Scavenge(options) = &spec.operation { Some(options) } else { None },
+        hold_capacity: spec.hold_capacity,
+        probe: spec.probe,
+    }
+}
+
+/// Removes the operation and its options from one of the article's documents. What is left reads as an [`Input`].
+///
+/// # Errors
+/// The field that cannot be read, or that belongs to another operation.
+pub fn take_spec(document: &mut Value) -> Result<Spec, String> {
+    let remove =
+        |document: &mut Value, field: &str| document.as_object_mut()?.remove(field).filter(|value| !value.is_null());
+    for (article, request) in
+        [("UpdateStrategy", "strategy"), ("Run", "run"), ("Scavenge", "scavenge"), ("Probe", "probe")]
+    {
+        if let Some(value) = remove(document, article) {
+            document[request] = value;
+        }
+    }
+    let mut spec = Spec::take(document)?;
+    if let Some(strategy) = remove(document, "strategy") {
+        document["UpdateStrategy"] = strategy;
+    }
+    spec.hold_capacity |= match remove(document, "HoldCapacity") {
+        None => false,
+        Some(value) => value.as_bool().ok_or_else(|| format!("`HoldCapacity` is {value}: expected true or false"))?,
+    };
+    let unused = [
+        ("Run", document.get("run").is_some()),
+        ("Scavenge", document.get("scavenge").is_some()),
+        ("HoldCapacity", spec.hold_capacity && !spec.operation.stops_the_instance()),
+    ];
+    match unused.into_iter().find(|(_, is_unused)| *is_unused) {
+        Some((field, _)) => Err(format!(
+            "`{field}` does not apply to {}; remove it, or correct `UpdateStrategy`",
+            spec.operation.strategy_name()
+        )),
+        None => Ok(spec),
+    }
+}
+
 fn iterations(seconds: f64) -> u64 {
     (seconds / ITERATION_SECONDS).max(0.0) as u64
 }
@@ -252,7 +331,7 @@ fn reached(hand: &InHand) -> StatusDetail {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::super::stories::Story;
     use super::*;

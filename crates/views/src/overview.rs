@@ -163,11 +163,7 @@ impl Overview {
         let spec = state.request.as_ref().map(|_| update.spec().clone());
         let mut overview = Self::with_spec(progress, state, spec).with_writes(history.recorded());
         if let Some(changed) = &mut overview.not_undone {
-            // A task that failed, or still runs, may have changed its node as well.
-            let current = state.in_hand.as_ref().filter(|_| update.task_is_running()).map(|hand| &hand.node);
-            let may_be_changed =
-                |node: &&NodeName| changed.contains(node) || update.last_run(node).is_some() || current == Some(node);
-            *changed = state.order.iter().filter(may_be_changed).cloned().collect();
+            *changed = update.changed_nodes().cloned().collect();
         }
         overview.task_failure = TaskFailure::of(update);
         overview.warnings = update.warnings().to_vec();

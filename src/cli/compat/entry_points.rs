@@ -8,6 +8,7 @@ use super::{Cli, today::Today};
 use crate::cli::command::{self, AgainArgs, RollbackArgs};
 use crate::cli::failure::Failure;
 use crate::cli::named::{self, ShortId};
+use crate::cli::request::{RequestArgs, Wish};
 use crate::cli::start::{self, StartArgs, TaskArgs};
 use crate::cli::worker::{self, WorkerArgs};
 #[cfg(feature = "store")]
@@ -31,6 +32,23 @@ pub async fn run_cli(cli: Cli) -> Result<Exit, Failure> {
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_today(today: Today) -> Result<Exit, Failure> {
     wire::execute(today.into_command_line()).await
+}
+
+impl RequestArgs {
+    /// What is asked for, a document read.
+    ///
+    /// # Errors
+    /// A document that cannot be read or understood, or whose operation a [`Wish`] cannot express; and a waiver of what may not be waived.
+    pub fn wish(&self, config: &Config) -> Result<Wish, Failure> {
+        let (wish, spec) = TaskArgs::default().request(self, config)?;
+        if spec.operation.stops_the_instance() {
+            return Ok(wish);
+        }
+        Err(Failure::usage(format!(
+            "the document asks for {}; pass it to `start::run`",
+            spec.operation.strategy_name()
+        )))
+    }
 }
 
 /// Asks for an update.

@@ -6,7 +6,7 @@ use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, 
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
-use crate::update::event::Event;
+use crate::update::event::{Event, NodeResult};
 use crate::update::state::OUTCOME_UNKNOWN;
 
 /// Warnings that are kept: several for each node of the largest cluster.
@@ -79,6 +79,16 @@ impl Update {
     pub fn hook_node(&self) -> Option<&NodeName> {
         let is_hook = matches!(self.parked_gate(), Some(GateName::BeforeNode | GateName::AfterNode));
         self.hooks.cycle.as_ref().filter(|_| is_hook).map(|cycle| &cycle.node)
+    }
+
+    /// The nodes that the operation has changed, in order. A task that failed or still runs may have changed its node, so that counts too.
+    pub fn changed_nodes(&self) -> impl Iterator<Item = &NodeName> {
+        let state = &self.state;
+        let current = state.in_hand.as_ref().filter(|_| self.task_is_running()).map(|hand| &hand.node);
+        state.order.iter().filter(move |node| {
+            let is_updated = state.results.get(*node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
+            is_updated || self.last_run(node).is_some() || current == Some(node)
+        })
     }
 
     /// Whether `before_node` may have run for this node.

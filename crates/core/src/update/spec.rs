@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::limits::NODE_TIMEOUT;
 use super::probing::Probing;
 use super::strategy::Strategy;
 use super::task::{Run, Task};
@@ -15,6 +16,9 @@ use crate::domain::scavenge::Scavenge;
 
 /// The field of a request that names the update which it undoes.
 const ROLLBACK_OF: &str = "rollbackOf";
+
+/// How long the scavenge of one node may take by default.
+pub(crate) const SCAVENGE_TIMEOUT: Duration = Duration::from_secs(36 * 3600);
 
 /// What is done to each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +85,11 @@ impl Operation {
     /// Whether a rollback can undo it.
     pub fn is_reversible(&self) -> bool {
         matches!(self, Self::Resize)
+    }
+
+    /// How long a node may take, unless the request says otherwise.
+    pub fn default_node_timeout(&self) -> Duration {
+        if matches!(self, Self::Scavenge(_)) { SCAVENGE_TIMEOUT } else { NODE_TIMEOUT }
     }
 
     /// The strategy that the node lifecycle follows. Only a resize changes a type.
@@ -181,7 +190,9 @@ impl Spec {
         let task = Task::take(data)?;
         let undone = data.as_object_mut().and_then(|fields| fields.remove(ROLLBACK_OF)).unwrap_or_default();
         let rolls_back = serde_json::from_value(undone).map_err(|error| format!("`{ROLLBACK_OF}`: {error}"))?;
-        let strategy = data.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
+        // The request is read as it was meant, so `ec2-instance-restart` is a restart as well.
+        let strategy = data.get("strategy").and_then(Value::as_str).unwrap_or_default();
+        let strategy: String = strategy.chars().filter(char::is_ascii_alphanumeric).collect();
         let restarts = strategy.eq_ignore_ascii_case(Operation::Restart.strategy_name());
         let strategy = if restarts { Strategy::Ec2InstanceRestart } else { Strategy::Ec2InstanceTypeUpdate };
         Ok(Self { rolls_back, ..Self::of(strategy, task) })

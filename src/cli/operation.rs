@@ -1,0 +1,178 @@
+//! The options that select an operation, and how they combine with a request document into a [`Spec`].
+
+use std::time::Duration;
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::error::ErrorKind;
+use clap::{Arg, ArgMatches, Args};
+
+use crate::aggregate::{Operation, ProbeSpec, Spec};
+use crate::cli::failure::Failure;
+use crate::cli::request::{RequestArgs, Wish};
+use crate::cli::{duration, note};
+use crate::config::Config;
+use crate::domain::scavenge::Scavenge;
+use crate::update::strategy::Strategy;
+use crate::update::task::Run;
+
+const SCAVENGE_OPTIONS: &str =
+    "--throttle and --threshold say how to scavenge; add --strategy Scavenge, or leave them out";
+
+/// Options of `start` and `plan` that select the operation on each node, and what happens beside it.
+#[derive(Args, Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TaskArgs {
+    /// Run this command of the worker's configuration for each node, instead of changing its type
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["strategy", "target_type", "fallback_types"])]
+    pub run: Option<String>,
+    /// An argument of that command, such as version=24.10.14
+    #[arg(long = "argument", value_name = "NAME=VALUE", requires = "run", value_parser = argument)]
+    pub arguments: Vec<(String, String)>,
+    /// With --run: the version that each server has afterwards, such as 24.10.14. The update ends at a node that has another one
+    #[arg(long, value_name = "VERSION", requires = "run", value_parser = version)]
+    pub expect_version: Option<String>,
+    /// With `--strategy Scavenge`: for how much of its time a node works at it, from 1 to 100 percent
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub throttle: Option<u32>,
+    /// With `--strategy Scavenge`: leave files as they are that have fewer events to remove than half of this
+    #[arg(long, value_name = "WEIGHT")]
+    pub threshold: Option<u32>,
+    /// Stop a node only while EC2 holds capacity for its new type and for its way back. It costs money: docs/capacity.md
+    #[arg(long, conflicts_with = "run")]
+    pub hold_capacity: bool,
+    /// Have a client write to the cluster meanwhile, to see what the update costs those who write
+    #[arg(long)]
+    pub probe: bool,
+    /// Take no further node after a write waited for longer than this, such as 5s, before you say so; includes --probe
+    #[arg(long, value_name = "TIME", value_parser = gap)]
+    pub max_write_gap: Option<Duration>,
+    /// The operation that `--strategy` names, where [`Strategy`] cannot hold it.
+    #[arg(skip)]
+    pub(super) named: Option<Operation>,
+}
+
+/// Reads how long a write may wait.
+pub(crate) fn gap(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let gap = match text.strip_suffix("ms") {
+        Some(number) => number.parse().ok().map(Duration::from_millis),
+        None => duration(text).ok(),
+    };
+    let may_be = Duration::from_millis(100)..=Duration::from_secs(3600);
+    gap.filter(|gap| may_be.contains(gap)).ok_or_else(|| "write a time from 100ms to 1h, such as 5s".to_owned())
+}
+
+fn argument(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as version=24.10.14")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
+}
+
+fn version(text: &str) -> Result<String, String> {
+    let version = text.trim().trim_start_matches(['v', 'V']);
+    let is_one = version.split('.').all(|part| part.parse::<u32>().is_ok());
+    if is_one { Ok(version.to_owned()) } else { Err("write a version, such as 24.10.14 or 24.10".into()) }
+}
+
+/// The operations that `--strategy` may name although [`Strategy`] has no variant for them.
+fn further_operations() -> [Operation; 2] {
+    [Operation::Reboot, Operation::Scavenge(Scavenge::default())]
+}
+
+/// Parses `--strategy` into a released field, which has two values. For a further operation it gets the strategy that the node lifecycle follows,
+/// and [`named_operation`] takes precedence over it.
+pub(super) fn strategy_parser<T: Clone + Send + Sync + 'static>(
+    resize: T,
+    other: T,
+) -> impl TypedValueParser<Value = T> {
+    let names = Strategy::NAMES.iter().copied().chain(further_operations().map(|operation| operation.strategy_name()));
+    PossibleValuesParser::new(names).map(move |name| {
+        if name.eq_ignore_ascii_case(Operation::Resize.strategy_name()) { resize.clone() } else { other.clone() }
+    })
+}
+
+/// Extends `--strategy` of `start` and `plan` to every operation.
+pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
+    let help = "What to do with each node: change its type, restart it on another host, reboot it, or have it scavenge [default: Ec2InstanceTypeUpdate]";
+    strategy.value_parser(strategy_parser(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart)).help(help)
+}
+
+/// The operation that `--strategy` names, where [`Strategy`] cannot hold it.
+pub(super) fn named_operation(options: &ArgMatches) -> Option<Operation> {
+    let name = options.get_raw("strategy")?.next()?.to_str()?;
+    further_operations().into_iter().find(|operation| operation.strategy_name().eq_ignore_ascii_case(name))
+}
+
+fn no_capacity_to_hold(operation: &Operation) -> String {
+    format!(
+        "{} stops no instance, so that there is no capacity to hold; leave out --hold-capacity",
+        operation.strategy_name()
+    )
+}
+
+impl TaskArgs {
+    /// Reads `--strategy`, which the released struct declares.
+    ///
+    /// # Errors
+    /// Options that do not apply to the operation. With `--from`, [`Self::spec`] checks that once the document is read.
+    pub(super) fn read_strategy(&mut self, options: &ArgMatches) -> Result<(), clap::Error> {
+        self.named = named_operation(options);
+        if options.contains_id("from") {
+            return Ok(());
+        }
+        self.spec(None, Spec::default()).map(drop).map_err(|text| clap::Error::raw(ErrorKind::ArgumentConflict, text))
+    }
+
+    /// Applies the options to the spec of a document. An option replaces the field that it names, and every other field stays.
+    ///
+    /// # Errors
+    /// An option that does not apply to the resulting operation.
+    pub(super) fn spec(&self, strategy: Option<Strategy>, mut spec: Spec) -> Result<Spec, String> {
+        let command = self.run.as_ref().map(|name| Operation::Run(Run::of(name.trim())));
+        let named = command.or_else(|| self.named.clone()).or(strategy.map(|strategy| Spec::from(strategy).operation));
+        let identity = |operation: &Operation| (operation.name(), operation.task_name().map(str::to_owned));
+        // The document's arguments stay only with the operation that they belong to.
+        if let Some(named) = named.filter(|named| identity(named) != identity(&spec.operation)) {
+            spec.operation = named;
+        }
+        match &mut spec.operation {
+            Operation::Scavenge(options) => {
+                options.throttle_percent = self.throttle.or(options.throttle_percent);
+                options.threshold = self.threshold.or(options.threshold);
+            }
+            _ if self.throttle.is_some() || self.threshold.is_some() => return Err(SCAVENGE_OPTIONS.into()),
+            Operation::Run(run) => {
+                run.arguments.extend(self.arguments.iter().cloned());
+                run.expect_version = self.expect_version.clone().or(run.expect_version.take());
+            }
+            _ => {}
+        }
+        let stops = spec.operation.stops_the_instance();
+        if self.hold_capacity && !stops {
+            return Err(no_capacity_to_hold(&spec.operation));
+        }
+        spec.hold_capacity = stops && (self.hold_capacity || spec.hold_capacity);
+        spec.probe = match self.max_write_gap {
+            Some(limit) => Some(ProbeSpec::new(Some(limit))),
+            None => spec.probe.or(self.probe.then(ProbeSpec::default)),
+        };
+        Ok(spec)
+    }
+
+    /// The request that the command line and its document make together.
+    ///
+    /// # Errors
+    /// A document that cannot be read, a waiver that is not allowed, and an option that does not apply to the operation.
+    pub(super) fn request(&self, args: &RequestArgs, config: &Config) -> Result<(Wish, Spec), Failure> {
+        let (mut wish, of_document) = args.read(config)?;
+        let held_capacity = of_document.hold_capacity;
+        let spec = self.spec(args.strategy, of_document).map_err(Failure::usage)?;
+        if held_capacity && !spec.hold_capacity {
+            note(&format!(
+                "the document holds capacity, but {} stops no instance: none is held",
+                spec.operation.strategy_name()
+            ));
+        }
+        wish.request.strategy = spec.operation.lifecycle_strategy();
+        Ok((wish, spec))
+    }
+}

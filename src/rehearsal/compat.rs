@@ -1,0 +1,27 @@
+//! The released functions that run a rehearsal. They convert a strategy and a task into a [`Spec`].
+
+use super::{Beside, Options, RehearsalError, RehearsalProgress, Report, rehearse};
+use crate::aggregate::Spec;
+
+/// Runs a rehearsal to its end.
+///
+/// # Errors
+/// Whatever keeps it from coming to a report; an update that fails is a report.
+pub async fn run(
+    options: &Options,
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<Report, RehearsalError> {
+    run_with(options, &Beside::default(), progress).await
+}
+
+/// The same, with something beside it.
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn run_with(
+    options: &Options,
+    beside: &Beside,
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<Report, RehearsalError> {
+    rehearse(options, &Spec::of(options.strategy, beside.task.clone()), beside, progress).await
+}

@@ -1,0 +1,231 @@
+//! The operation and options that `start --from`, `retry` and `rollback` store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback, rollback_when};
+use esdb_rollout::cli::failure::Failure;
+use esdb_rollout::cli::freeze::{FreezeArgs, freeze};
+use esdb_rollout::cli::today::{Today, Verb};
+use esdb_rollout::cli::{Command, start};
+use esdb_rollout::config::{Config, parse};
+use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
+use esdb_rollout::exit::Exit;
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::update::event::{CancelRequested, Reason};
+use esdb_rollout::update::state::End;
+use esdb_rollout::update::task::Run;
+use esdb_rollout::views::article::status_document;
+use esdb_rollout::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms, read_all, read_history};
+use esdb_rollout_rig::{Rig, lines, outline, quick_world};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+const LIMIT: Duration = Duration::from_secs(2 * 3600);
+
+fn config() -> Config {
+    parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+}
+
+fn again(rig: &Rig) -> AgainArgs {
+    AgainArgs { id: rig.update, asked: ByAndWhy::default() }
+}
+
+/// Appends a request as any client of the store may.
+async fn append(rig: &Rig, mut data: Value) {
+    data["cluster"] = "prod".into();
+    let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// The newest request in the store, and its update.
+async fn newest(rig: &Rig) -> (Rig, Value) {
+    let requests = esdb_rollout::cli::store::admissions(&*rig.log, &"prod".into()).await.unwrap().ever;
+    let update: UpdateId = *requests.last().expect("an admitted update");
+    let data = read_all(&*rig.log, &update.stream(), Revision(0)).await.unwrap().remove(0).data;
+    (Rig { update, ..rig.share() }, data)
+}
+
+/// Every command succeeds on the first node that it runs for, and fails on the others.
+#[derive(Default)]
+struct FailsLater(std::sync::OnceLock<String>);
+
+#[async_trait::async_trait]
+impl Commands for FailsLater {
+    fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+        Ok(Terms::new(Duration::from_secs(60), false))
+    }
+
+    async fn run(&self, job: Job) -> RunResult {
+        let is_first = self.0.get_or_init(|| job.node.to_string()) == job.node.as_str();
+        RunResult::new((!is_first).then(|| "exit code 3".into()), vec![])
+    }
+}
+
+/// A world with a worker, which runs until the sender is dropped.
+async fn world(seed: u64) -> (Rig, watch::Sender<Stop>) {
+    let rig = Rig::new(quick_world(seed));
+    let (stop, stopped) = watch::channel(Stop::No);
+    tokio::spawn(rig.worker(0).run_with(Arc::new(FailsLater::default()), StartPoint::CheckpointOrBeginning, stopped));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    (rig, stop)
+}
+
+/// Runs `start --from`, and returns the stored request. The update is cancelled, so that another can follow.
+async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value, Failure> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, document.to_string()).unwrap();
+    let line = ["x", "start", "--from", file.path().to_str().unwrap()].into_iter().chain(options.split_whitespace());
+    let Today { verb: Verb::Released(Command::Start(args)), added, .. } = Today::try_parse_from(line).unwrap() else {
+        panic!("another subcommand")
+    };
+    start::run_with(args, added.start, &config(), &*rig.log, &*rig.clock).await?;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let (started, request) = newest(rig).await;
+    if read_history(&*rig.log, started.update, rig.clock.now()).await.unwrap().state().end.is_none() {
+        started.append(CancelRequested::default().into(), 2).await;
+    }
+    started.ended(LIMIT).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    Ok(request)
+}
+
+/// The fields of a stored request that make its spec.
+fn spec_of(request: &Value) -> Value {
+    let fields = ["strategy", "run", "scavenge", "probe", "rollbackOf"].into_iter();
+    Value::Object(fields.filter_map(|field| Some((field.to_owned(), request.get(field)?.clone()))).collect())
+}
+
+async fn article(rig: &Rig) -> Value {
+    let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
+    json!(status_document(&history, rig.clock.wall()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn options_replace_only_the_fields_of_a_document_that_they_name() {
+    let (rig, _stop) = world(401).await;
+    let gap = |seconds: f64| json!({ "maxWriteGapSeconds": seconds });
+    let run = |command: &str, arguments: Value| json!({ "command": command, "arguments": arguments });
+    let reboot = json!({ "strategy": "Ec2InstanceReboot", "probe": gap(2.0) });
+    let scavenge = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20, "threshold": 5 } });
+    let command = json!({ "strategy": "Command", "run": run("set", json!({ "a": "1", "b": "2" })) });
+    let held = json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacity" });
+    let threshold = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20, "threshold": 7 } });
+    for (document, options, stored) in [
+        (
+            &reboot,
+            "--strategy Ec2InstanceRestart --probe",
+            json!({ "strategy": "Ec2InstanceRestartWithProbe", "probe": gap(2.0) }),
+        ),
+        (&reboot, "--max-write-gap 9s", json!({ "strategy": "Ec2InstanceRebootWithProbe", "probe": gap(9.0) })),
+        (&scavenge, "--strategy Scavenge --threshold 7", threshold.clone()),
+        (&scavenge, "--threshold 7", threshold),
+        (
+            &command,
+            "--run set --argument b=3",
+            json!({ "strategy": "Command", "run": run("set", json!({ "a": "1", "b": "3" })) }),
+        ),
+        (
+            &command,
+            "--run other --argument c=4",
+            json!({ "strategy": "Command", "run": run("other", json!({ "c": "4" })) }),
+        ),
+        (&held, "--strategy Ec2InstanceRestart", json!({ "strategy": "Ec2InstanceRestartWithCapacity" })),
+        (&held, "--strategy Ec2InstanceReboot", json!({ "strategy": "Ec2InstanceReboot" })),
+        (&json!({ "strategy": "ec2-instance-restart" }), "", json!({ "strategy": "Ec2InstanceRestart" })),
+    ] {
+        let request = start_from(&rig, document, options).await.unwrap_or_else(|e| panic!("{document} {options}: {e}"));
+        assert_eq!(spec_of(&request), stored, "{document} {options}");
+    }
+    for (document, options, error) in [
+        (reboot.clone(), "--hold-capacity", "no capacity to hold"),
+        (reboot, "--throttle 5", "add --strategy Scavenge"),
+        (json!({ "targetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
+        (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
+        (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),
+        (json!({ "UpdateStrategy": "Command" }), "", "`run`"),
+    ] {
+        let failure = start_from(&rig, &document, options).await.unwrap_err();
+        assert!(
+            failure.exit() == Exit::Usage && failure.to_string().contains(error),
+            "{document} {options}: {failure}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_status_document_continues_the_same_operation() {
+    let probe = json!({ "maxWriteGapSeconds": 30.0 });
+    for (spec, hours) in [
+        (
+            json!({ "strategy": "Command", "run": { "command": "upgrade", "arguments": { "version": "24.10.14" } } }),
+            4.0,
+        ),
+        (json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } }), 36.0),
+        (json!({ "strategy": "Ec2InstanceRebootWithProbe", "probe": probe }), 4.0),
+        (json!({ "strategy": "Ec2InstanceRestartWithCapacity" }), 4.0),
+    ] {
+        let (rig, _stop) = world(402).await;
+        append(&rig, spec.clone()).await;
+        rig.until("NodeUpdated", 1).await;
+        rig.append(CancelRequested::default().into(), 2).await;
+        rig.ended(LIMIT).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let request = start_from(&rig, &article(&rig).await, "").await.unwrap();
+        assert_eq!((spec_of(&request), &request["nodeTimeoutSeconds"]), (spec, &json!(hours * 3600.0)));
+        assert_eq!(request["resumes"][0]["done"], true, "{request}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a_freeze() {
+    let (rig, _stop) = world(403).await;
+    let mut spec =
+        json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacityWithProbe", "probe": { "maxWriteGapSeconds": 30.0 } });
+    let mut request = spec.clone();
+    request["targetInstanceType"] = "m6i.xlarge".into();
+    append(&rig, request).await;
+    rig.ended(LIMIT).await;
+    let until =
+        FreezeArgs { cluster: None, until: "2026-02-01T00:00:00Z".parse().unwrap(), asked: ByAndWhy::default() };
+    freeze(until, &config(), &*rig.log, &*rig.clock).await.unwrap();
+    spec["rollbackOf"] = json!(rig.update);
+
+    rollback(again(&rig), &*rig.log, &*rig.clock).await.unwrap();
+    let (back, request) = newest(&rig).await;
+    assert_eq!(spec_of(&request), spec);
+    back.until("NodeUpdated", 1).await;
+    back.append(CancelRequested::default().into(), 2).await;
+    back.ended(LIMIT).await;
+    assert!(!article(&back).await.to_string().to_lowercase().contains("rollback"), "`--from` gets no exemption");
+
+    retry(again(&back), &*rig.log, &*rig.clock).await.unwrap();
+    let (retried, request) = newest(&rig).await;
+    assert_eq!(spec_of(&request), spec);
+    let (history, state) = retried.ended(LIMIT).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    assert!(outline(&history).contains("CapacityRequested"), "{}", lines(&history));
+    assert!(rig.world.with(|w| (0..w.node_count()).all(|node| w.instance_type(node) == "m6i.large")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_stay_changed() {
+    let (rig, _stop) = world(404).await;
+    append(&rig, json!({ "strategy": "Command", "run": { "command": "upgrade" } })).await;
+    let (history, state) = rig.ended(LIMIT).await;
+    assert!(matches!(state.end, Some(End::Failed(_))), "{}", lines(&history));
+    let expected = format!(
+        "nothing is undone, since the command `upgrade` cannot be rolled back: {}, {} stay changed",
+        state.order[0], state.order[1]
+    );
+    for in_window in [false, true] {
+        let mut when = RollbackArgs::default();
+        when.in_window = in_window;
+        let failure = rollback_when(again(&rig), when, &*rig.log, &*rig.clock).await.unwrap_err();
+        assert!(failure.exit() == Exit::Refused && failure.to_string().ends_with(&expected), "{failure}");
+    }
+    assert_eq!(newest(&rig).await.0.update, rig.update, "no other update was requested");
+}
