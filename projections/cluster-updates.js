@@ -96,6 +96,9 @@
                     return s;
                 }
             }
+            // An update that is cancelled before it is accepted was never active. Its end lists no nodes.
+            var nodes = (object(e.bodyRaw) || {}).nodes;
+            if (result === "cancelled" && Array.isArray(nodes) && nodes.length === 0) { return s; }
             return odd(s, e, "an end of an update that is not active");
         };
     }

@@ -194,7 +194,7 @@ async fn one_that_holds_still_ends_at_once() {
             request: json!({ "notBefore": "2026-02-01T00:00:00Z" }),
             fault: None,
             at: "WorkerAssigned",
-            end: "rejected superseded",
+            end: "superseded",
         },
         Still { name: "paused", request: json!({}), fault: None, at: "NodeSelected", end: "superseded" },
     ];
@@ -259,7 +259,7 @@ async fn one_whose_node_will_not_start_is_waited_for_and_a_cancellation_of_the_n
 
     next.append(Event::CancelRequested(CancelRequested { by: Some("ann".into()), ..Default::default() }), 3).await;
     let (_, state) = next.ended(Duration::from_secs(30)).await;
-    assert_eq!(rejected(&state), "cancelled");
+    assert!(matches!(state.end, Some(End::Cancelled(_))), "{:?}", state.end);
     assert_eq!(heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await, Ok(None));
     let state = fold(&rig.history().await);
     assert!(state.end.is_none() && state.cancelled.is_some(), "what it asked for stands");
@@ -544,7 +544,7 @@ async fn what_the_new_one_says_of_when_and_what_holds_for_it_and_not_for_the_end
     let third = another(&rig, 78);
     third.append(asks(json!({ "supersedes": next.update, "planDigest": "0000000000000000" })).into(), 3).await;
     let (_, state) = next.ended(Duration::from_secs(60)).await;
-    assert_eq!(rejected(&state), "superseded");
+    assert!(matches!(state.end, Some(End::Superseded(_))), "{:?}", state.end);
     let (_, state) = third.ended(Duration::from_secs(600)).await;
     assert_eq!(rejected(&state), "planDigestDiffers", "{:?}", state.end);
     assert_eq!(truth.check().iter().sum::<u32>(), 1, "nothing but the node that the first had in hand");
@@ -615,7 +615,8 @@ async fn one_that_was_admitted_and_waits_for_room_gives_its_place_up() {
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 3).await;
     let (history, state) = rig.ended(Duration::from_secs(60)).await;
-    assert_eq!((rejected(&state), claims(&history)), ("superseded", vec![next.update]));
+    assert!(matches!(state.end, Some(End::Superseded(_))), "{:?}", state.end);
+    assert_eq!(claims(&history), [next.update]);
     far.append(Event::CancelRequested(CancelRequested::default()), 4).await;
     next.ended(LIMIT).await;
     handed_over(&rig, &next).await;

@@ -51,13 +51,15 @@ async fn lately_told(log: &dyn EventLog, counts: impl Fn(&str) -> bool) -> Resul
     Ok(told.filter_map(|event| UpdateId::from_stream(&event.stream)).filter(|update| seen.insert(*update)).collect())
 }
 
-/// Stored type of a refusal.
-pub(crate) const REJECTED: &str = "UpdateRejected";
+/// Whether an event of this type can end a request that no worker has taken.
+pub(crate) fn may_end_untaken(event_type: &str) -> bool {
+    ["UpdateRejected", "UpdateCancelled", "UpdateSuperseded"].contains(&event_type)
+}
 
 /// What is looked for then, as people are told.
 const REFUSED: &str = "requests that were refused";
 
-/// The requests of these clusters that were refused before any worker had taken them, the newest first, as far as the last events of the log tell of
+/// The requests of these clusters that were refused or cancelled before any worker had taken them, the newest first, as far as the last events of the log tell of
 /// them. At most so many.
 pub async fn refused(
     log: &dyn EventLog,
@@ -75,7 +77,7 @@ pub(crate) async fn refused_updates(
     clusters: &[ClusterName],
     most: usize,
 ) -> Result<Vec<Tracked>, Failure> {
-    let told = lately_told(log, |event_type| event_type == REJECTED).await;
+    let told = lately_told(log, may_end_untaken).await;
     let told = told.map_err(|error| Failure::from(error).during(format!("reading {REFUSED}")))?;
     refused_among(told, log, clock, clusters, most).await
 }

@@ -59,6 +59,9 @@ pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> S
         },
         Some(End::Completed(_)) => format!("The update of {cluster} was completed. {run}"),
         Some(End::Failed(_)) => format!("The update of {cluster} failed. {run}"),
+        Some(End::Cancelled(_) | End::Superseded(_)) if state.plan.is_none() => {
+            format!("The update of {cluster} was cancelled before it started. Nothing was changed.")
+        }
         Some(End::Cancelled(_)) if is_rolled_back(progress, state) => {
             format!("The update of {cluster} was rolled back. {run}")
         }

@@ -123,7 +123,7 @@ fn cancelled(state: &State, now: Now<'_>) -> String {
 }
 
 fn tried_again(state: &State) -> String {
-    if let Some(End::Rejected(_)) = state.end {
+    if state.end.is_some() && state.plan.is_none() {
         return "The same is asked for once more.".to_owned();
     }
     let of = |results: &[NodeResult]| {

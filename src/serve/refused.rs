@@ -11,7 +11,7 @@ use super::board::Summary;
 use super::on_demand::{OnDemand, on_demand};
 use crate::cli::failure::Failure;
 use crate::cli::tracked::Tracked;
-use crate::cli::waiting_requests::{REJECTED, refused_among, refused_updates};
+use crate::cli::waiting_requests::{may_end_untaken, refused_among, refused_updates};
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog, Feed, StartFrom};
 use crate::views::trouble::Heard;
@@ -77,7 +77,7 @@ impl Listening {
     async fn go_on(&mut self, clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
         while let Ok(item) = self.feed.try_recv() {
             if let Feed::Event(event) = item
-                && event.event_type == REJECTED
+                && may_end_untaken(&event.event_type)
             {
                 self.told.extend(UpdateId::from_stream(&event.stream));
             }

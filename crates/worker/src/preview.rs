@@ -52,8 +52,10 @@ pub async fn preview_among(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
-    let (refused, ahead) = place(cluster, log, &**clock, request).await;
-    let (mut sights, state, since) = (Observations::default(), State::default(), clock.now());
+    let mut sights = Observations::default();
+    let ((refused, ahead), ()) =
+        tokio::join!(place(cluster, log, &**clock, request), sights.look_up_earlier(&request.cluster, log));
+    let (state, since) = (State::default(), clock.now());
     loop {
         sights.look_around(cluster, neighbours, clock, Some((request, log))).await;
         sights.set_cadence(&state);

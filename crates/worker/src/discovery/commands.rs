@@ -12,7 +12,7 @@ use crate::ports::Expected;
 use crate::store::{fold_update, read_all};
 use crate::supersede::{InLine, place_in_line};
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
-use crate::update::react::{answer_command, not_wanted};
+use crate::update::react::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
 
 /// The commands behind one that cannot be looked at wait for it no longer than this. An election, which keeps all of them waiting, is over by then:
@@ -107,7 +107,7 @@ impl Case {
             };
         };
         if let Some(cancel) = &state.cancelled {
-            return reject(not_wanted(cancel)).await;
+            return append(worker, update, &state, cancelled_before_plan(cancel)).await;
         }
         let cluster = &request.cluster;
         if !is_ours(&request) {

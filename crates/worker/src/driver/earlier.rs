@@ -1,18 +1,23 @@
 //! Processes that earlier updates of the cluster began. A voter that one of them brought back a moment ago has not restarted by itself.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use super::Driver;
-use crate::codec::Admissions;
-use crate::domain::ids::{ClusterName, ProcessId, Revision};
+use super::{Driver, Observations};
+use crate::codec::decode_admission;
+use crate::domain::ids::{ClusterName, ProcessId, Revision, UpdateId};
 use crate::domain::time::Moment;
-use crate::ports::{EventLog, ReadError};
+use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::store::{read_all, read_update};
-use crate::update::event::Event;
+use crate::update::event::{AdmissionEvent, Event};
+use crate::update::limits::RESTART_REST;
 use crate::update::state::{Body, Recorded};
 
-/// Updates that are looked at. For as long as a restart holds others up, more of them hardly take a voter each.
-const READ: usize = 4;
+/// The latest updates are always read, in case the store's clock has jumped.
+const ALWAYS_READ: usize = 4;
+
+/// At most this many updates are read.
+const MAX_READ: usize = 64;
 
 /// The processes with which nodes came back from their turns, by the history of an update.
 #[derive(Default)]
@@ -35,11 +40,34 @@ impl OurProcesses {
     }
 }
 
+/// The updates that may have started a process younger than [`RESTART_REST`], the latest first. Only the store's clock is used: the last
+/// admission event stands in for the present.
+fn recent_updates(admissions: &[StoredEvent]) -> Vec<UpdateId> {
+    let Some(last) = admissions.last() else { return Vec::new() };
+    let mut updates = Vec::new();
+    for stored in admissions.iter().rev() {
+        let Some(AdmissionEvent::UpdateAdmitted(event) | AdmissionEvent::UpdateReleased(event)) =
+            decode_admission(stored)
+        else {
+            continue;
+        };
+        let is_old =
+            Duration::try_from(last.created.duration_since(stored.created)).is_ok_and(|age| age > RESTART_REST);
+        if updates.len() >= MAX_READ || is_old && updates.len() >= ALWAYS_READ {
+            break;
+        }
+        if !updates.contains(&event.update) {
+            updates.push(event.update);
+        }
+    }
+    updates
+}
+
 async fn begun_lately(cluster: &ClusterName, log: &dyn EventLog) -> Result<BTreeSet<ProcessId>, ReadError> {
     let admissions = read_all(log, &cluster.admission_stream(), Revision(0)).await?;
     let mut found = BTreeSet::new();
-    for update in Admissions::fold(&admissions).ever.iter().rev().take(READ) {
-        let history = read_update(log, *update, Revision(0), Moment::default()).await?;
+    for update in recent_updates(&admissions) {
+        let history = read_update(log, update, Revision(0), Moment::default()).await?;
         let mut begun = OurProcesses::default();
         history.iter().for_each(|recorded| begun.fold(recorded));
         found.extend(begun.processes);
@@ -47,16 +75,23 @@ async fn begun_lately(cluster: &ClusterName, log: &dyn EventLog) -> Result<BTree
     Ok(found)
 }
 
+impl Observations {
+    /// Looks up which processes earlier updates started, unless that is known.
+    pub async fn look_up_earlier(&mut self, cluster: &ClusterName, log: &dyn EventLog) {
+        if self.earlier.is_some() {
+            return;
+        }
+        match begun_lately(cluster, log).await {
+            Ok(found) => self.earlier = Some(found),
+            Err(error) => tracing::debug!(%error, "which voters earlier updates restarted cannot be read"),
+        }
+    }
+}
+
 impl Driver {
     /// Looks up once, before there is a plan, which processes earlier updates began. Whoever takes the update over later does without, and may wait for
     /// such a voter.
     pub(super) async fn look_up_earlier(&mut self) {
-        if self.sights.earlier.is_some() {
-            return;
-        }
-        match begun_lately(&self.cluster, &*self.worker.log).await {
-            Ok(found) => self.sights.earlier = Some(found),
-            Err(error) => tracing::debug!(%error, "which voters earlier updates restarted cannot be read"),
-        }
+        self.sights.look_up_earlier(&self.cluster, &*self.worker.log).await;
     }
 }

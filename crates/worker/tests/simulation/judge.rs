@@ -1398,6 +1398,9 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
             }
         }
         "UpdateRejected" | "CommandRefused" => {}
+        // Any worker may end a cancelled request that no worker holds.
+        "UpdateCancelled" | "UpdateSuperseded"
+            if holder.is_none() && history.iter().any(|e| e.kind == "CancelRequested") => {}
         _ if holder != entry.incarnation => broken.push(("S8", "its writer does not hold the update".into())),
         _ => {}
     }

@@ -343,7 +343,7 @@ async fn after_failures_in_a_row_nothing_new_begins_until_a_person_says_so() {
     fleet.request(2).await;
     fleet.rigs[2].append(Event::CancelRequested(CancelRequested::default()), 77).await;
     let (_, end) = fleet.ended(2).await;
-    assert!(matches!(end, End::Rejected(e) if e.reasons[0].code == "cancelled"));
+    assert!(matches!(end, End::Cancelled(_)));
 
     let reviewed = NewEvent {
         id: Uuid::from_u128(0xfa11),

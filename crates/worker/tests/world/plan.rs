@@ -9,14 +9,15 @@ use async_trait::async_trait;
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
-use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, ProcessId, Revision, UpdateId};
+use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, NodeName, ProcessId, Revision, UpdateId};
 use esdb_rollout_core::domain::inspection::{IamAction, Inspection, ScheduledEvent, Unanswered, Volume};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, Instance, InstanceDetails, TypeDetails, TypeInfo};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_core::update::event::{
-    CheckOutcome, CheckWaived, Event, OnSilentNode, PlannedCheck, Role, Severity, UpdateRequested,
+    CancelRequested, CheckOutcome, CheckWaived, Event, OnSilentNode, PlannedCheck, Role, Severity, UpdateRequested,
 };
+use esdb_rollout_core::update::limits::RESTART_REST;
 use esdb_rollout_core::update::plan::{Assessment, CATALOGUE, Waiver, foretold};
 use esdb_rollout_core::update::state::{Body, End, Recorded, fold};
 use esdb_rollout_sim::model::WorldConfig;
@@ -1329,4 +1330,85 @@ async fn a_healthy_update_does_not_wait_for_the_checks_before_each_node() {
         // Once for the plan, and once for each node but the first.
         assert_eq!(asked.load(SeqCst), 4, "{}", lines(&history));
     }
+}
+
+fn with(request: UpdateRequested, fields: serde_json::Value) -> UpdateRequested {
+    let mut data = serde_json::to_value(request).unwrap();
+    data.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    serde_json::from_value(data).unwrap()
+}
+
+fn order_of(found: &Assessment) -> Vec<NodeName> {
+    found.steps.iter().map(|step| step.node.clone()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
+    let rig = Rig::new(sound());
+    let handle = rig.worker(1).clusters.values().next().unwrap().clone();
+    let healthy = preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment;
+    let last_follower = order_of(&healthy)[2].clone();
+    rig.world.with(|w| w.freeze(w.config().names.iter().position(|name| name == last_follower.as_str()).unwrap()));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let found = preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment;
+    assert_eq!(order_of(&found)[0], last_follower);
+    assert_eq!(found.plan.as_ref().unwrap().digest, healthy.plan.unwrap().digest, "health is not part of the digest");
+    rig.append(restart().into(), 1).await;
+    let (_worker, _stop) = rig.spawn(0);
+    // The next voter needs an approval, because it is unknown whether this one kept its data.
+    rig.until("ApprovalAwaited", 1).await;
+    let state = fold(&rig.history().await);
+    assert_eq!(state.order, order_of(&found)[..2]);
+    assert_eq!(state.plan.unwrap().order, order_of(&found));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
+    let rig = Rig::new(sound());
+    let handle = rig.worker(1).clusters.values().next().unwrap().clone();
+    let planned = async || order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
+    let by_role = planned().await;
+    let (_worker, _stop) = rig.spawn(0);
+    let run = async |n: u128, request: UpdateRequested| {
+        let next = Rig { update: UpdateId(Uuid::from_u128(n)), ..rig.share() };
+        next.append(request.into(), n).await;
+        let (history, state) = next.ended(Duration::from_secs(3600)).await;
+        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        state.order
+    };
+    run(1, with(restart(), serde_json::json!({ "nodes": [by_role[2]] }))).await;
+    let restarted = rig.clock.now();
+    for n in 2..7 {
+        // The nodes already have this type.
+        run(n, request("m6i.xlarge")).await;
+    }
+    assert_eq!(planned().await, by_role);
+    assert!(rig.clock.now().since(restarted) < RESTART_REST / 2, "the restart is still recent");
+    assert_eq!(run(7, restart()).await, by_role);
+
+    let follower = planned().await[2].clone();
+    let index = rig.world.with(|w| w.config().names.iter().position(|name| name == follower.as_str()).unwrap());
+    rig.world.with(|w| w.reboot_instance(&w.instance_of(index).clone())).unwrap();
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    let order = planned().await;
+    assert_eq!(order[0], follower);
+    assert_eq!(run(8, restart()).await, order);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_update_that_is_cancelled_ends_as_cancelled_and_frees_the_cluster() {
+    let rig = Rig::new(sound());
+    rig.append(with(restart(), serde_json::json!({ "notBefore": "2026-02-01T00:00:00Z" })).into(), 1).await;
+    rig.append(waived("stopProtection", 0, Some("lifted by then")), 2).await;
+    let (_worker, _stop) = rig.spawn(0);
+    rig.until("WorkerAssigned", 1).await;
+    rig.append(CancelRequested { by: Some("ada".into()), ..CancelRequested::default() }.into(), 3).await;
+    let (history, state) = rig.ended(Duration::from_secs(30)).await;
+    let is_cancelled = matches!(&state.end, Some(End::Cancelled(end)) if end.by.as_deref() == Some("ada"));
+    assert!(is_cancelled && state.broken.is_none(), "{}", lines(&history));
+    let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
+    next.append(request("m6i.xlarge").into(), 4).await;
+    let (history, state) = next.ended(Duration::from_secs(120)).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    assert!(fold(&rig.history().await).unanswered.is_empty());
 }

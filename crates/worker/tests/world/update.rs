@@ -289,7 +289,7 @@ async fn a_request_for_a_cluster_that_a_worker_does_not_know_is_left_to_one_that
     assert_eq!(next.history().await.len(), 1, "{}", lines(&next.history().await));
     next.append(CancelRequested::default().into(), 3).await;
     let (_, state) = next.ended(Duration::from_secs(30)).await;
-    assert!(matches!(state.end, Some(End::Rejected(e)) if e.reasons[0].code == "cancelled"));
+    assert!(matches!(state.end, Some(End::Cancelled(_))));
     stop_stranger.send(Stop::AtSafePoint).unwrap();
     stranger.await.unwrap().unwrap();
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, reason};
-use super::check::{Check, CheckInput, CheckVerdict, Find, OneNode, chosen, to_be_done};
+use super::check::{Check, CheckInput, CheckVerdict, Find, OneNode, to_be_done};
 use super::digest::digest;
 use super::outlook::exposure;
-use super::remedy;
 use super::waiver::Waiver;
+use super::{order, remedy};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::{Address, InstanceType, NodeName};
 use crate::domain::time::Moment;
@@ -105,7 +105,7 @@ pub fn assess(
         member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
     }
     checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
-    let digest = digest(request, &scene.members, &scene.order, &checks);
+    let digest = digest(request, &scene.members, &order::by_role(request, &scene.members), &checks);
     if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
         checks.push(refused(&reason("planDigestDiffers", format!("digest {digest}, and {wanted} in the request"))));
     }
@@ -148,7 +148,7 @@ fn scene<'a>(
     missing: &mut Vec<String>,
 ) -> CheckInput<'a> {
     let members = members(request, survey, observed, now, missing);
-    let order = order(request, &members);
+    let order = order::current(request, &members, observed, now);
     CheckInput { request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 
@@ -225,21 +225,6 @@ fn last_word<'a>(
         silent.then(|| views.filter_map(|v| v.member(address)).find(|e| e.state != NodeState::Manager)).flatten()
     };
     track.own(now).or_else(by_others)
-}
-
-/// Order of roles: replicas never endanger the quorum, the leader costs an election.
-pub fn rank(role: Role) -> u8 {
-    match role {
-        Role::ReadOnlyReplica => 0,
-        Role::Follower => 1,
-        Role::Leader => 2,
-    }
-}
-
-fn order(request: &UpdateRequested, members: &[PlannedMember]) -> Vec<NodeName> {
-    let mut order: Vec<&PlannedMember> = members.iter().filter(|m| chosen(request, &m.node)).collect();
-    order.sort_by_key(|m| (rank(m.role), m.node.clone()));
-    order.into_iter().map(|m| m.node.clone()).collect()
 }
 
 fn steps(scene: &CheckInput<'_>) -> Vec<ForetoldStep> {

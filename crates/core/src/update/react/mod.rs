@@ -41,7 +41,7 @@ use request::before_plan;
 pub use checks::{held_by_checks, left_to_do, touches_a_node};
 pub use commands::answer_command;
 pub use foreign::change_in_words;
-pub use request::not_wanted;
+pub use request::{cancelled_before_plan, not_wanted};
 pub use select::types_to_start;
 pub use silent::serves_unheard;
 pub use start::next_start_after;

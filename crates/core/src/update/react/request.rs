@@ -9,7 +9,17 @@ use super::super::state::State;
 use super::{Next, record, wait};
 use crate::domain::time::Moment;
 
-/// Why a request that was cancelled before there was a plan is not carried out.
+/// The end event of an update that was cancelled before it had a plan. It lists no nodes.
+pub fn cancelled_before_plan(cancel: &CancelRequested) -> Event {
+    let (seconds, nodes, elections, not_running) = (0.0, Vec::new(), 0, Vec::new());
+    let (by, why) = (cancel.by.clone(), cancel.why.clone());
+    match cancel.superseded_by {
+        Some(superseded_by) => UpdateSuperseded { superseded_by, seconds, nodes, elections, not_running }.into(),
+        None => UpdateCancelled { by, why, seconds, nodes, elections, not_running }.into(),
+    }
+}
+
+/// The reason with which earlier releases rejected a request that was cancelled before it had a plan.
 pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     let (who, wanted) = (cancel.by.as_deref().unwrap_or("somebody"), "a request that nobody has cancelled");
     match cancel.superseded_by {
@@ -29,7 +39,7 @@ pub(super) fn before_plan(state: &State, _spec: &Spec, observed: &Observed<'_>, 
         return reject(state.bad_request.clone().into_iter().collect());
     };
     if let Some(cancel) = &state.cancelled {
-        return reject(vec![not_wanted(cancel)]);
+        return record(cancelled_before_plan(cancel));
     }
     let reasons = plan::check_request(request, &observed.policy.allowed_types);
     if !reasons.is_empty() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::super::event::*;
 use super::super::limits::{CAPACITY_COOLS, CAPACITY_REMEMBERED};
 use super::super::observed::{InstanceSeen, Observed};
-use super::super::plan;
+use super::super::plan::Standing;
 use super::super::safety::{self, Scene};
 use super::super::state::State;
 use super::super::strategy::{NodeChange, Strategy};
@@ -16,7 +16,6 @@ use super::foreign::is_stopped_untold;
 use super::obstacles::{Obstacle, UNEXPECTED_MEMBER};
 use super::{Next, Situation, number, record};
 use crate::domain::agreement::{Agreement, in_words};
-use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
@@ -26,10 +25,7 @@ use crate::domain::time::Moment;
 struct Candidate<'a> {
     member: &'a PlannedMember,
     seen: &'a InstanceSeen,
-    role: Role,
-    level: Result<(), NotCaughtUp>,
-    /// Whether it is a voter that restarted by itself a short while ago.
-    restarted: bool,
+    standing: Standing,
 }
 
 impl<'a> Candidate<'a> {
@@ -42,24 +38,14 @@ impl<'a> Candidate<'a> {
             Some(_) => Role::Follower,
             None => member.role,
         };
-        let samples = scene.watch.samples();
-        let level = track.map_or(Err(NotCaughtUp::Silent), |track| level(track, samples, scene.max_delay, scene.now));
-        // A leader that restarted does not lead any more, and one that was elected since costs an election as ever.
-        let restarted = role == Role::Follower && scene.restarted(node).is_some();
-        Some(Self { member, seen, role, level, restarted })
-    }
-
-    /// Whether the quorum is short of it already: taking it costs nothing more, taking another might cost everything.
-    fn is_ill(&self) -> bool {
-        let settles = matches!(self.level, Err(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
-        self.role != Role::ReadOnlyReplica && self.level.is_err() && !settles
+        Some(Self { member, seen, standing: Standing::of(node, role, scene.watch, scene.max_delay, scene.now) })
     }
 
     fn because(&self, rolling_back: bool, change: &NodeChange) -> String {
-        match (&self.level, self.role) {
+        match (&self.standing.level, self.standing.role) {
             _ if rolling_back => format!("brought back to {}", change.new_type),
-            (Err(why), _) if self.is_ill() => format!("it {why}, and is taken before all others"),
-            _ if self.restarted => {
+            (Err(why), _) if self.standing.is_ill() => format!("it {why}, and is taken before all others"),
+            _ if self.standing.restarted => {
                 "it restarted by itself a short while ago, and is taken before the others".to_owned()
             }
             (_, Role::ReadOnlyReplica) => "read-only replicas first".to_owned(),
@@ -82,11 +68,7 @@ impl Situation<'_> {
             let why = observed.fleet_trouble.map_or("not described yet", |trouble| &trouble.why);
             return self.delayed("describingInstances", why, vec![]);
         }
-        let first = candidates.iter().min_by_key(|c| {
-            // Of replicas, one that is down would keep the others from being stopped.
-            let is_up = !scene.is_down(&c.member.node);
-            (!c.is_ill(), !c.is_ill() && !c.restarted, plan::rank(c.role), is_up, &c.member.node)
-        });
+        let first = candidates.iter().min_by_key(|c| (c.standing.sort_key(), &c.member.node));
         let (Some(next), Some(request)) = (first, &state.request) else {
             return self.wait("nothingLeft", "no node is left", vec![]);
         };
@@ -106,14 +88,14 @@ impl Situation<'_> {
             .or_else(|| self.not_safe_yet(node))
             .unwrap_or_else(|| {
                 let (because, observed) = (next.because(rolling_back, &change), safety::evidence(scene));
-                record(NodeSelected { node: node.clone(), attempt: 1, role: next.role, because, observed })
+                record(NodeSelected { node: node.clone(), attempt: 1, role: next.standing.role, because, observed })
             })
     }
 
     /// There is nothing to do to it: that is written down once it is known to be well.
     fn skip(&self, next: &Candidate<'_>, already: &str) -> Next {
         let (node, agreement) = (next.member.node.clone(), self.scene.agreement(None));
-        if let Err(why) = &next.level {
+        if let Err(why) = &next.standing.level {
             return self.delayed("nodeNotReady", format!("{node} {why}"), vec![]);
         }
         if !matches!(agreement, Agreement::Yes { .. }) {
@@ -121,7 +103,7 @@ impl Situation<'_> {
         }
         let because = format!("{already}, it runs and has caught up");
         let observed = safety::evidence(&self.scene);
-        record(NodeSkipped { node, attempt: 1, role: next.role, because, observed })
+        record(NodeSkipped { node, attempt: 1, role: next.standing.role, because, observed })
     }
 
     /// EC2 had no room for the type a moment ago. While the node serves, waiting costs nothing; once it is down, each start that lacks capacity does.
@@ -145,10 +127,10 @@ impl Situation<'_> {
         let done = state.results.values().filter(|r| r.result == NodeResult::Updated).count();
         let gates = [
             // Each node whose data is in doubt needs an approval, before the next voter.
-            (Gate::DataUnknown, !state.data_unknown.is_empty() && next.role != Role::ReadOnlyReplica),
+            (Gate::DataUnknown, !state.data_unknown.is_empty() && next.standing.role != Role::ReadOnlyReplica),
             (Gate::AfterFirst, asked(Gate::AfterFirst) && done == 1),
             (Gate::EachNode, asked(Gate::EachNode) && begun),
-            (Gate::BeforeLeader, asked(Gate::BeforeLeader) && next.role == Role::Leader),
+            (Gate::BeforeLeader, asked(Gate::BeforeLeader) && next.standing.role == Role::Leader),
         ];
         let (gate, _) = gates.into_iter().find(|(_, open)| *open)?;
         let detail = match gate {

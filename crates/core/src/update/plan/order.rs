@@ -1,0 +1,84 @@
+//! The order of the nodes. The plan and the selection of each node use the same rule.
+
+use std::time::Duration;
+
+use super::check::chosen;
+use crate::domain::catch_up::{NotCaughtUp, level};
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::domain::watch::ClusterWatch;
+use crate::update::event::{PlannedMember, Role, UpdateRequested};
+use crate::update::limits::{RESTART_REST, SILENT_FOR};
+use crate::update::observed::Observed;
+
+/// Order of roles: replicas never endanger the quorum, the leader costs an election.
+pub fn rank(role: Role) -> u8 {
+    match role {
+        Role::ReadOnlyReplica => 0,
+        Role::Follower => 1,
+        Role::Leader => 2,
+    }
+}
+
+/// What decides a node's position in the order.
+pub(crate) struct Standing {
+    pub role: Role,
+    pub level: Result<(), NotCaughtUp>,
+    /// Whether it is a follower that recently restarted, and no update caused that.
+    pub restarted: bool,
+    is_down: bool,
+}
+
+impl Standing {
+    pub fn of(node: &NodeName, role: Role, watch: &ClusterWatch, max_delay: Duration, now: Moment) -> Self {
+        let Some(track) = watch.node(node) else {
+            return Self { role, level: Err(NotCaughtUp::Silent), restarted: false, is_down: false };
+        };
+        let is_young = track.runs_for(now).is_some_and(|age| age < RESTART_REST);
+        Self {
+            role,
+            level: level(track, watch.samples(), max_delay, now),
+            // A leader that restarted no longer leads, and one that was elected since still costs an election.
+            restarted: role == Role::Follower && is_young && !track.is_begun_by_the_update(),
+            is_down: track.silent_since.is_some_and(|since| now.since(since) >= SILENT_FOR),
+        }
+    }
+
+    /// Whether the quorum already lacks it: selecting it costs nothing more, selecting another voter might cost the quorum.
+    pub fn is_ill(&self) -> bool {
+        let settles = matches!(self.level, Err(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
+        self.role != Role::ReadOnlyReplica && self.level.is_err() && !settles
+    }
+
+    /// The node with the lowest key goes first; equal keys go by name.
+    pub fn sort_key(&self) -> (bool, bool, u8, bool) {
+        // A replica that is down would block the other replicas.
+        (!self.is_ill(), !self.is_ill() && !self.restarted, rank(self.role), !self.is_down)
+    }
+}
+
+/// The order in which the worker would select the nodes now.
+pub(super) fn current(
+    request: &UpdateRequested,
+    members: &[PlannedMember],
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Vec<NodeName> {
+    let max_delay = observed.policy.max_replication_delay;
+    sorted(request, members, |m| Standing::of(&m.node, m.role, observed.watch, max_delay, now).sort_key())
+}
+
+/// The order in a healthy cluster. The digest uses it, because lag and recent restarts pass by themselves.
+pub(super) fn by_role(request: &UpdateRequested, members: &[PlannedMember]) -> Vec<NodeName> {
+    sorted(request, members, |m| rank(m.role))
+}
+
+fn sorted<K: Ord>(
+    request: &UpdateRequested,
+    members: &[PlannedMember],
+    key: impl Fn(&PlannedMember) -> K,
+) -> Vec<NodeName> {
+    let mut order: Vec<&PlannedMember> = members.iter().filter(|m| chosen(request, &m.node)).collect();
+    order.sort_by_cached_key(|m| (key(m), m.node.clone()));
+    order.into_iter().map(|m| m.node.clone()).collect()
+}
