@@ -253,6 +253,66 @@ async fn what_may_not_be_asked_is_unknown_and_a_waiver_makes_ready() {
     stage.cluster.wire.shutdown().await;
 }
 
+const COMMANDS: &str = r#"
+[clusters.prod.hooks]
+before_node = "drain"
+while_out = "http://127.0.0.1:9/ready?token=secret"
+
+[commands.drain]
+command = ["true"]
+restarts = "nothing"
+
+[commands.upgrade]
+command = ["true"]
+restarts = "process"
+arguments = { version = '24\.10\.\d+' }
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
+    let stage = Stage::new().await;
+    let upgrade = ["--run", "upgrade", "--argument", "version=24.10.14", "--max-write-gap", "5s"];
+    let start = async |line: &[&str]| stage.run(&[&["start"], line].concat()).await;
+
+    // Without [commands] the worker decides.
+    let (code, unchecked) = stage.plan(&upgrade).await;
+    assert_eq!((code, objections(&unchecked)), (0, [("commandNotChecked", "unknown", "warn")].into()));
+    let (_, id, stderr) = start(&upgrade).await;
+    assert!(!id.is_empty() && !stderr.contains("nothing was started"), "{stderr}");
+    stage.run(&["watch", id.trim()]).await;
+
+    std::fs::write(stage.file(), stage.configuration() + COMMANDS).unwrap();
+    for (line, refused) in [
+        (&["--run", "nosuch"][..], "commandUnknown"),
+        (&["--run", "upgrade"], "commandRefused"),
+        (&["--run", "upgrade", "--argument", "version=latest"], "commandRefused"),
+        (&["--strategy", "Scavenge", "--plan-digest", unchecked["digest"].as_str().unwrap()], "planDigestDiffers"),
+    ] {
+        let ((planned, plan), (started, id, stderr)) = tokio::join!(stage.plan(line), start(line));
+        assert_eq!((planned, plan["reasons"][0]["code"].as_str()), (3, Some(refused)), "{line:?}");
+        assert!(started == 3 && id.is_empty() && stderr.contains(refused), "{line:?}: {stderr}");
+    }
+    let (code, plan) = stage.plan(&upgrade).await;
+    assert_eq!((code, &plan["verdict"], &plan["digest"]), (0, &"ready".into(), &unchecked["digest"]));
+    assert_eq!(plan["strategy"], "Command");
+    assert_eq!(plan["spec"]["operation"]["arguments"]["version"], "24.10.14");
+    assert_eq!(plan["hooks"], serde_json::json!({ "beforeNode": "drain", "whileOut": "127.0.0.1:9" }));
+
+    assert_eq!(stage.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).await.0, 0);
+    let (code, text, _) = stage.run(&[&["plan"], &upgrade[..]].concat()).await;
+    assert_eq!(code, 3, "{text}");
+    for line in [
+        "NOT READY: command `upgrade version=24.10.14` on prod would wait, because the cluster is frozen\n",
+        "\neach node: run hook `drain`, run command `upgrade version=24.10.14`, wait for the process to restart, catch up\n",
+        "\nhooks: before_node = drain, while_out = 127.0.0.1:9\n",
+        "\nprobe: a write that waits longer than 5 s blocks the next node\n",
+        "\nfreeze: ada has frozen prod until",
+    ] {
+        assert!(text.contains(line), "{line} in {text}");
+    }
+    stage.cluster.wire.shutdown().await;
+}
+
 /// What a worker says, and its exit code, with nothing around it and no region but in these settings.
 async fn worker_without_a_region(aws: &str, region: Option<&str>) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().expect("a directory");

@@ -40,6 +40,7 @@ pub mod start;
 pub mod status;
 pub mod store;
 pub(crate) mod tracked;
+pub(crate) mod validation;
 pub mod waiting_requests;
 pub mod watch;
 #[cfg(all(feature = "esdb", feature = "ec2"))]

@@ -6,22 +6,25 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
+use crate::aggregate::Spec;
 use crate::cli::failure::Failure;
 use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
+use crate::cli::validation::KnownCommands;
 use crate::cli::waiting_requests::unattended;
 use crate::cli::{Output, note, print, sizes};
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{CheckOutcome, PlannedCheck, Reason};
+use crate::update::event::Reason;
 use crate::update::limits::SURVEY_TIMEOUT;
-use crate::update::plan::Waiver;
-use crate::update::state::CAPACITY_NOT_HELD;
-use crate::update::task::Task;
-use crate::views::plan::{PlanView, not_yet};
+use crate::update::plan::{Waiver, waiver_refusal};
+use crate::views::plan::{OperationPlan, PlannedFreeze, not_yet};
 use crate::views::quoted;
-use crate::worker::{ClusterHandle, Neighbours, preview_among};
+use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
+
+/// Code of a plan for which the store could not be read.
+const STORE_NOT_READ: &str = "storeNotRead";
 
 /// A cluster that answers has been seen within this time.
 const SAY_EVERY: Duration = Duration::from_secs(10);
@@ -36,14 +39,16 @@ type has. --verbose shows every check, those that passed as well:
 docs/checks.md lists them.
 
 A cluster that does not answer in full is looked at for up to 60 s. An update begins only where a worker runs: without one, or before `init`,
-the plan is not ready.
+the plan is not ready. Nor is it while the cluster is frozen. A command and its arguments are checked against [commands] of this
+configuration; if it has none, the plan warns that it could not check them.
 
-The last line starts exactly this plan. With its --plan-digest, `start` is refused if members, roles, types or what is wrong have
-changed since.
+The last line starts exactly this plan. With its --plan-digest, `start` is refused if the operation or its arguments differ, or if members,
+roles, types or what is wrong have changed since.
 
 {FROM_HELP}
 
 --output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType, digest, voters,
+spec (operation, holdCapacity, probe), nodeSteps[], hooks (beforeNode, afterNode, whileOut), freeze (until, message),
 steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already), elections, exposureSeconds,
 reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed, failed or unknown, severity: refuse, warn or info,
 node, wanted, remedy, waivedBy, why, until) and sizes[] (node, load, memoryBytes, diskFreeBytes, diskBytes, and of both types, now and then:
@@ -69,32 +74,6 @@ pub struct PlanArgs {
     /// How it is printed
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
-}
-
-/// What `--hold-capacity` means, below a plan.
-const HELD_CAPACITY: &str = "
-capacity is held for each node, from before its stop until it has caught up:
-  - EC2 keeps a place free for the new type, and one for the old type. Each costs as much as a running instance of that type for that time
-  - so there must be capacity for one more instance of the old type, too. A node for which there is none is not stopped
-  - any launch in the account that fits may still take a free place, up to the last second
-";
-
-/// Checks that fail of an instance for which EC2 holds no capacity.
-const NEVER_HELD: [&str; 2] = ["placementGroup", "dedicatedHost"];
-
-/// Where capacity is to be held: the instances for which the worker would find none to hold when their turn comes.
-pub(crate) fn never_held(task: Option<&Task>, checks: &[PlannedCheck]) -> Vec<Reason> {
-    let is_wanted = task.cloned().and_then(|task| task.parted().1) == Some(Task::HoldCapacity);
-    let fails = |check: &&PlannedCheck| {
-        is_wanted && check.outcome == Some(CheckOutcome::Failed) && NEVER_HELD.contains(&check.code.as_str())
-    };
-    let reason = |check: &PlannedCheck| Reason {
-        code: CAPACITY_NOT_HELD.into(),
-        found: check.found.clone(),
-        wanted: "an instance for which EC2 can hold capacity".into(),
-        remedy: "ask again without held capacity (--hold-capacity)".into(),
-    };
-    checks.iter().filter(fails).map(reason).collect()
 }
 
 /// Options of `plan` that are newer than [`PlanArgs`].
@@ -126,7 +105,8 @@ pub async fn run_among(
     log: &dyn EventLog,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    let shown = PlanContext { verbose: added.verbose, typed, task: None };
+    let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
+    let shown = PlanContext { verbose: added.verbose, typed, spec, commands };
     show(args, shown, wish, (cluster, neighbours), log, clock).await
 }
 
@@ -134,7 +114,7 @@ pub async fn run_among(
 #[derive(Serialize)]
 struct Printed<'a> {
     #[serde(flatten)]
-    view: &'a PlanView,
+    plan: &'a OperationPlan,
     sizes: Vec<sizes::Size>,
 }
 
@@ -143,42 +123,68 @@ pub(crate) struct PlanContext<'a> {
     pub verbose: bool,
     /// The command line.
     pub typed: &'a [String],
-    /// What would be done to each node in place of a stop and a start.
-    pub task: Option<Task>,
+    pub spec: Spec,
+    pub commands: KnownCommands,
+}
+
+/// Makes the plan that `plan` and the API show. `also_refused` is awaited while the cluster is observed.
+pub(crate) async fn make(
+    Wish { request, waivers }: &Wish,
+    spec: &Spec,
+    commands: &KnownCommands,
+    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    log: &dyn EventLog,
+    clock: &Arc<dyn Clock>,
+    also_refused: impl Future<Output = Option<Reason>>,
+) -> (OperationPlan, Vec<sizes::Size>) {
+    let (name, spec) = (&request.cluster, commands.resolve(spec, &request.cluster));
+    let taken: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
+    let (found, freeze, other) = tokio::join!(
+        preview_for(cluster, neighbours, log, clock, &spec, request, &taken),
+        frozen(log, name, clock.wall()),
+        also_refused
+    );
+    let (mut refused, now) = (found.refused, clock.wall());
+    refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
+    let freeze = freeze.unwrap_or_else(|error| {
+        if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {
+            let remedy = "check the connection to the store and the user's permissions, and run `plan` again";
+            let wanted = format!("to know whether {name} is frozen");
+            refused.push(Reason {
+                code: STORE_NOT_READ.into(),
+                found: error.to_string(),
+                wanted,
+                remedy: remedy.into(),
+            });
+        }
+        None
+    });
+    let freeze = freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now)));
+    let plan = OperationPlan::new((request, spec), &found.assessment, refused, commands.hooks(name), freeze, now);
+    let sizes = sizes::sizes(plan.view(), &found.survey, &*cluster.admin).await;
+    (plan, sizes)
 }
 
 pub(crate) async fn show(
     args: &PlanArgs,
-    PlanContext { verbose, typed, task }: PlanContext<'_>,
+    PlanContext { verbose, typed, spec, commands }: PlanContext<'_>,
     wish: Wish,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    let Wish { request, waivers } = wish;
-    let waivers: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
-    let (found, nobody) = {
-        let looking = std::pin::pin!(preview_among(cluster, neighbours, log, &clock, &request, &waivers));
-        tokio::join!(patiently(looking, &request.cluster), unattended(log, &*clock, &request.cluster))
-    };
-    let mut refused = found.refused;
-    refused.extend(nobody);
-    refused.extend(never_held(task.as_ref(), &found.assessment.checks));
-    let view = PlanView::of(&request, &found.assessment, refused);
-    let sizes = sizes::sizes(&view, &found.survey, &*cluster.admin).await;
+    let request = &wish.request;
+    let nobody = unattended(log, &*clock, &request.cluster);
+    let making = std::pin::pin!(make(&wish, &spec, &commands, (cluster, neighbours), log, &clock, nobody));
+    let (plan, sizes) = patiently(making, &request.cluster).await;
+    let view = plan.view();
     match args.output {
         Output::Table => {
-            let mut text = view.text(verbose);
+            let mut text = plan.text(verbose);
             if verbose || view.verdict != "refused" {
                 text.push_str(&sizes::text(&sizes));
             }
-            match task.and_then(|task| task.parted().1) {
-                Some(Task::HoldCapacity) => text.push_str(HELD_CAPACITY),
-                // The order and the checks are those of a restart.
-                Some(task) => text = text.replacen("a restart of", &format!("the {} of", task.name()), 1),
-                None => {}
-            }
-            let later = not_yet(&request, clock.wall()).filter(|_| view.verdict != "refused" && view.has_work());
+            let later = not_yet(request, clock.wall()).filter(|_| view.verdict != "refused" && view.has_work());
             text.extend(later.map(|when| format!("{when}\n")));
             let digest = view.digest.as_ref().filter(|_| view.verdict != "refused" && view.has_work());
             if let Some(line) = digest.and_then(|digest| start_line(typed, digest)) {
@@ -186,7 +192,7 @@ pub(crate) async fn show(
             }
             print(&text)?;
         }
-        Output::Json => print(&serde_json::to_string(&Printed { view: &view, sizes }).map_err(Failure::other)?)?,
+        Output::Json => print(&serde_json::to_string(&Printed { plan: &plan, sizes }).map_err(Failure::other)?)?,
     }
     Ok(match view.verdict {
         "ready" => Exit::Completed,
@@ -231,7 +237,7 @@ async fn patiently<T>(mut looking: impl Future<Output = T> + Unpin, cluster: &Cl
         match tokio::time::timeout(SAY_EVERY, &mut looking).await {
             Ok(found) => return found,
             Err(_) => note(&format!(
-                "not every node of {cluster} has answered yet; trying for up to {} s",
+                "still waiting for the nodes of {cluster} or for a worker; trying for up to {} s",
                 SURVEY_TIMEOUT.as_secs()
             )),
         }
@@ -251,24 +257,6 @@ pub fn cluster_of<'a>(wish: &Wish, config: &'a Config) -> Result<&'a crate::conf
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn where_capacity_is_to_be_held_an_instance_that_can_have_none_refuses_the_plan() {
-        let check = |code: &str, outcome| PlannedCheck {
-            code: code.into(),
-            found: format!("esdb-2: {code}"),
-            outcome: Some(outcome),
-            ..PlannedCheck::default()
-        };
-        let checks = [
-            check("placementGroup", CheckOutcome::Failed),
-            check("dedicatedHost", CheckOutcome::Passed),
-            check("creditsLost", CheckOutcome::Failed),
-        ];
-        let found = |task: Option<Task>| never_held(task.as_ref(), &checks).into_iter().map(|reason| reason.found);
-        assert!(found(Some(Task::HoldCapacity)).eq(["esdb-2: placementGroup"]));
-        assert!(found(None).eq([""; 0]) && found(Some(Task::Reboot)).eq([""; 0]));
-    }
 
     #[test]
     fn what_was_shown_can_be_started_as_it_was_typed() {

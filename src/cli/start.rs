@@ -9,8 +9,9 @@ use crate::cli::failure::Failure;
 use crate::cli::follow::{Follow, follow, show_account};
 pub use crate::cli::operation::TaskArgs;
 use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
-use crate::cli::store::{self, Followed};
+use crate::cli::store;
 use crate::cli::tracked::Tracked;
+use crate::cli::validation::{KnownCommands, refusals};
 use crate::cli::waiting_requests::{is_prepared, unattended};
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, duration, fresh_id, note, print};
@@ -18,11 +19,10 @@ use crate::config::Settings;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{Event, Reason};
-use crate::update::plan::{check_request, waiver_refusal};
+use crate::update::event::Event;
 use crate::views::plan::not_yet;
 use crate::views::trouble::Heard;
-use crate::worker::{frozen, rollback_dropped};
+use crate::worker::frozen;
 
 /// Options of `start`.
 #[derive(Args, Debug)]
@@ -70,19 +70,6 @@ pub struct StartArgs {
     pub output: Output,
 }
 
-/// Why no worker would obey what is asked for, as far as that can be told before it is written.
-pub(crate) async fn refusals(wish: &Wish, log: &dyn EventLog, clock: &dyn Clock) -> Vec<Reason> {
-    let Wish { request, waivers } = wish;
-    let mut reasons = check_request(request, &[]);
-    reasons.extend(waivers.iter().filter_map(waiver_refusal));
-    if let Some(old) = request.supersedes.filter(|_| reasons.is_empty())
-        && let Ok(followed) = Followed::read(log, clock, old).await
-    {
-        reasons.extend(rollback_dropped(old, &followed.state, request));
-    }
-    reasons
-}
-
 /// Asks for an update.
 pub(super) async fn execute(
     args: StartArgs,
@@ -93,7 +80,8 @@ pub(super) async fn execute(
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
     let (wish, spec) = operation.request(&args.request, config)?;
-    let reasons = refusals(&wish, log, clock).await;
+    let resolved = KnownCommands::of_client(settings).resolve(&spec, &wish.request.cluster);
+    let reasons = refusals(&wish, &resolved, log, clock).await;
     if !reasons.is_empty() {
         let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
         return Err(Failure::refused(reasons.join("\n")).during("nothing was started"));

@@ -8,6 +8,7 @@ use tokio::sync::OnceCell;
 use crate::cli::command_line::{CliCommand, CommandLine};
 pub use crate::cli::compat::entry_points::{run_cli as run, run_today};
 use crate::cli::failure::Failure;
+use crate::cli::validation::KnownCommands;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
     cluster_or_only, command, freeze, fresh_id, history, init, list, log_lines, named, notify, plan, probe,
@@ -105,7 +106,12 @@ async fn show_plan(
     let cluster = handle(cluster, fleet.running_on(own))?;
     let neighbours = neighbours(config, &wish.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let shown = plan::PlanContext { verbose: display.verbose, typed: &typed, task: spec.task() };
+    let shown = plan::PlanContext {
+        verbose: display.verbose,
+        typed: &typed,
+        spec,
+        commands: KnownCommands::of_client(settings),
+    };
     plan::show(&args, shown, wish, (&cluster, &neighbours), log, Arc::new(clock)).await
 }
 
@@ -120,7 +126,7 @@ async fn work(
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
     let mut worker = assemble(config, args, clock).await?;
     if let Some((listen, access)) = served {
-        worker = crate::serve::beside(worker, config, listen, access);
+        worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
     }
     // Beside its work, which waits for nobody who is told of it.
     let (end, ending) = tokio::sync::watch::channel(false);

@@ -4,7 +4,7 @@ use super::steer::SteeringCommand;
 use crate::aggregate::Operation;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{Gate, NodeResult};
-use crate::update::state::{End, InHand, State, Step};
+use crate::update::state::{InHand, State, Step};
 use crate::views::gate::Override;
 use crate::views::operation::with_arguments;
 

@@ -40,6 +40,7 @@ use self::nodes::NodeStatus;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
 use crate::cli::tracked::Tracked;
+use crate::cli::validation::KnownCommands;
 use crate::config::Config;
 use crate::domain::ids::{Address, ClusterName, NodeName, UpdateId, WorkerName};
 use crate::ports::{Clock, ClusterAdmin, EventLog};
@@ -90,6 +91,17 @@ pub struct Sights {
 ///
 /// An address that is not to be had now is tried again: a node may be down, and the worker that brings it back does not wait for this.
 pub fn beside(worker: Worker, config: &Config, listen: SocketAddr, access: Access) -> Worker {
+    beside_with(worker, config, KnownCommands::default(), listen, access)
+}
+
+/// The same, with the commands against which requests are validated.
+pub(crate) fn beside_with(
+    worker: Worker,
+    config: &Config,
+    commands: KnownCommands,
+    listen: SocketAddr,
+    access: Access,
+) -> Worker {
     let (worker, calls) = CallMetrics::of(worker);
     let admins = worker.clusters.iter().map(|(name, handle)| (name.clone(), handle.admin.clone()));
     let sights = Sights {
@@ -99,7 +111,7 @@ pub fn beside(worker: Worker, config: &Config, listen: SocketAddr, access: Acces
         admins: admins.collect(),
         clock: worker.clock.clone(),
     };
-    let router = routes::router(Shown::new(sights, worker.clusters.clone(), calls, access));
+    let router = routes::router(Shown::new(sights, worker.clusters.clone(), commands, calls, access));
     tokio::spawn(async move { listen::serve(listen::bind(listen).await, router).await });
     worker
 }
@@ -113,8 +125,13 @@ pub fn for_one(sights: Sights, name: &str, token: &str) -> std::io::Result<Strin
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let listener = TcpListener::from_std(listener)?;
-    let router =
-        routes::router(Shown::new(sights, Arc::default(), CallMetrics::default(), Access::for_one(name, token)));
+    let router = routes::router(Shown::new(
+        sights,
+        Arc::default(),
+        KnownCommands::default(),
+        CallMetrics::default(),
+        Access::for_one(name, token),
+    ));
     tokio::spawn(listen::serve(listener, router));
     Ok(format!("http://{address}/#token={token}"))
 }
@@ -133,6 +150,7 @@ struct Shown {
     clusters: BTreeMap<ClusterName, ServedCluster>,
     /// The ways to nodes and instances, where plans can be made.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
+    commands: KnownCommands,
 }
 
 struct ServedCluster {
@@ -145,6 +163,7 @@ impl Shown {
     fn new(
         sights: Sights,
         handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
+        commands: KnownCommands,
         calls: CallMetrics,
         access: Access,
     ) -> Arc<Self> {
@@ -157,7 +176,19 @@ impl Shown {
         let clusters = clusters.collect();
         let board = board::board(config.clone(), me.clone(), log.clone(), clock.clone());
         let refused = refused::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
-        Arc::new(Self { me, config, log, clock, access: Arc::new(access), calls, board, refused, clusters, handles })
+        Arc::new(Self {
+            me,
+            config,
+            log,
+            clock,
+            access: Arc::new(access),
+            calls,
+            board,
+            refused,
+            clusters,
+            handles,
+            commands,
+        })
     }
 
     /// What the streams say; and when they could last be read, if they could at all.

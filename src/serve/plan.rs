@@ -9,13 +9,12 @@ use super::Shown;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use super::start::{StartBody, known, wanted_of};
-use crate::cli::plan::never_held;
-use crate::cli::sizes::{Size, sizes};
+use crate::cli::plan::make;
+use crate::cli::sizes::Size;
 use crate::update::event::Window;
-use crate::update::plan::Waiver;
 use crate::update::window::{date, next_opening};
-use crate::views::plan::{PlanView, not_yet};
-use crate::worker::{neighbours, preview_among};
+use crate::views::plan::{OperationPlan, not_yet};
+use crate::worker::neighbours;
 
 /// Openings of a window that are told.
 const OPENINGS: usize = 3;
@@ -25,7 +24,7 @@ const OPENINGS: usize = 3;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Plan {
     #[serde(flatten)]
-    view: PlanView,
+    view: OperationPlan,
     sizes: Vec<Size>,
     /// When the first node can be taken, where that is not at once.
     begins: Option<String>,
@@ -65,14 +64,12 @@ pub(super) async fn plan(
         ));
     };
     let (request, now) = (&wish.request, shown.clock.wall());
-    let waivers: Vec<Waiver> = wish.waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
     let others = neighbours(&shown.handles, cluster);
-    let found = preview_among(handle, &others, &*shown.log, &shown.clock, request, &waivers).await;
-    let mut refused = found.refused;
-    refused.extend(never_held(spec.task().as_ref(), &found.assessment.checks));
-    let view = PlanView::of(request, &found.assessment, refused);
+    // The worker that answers is running, so nothing else refuses the request.
+    let (view, sizes) =
+        make(&wish, &spec, &shown.commands, (handle, &others), &*shown.log, &shown.clock, async { None }).await;
     Ok(Json(Plan {
-        sizes: sizes(&view, &found.survey, &*handle.admin).await,
+        sizes,
         begins: not_yet(request, now),
         opens: request.window.as_ref().map(|window| openings(window, now)).unwrap_or_default(),
         view,

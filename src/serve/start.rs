@@ -21,8 +21,8 @@ use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::follow_up::FollowUp;
 use crate::cli::request::{RequestArgs, Wish, take_spec, waived};
-use crate::cli::start::refusals;
 use crate::cli::store::answered;
+use crate::cli::validation::refusals;
 use crate::codec::{encode_command, event_data};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
@@ -106,7 +106,8 @@ pub(super) async fn start(
         let error = format!("there is no cluster `{cluster}`");
         return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
     }
-    let reasons = refusals(&wish, &*shown.log, &*shown.clock).await;
+    let resolved = shown.commands.resolve(&spec, cluster);
+    let reasons = refusals(&wish, &resolved, &*shown.log, &*shown.clock).await;
     if !reasons.is_empty() {
         return Err(reasons.into());
     }

@@ -1,14 +1,18 @@
 //! A plan before anything is done: whether it can begin, what speaks against it, and the steps in order.
 
+mod operation_plan;
+
 use std::fmt;
 
 use serde::Serialize;
 
+pub use self::operation_plan::{OperationPlan, PlannedFreeze};
 use super::{columns, plain, short_seconds};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::words::counted;
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
 use crate::update::plan::{Assessment, find as catalogued};
+use crate::update::state::FROZEN;
 use crate::update::strategy::Strategy;
 use crate::update::window;
 
@@ -209,17 +213,31 @@ fn found_of(alike: &[&PlannedCheck]) -> Vec<String> {
     told.into_iter().map(line).collect()
 }
 
+/// What the text of a plan takes from its operation.
+struct Wording {
+    /// The update, as the subject of the headline.
+    update: String,
+    /// Whether no node goes out of service.
+    keeps_serving: bool,
+    /// Lines below the steps.
+    details: Vec<String>,
+}
+
 impl PlanView {
     /// The plan for people: whether the update can begin, what speaks against it and what to do about that, the steps, and what they cost.
     /// `verbose`: every check as well, with what it wants.
     pub fn text(&self, verbose: bool) -> String {
-        let mut lines = vec![self.headline()];
+        self.worded(&Wording { update: self.update(), keeps_serving: false, details: Vec::new() }, verbose)
+    }
+
+    fn worded(&self, wording: &Wording, verbose: bool) -> String {
+        let mut lines = vec![self.headline(&wording.update)];
         lines.extend(self.objections(verbose));
         // Where it would be refused, what it would do is of no use yet.
-        if !self.steps.is_empty() && (verbose || self.verdict != "refused") {
+        if !self.steps.is_empty() && (verbose || self.verdict != "refused" || self.only_waits()) {
             lines.push(String::new());
-            lines.extend(columns(&self.table(verbose)).lines().map(str::to_owned));
-            lines.extend(self.costs().into_iter().filter(|_| self.has_work()));
+            lines.extend(columns(&self.table(wording, verbose)).lines().map(str::to_owned));
+            lines.extend(wording.details.iter().cloned().chain(self.costs(wording)).filter(|_| self.has_work()));
         }
         if let Some(digest) = self.digest.as_ref().filter(|_| verbose) {
             lines.push(format!("digest: {digest}"));
@@ -232,14 +250,24 @@ impl PlanView {
         self.steps.is_empty() || self.steps.iter().any(|s| s.already.is_none())
     }
 
-    fn headline(&self) -> String {
-        let update = match (self.strategy, &self.target_instance_type) {
+    /// Whether nothing but a freeze speaks against it.
+    fn only_waits(&self) -> bool {
+        matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
+    }
+
+    /// A resize or a restart, as the subject of a sentence.
+    fn update(&self) -> String {
+        match (self.strategy, &self.target_instance_type) {
             (Strategy::Ec2InstanceRestart, _) => format!("a restart of {}", self.cluster),
             (Strategy::Ec2InstanceTypeUpdate, Some(wanted)) => format!("an update of {} to {wanted}", self.cluster),
             (Strategy::Ec2InstanceTypeUpdate, None) => format!("an update of {}", self.cluster),
-        };
+        }
+    }
+
+    fn headline(&self, update: &str) -> String {
         let idle = if self.has_work() { "" } else { ", and has nothing to do" };
         plain(&match self.verdict {
+            "refused" if self.only_waits() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
             "refused" => format!("NOT READY: {update} would be refused"),
             "ready" => format!("READY: {update} can begin{idle}"),
             _ => format!("READY, with warnings: {update} can begin{idle}"),
@@ -261,7 +289,10 @@ impl PlanView {
         }
         // Much cannot be asked once something refuses, such as what a type has that does not exist: it is told when that is mended.
         let is_moot = |c: &PlannedCheck| {
-            self.verdict == "refused" && c.outcome == Some(CheckOutcome::Unknown) && c.waived_by.is_none()
+            self.verdict == "refused"
+                && !self.only_waits()
+                && c.outcome == Some(CheckOutcome::Unknown)
+                && c.waived_by.is_none()
         };
         let told = |c: &&PlannedCheck| verbose || !(Tone::of(c) == Tone::Passed || c.code == EXPOSURE || is_moot(c));
         let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(told).collect();
@@ -298,7 +329,7 @@ impl PlanView {
         lines
     }
 
-    fn table(&self, verbose: bool) -> Vec<Vec<String>> {
+    fn table(&self, wording: &Wording, verbose: bool) -> Vec<Vec<String>> {
         let titles = ["STEP", "NODE", "ROLE", "INSTANCE", "TYPE", "OUT OF SERVICE"].into_iter();
         let more = ["ELECTIONS", "ZONE", "ADDRESS"].into_iter().filter(|_| verbose);
         let mut rows = vec![titles.chain(more).map(str::to_owned).collect::<Vec<_>>()];
@@ -315,7 +346,11 @@ impl PlanView {
                 s.role.to_string(),
                 s.instance.to_string(),
                 types,
-                if s.already.is_some() { "stays as it is".into() } else { about(s.out_of_service_seconds) },
+                match &s.already {
+                    Some(_) => "stays as it is".into(),
+                    None if wording.keeps_serving => "no".into(),
+                    None => about(s.out_of_service_seconds),
+                },
             ];
             if verbose {
                 let zone = s.zone.clone().unwrap_or_else(|| "?".into());
@@ -327,11 +362,14 @@ impl PlanView {
     }
 
     /// Elections, and the time with one node less.
-    fn costs(&self) -> [String; 2] {
+    fn costs(&self, wording: &Wording) -> [String; 2] {
         let elections = match self.elections {
             0 => "none".to_owned(),
             n => format!("{n}; each stops writes for a second or two"),
         };
+        if wording.keeps_serving {
+            return [format!("elections: {elections}"), "every node stays in service".into()];
+        }
         let unknown = self.checks.iter().find(|c| c.code == EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
         let why = unknown.map(|c| format!(": {}", plain(&c.found))).unwrap_or_default();
         let short =

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use super::ClusterHandle;
 use super::store::{read_all, read_update};
+use super::survey::Asking;
+use crate::aggregate::{Entry, Operation};
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName, Revision};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
 use crate::ports::EventLog;
-use crate::update::event::UpdateRequested;
+use crate::update::event::{NodeResult, UpdateRequested};
 use crate::update::observed::{PastChange, Survey, SurveyedMember};
 use crate::update::plan::to_be_done;
 use crate::update::state::fold;
@@ -21,6 +23,9 @@ const PAST_UPDATES: usize = 3;
 
 /// Streams of past updates that are read at most: of those that ended early, or changed nothing alike, some are passed over.
 const PAST_READS: usize = 8;
+
+/// Past updates whose request is read at most, in search of the same operation.
+const PAST_REQUESTS: usize = 32;
 
 /// Time for the past: two calls to the store at their slowest. A plan does without.
 const PAST_TIME: Duration = Duration::from_secs(10);
@@ -43,17 +48,15 @@ pub(super) async fn inspect(cluster: &ClusterHandle, request: &UpdateRequested, 
 }
 
 /// Asks the nodes whether they scavenge, and the store how long earlier updates took.
-pub(super) async fn ask_beside(
-    cluster: &ClusterHandle,
-    request: &UpdateRequested,
-    log: &dyn EventLog,
-    survey: &mut Survey,
-) {
+pub(super) async fn ask_beside(cluster: &ClusterHandle, (request, operation, log): Asking<'_>, survey: &mut Survey) {
     for (name, member) in &survey.members {
         let said = cluster.admin.scavenge(&member.address).await;
         survey.scavenges.insert(name.clone(), said.map_err(|error| error.to_string()));
     }
-    survey.past = match tokio::time::timeout(PAST_TIME, past(&request.cluster, log)).await {
+    if operation.leaves_the_node_serving() {
+        return;
+    }
+    survey.past = match tokio::time::timeout(PAST_TIME, past(&request.cluster, operation, log)).await {
         Ok(past) => past,
         Err(_) => Err(format!("past updates could not be read within {} s", PAST_TIME.as_secs())),
     };
@@ -67,22 +70,40 @@ fn started_with(request: &UpdateRequested, node: &NodeName, instance: &Instance)
     request.strategy.change(request, node, instance, &instance.instance_type).return_types
 }
 
-/// How long each node was out of service in the last updates of the cluster.
-async fn past(cluster: &ClusterName, log: &dyn EventLog) -> Asked<Vec<PastChange>> {
+/// Whether the duration of one operation predicts that of the other.
+fn takes_as_long(a: &Operation, b: &Operation) -> bool {
+    match (a, b) {
+        (Operation::Run(a), Operation::Run(b)) => a.command == b.command,
+        _ => a.name() == b.name() || a.stops_the_instance() && b.stops_the_instance(),
+    }
+}
+
+/// How long each node was out of service in the cluster's last updates with a similar operation.
+async fn past(cluster: &ClusterName, operation: &Operation, log: &dyn EventLog) -> Asked<Vec<PastChange>> {
     let admissions = read_all(log, &cluster.admission_stream(), Revision(0)).await.map_err(|e| e.to_string())?;
     let mut found = Vec::new();
-    let mut updates = 0;
-    for update in Admissions::fold(&admissions).ever.iter().rev().take(PAST_READS) {
+    let (mut updates, mut reads) = (0, 0);
+    for update in Admissions::fold(&admissions).ever.iter().rev().take(PAST_REQUESTS) {
+        let first = log.read(&update.stream(), Revision(0), 1).await.map_err(|e| e.to_string())?;
+        let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
+        if !spec.is_some_and(|spec| takes_as_long(&spec.operation, operation)) {
+            continue;
+        }
         let history = read_update(log, *update, Revision(0), Moment::default()).await.map_err(|e| e.to_string())?;
+        reads += 1;
         let state = fold(&history);
-        let changes = state.phases.iter().filter(|(_, p)| p.stop > 0.0);
+        let is_updated = |node| state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
+        let changes = state
+            .phases
+            .iter()
+            .filter(|(node, p)| if operation.stops_the_instance() { p.stop > 0.0 } else { is_updated(*node) });
         let before = found.len();
         found.extend(changes.map(|(node, p)| PastChange {
             node: node.clone(),
             out_of_service: p.stop + p.modify + p.start + p.rejoin + p.catch_up,
         }));
         updates += usize::from(found.len() > before);
-        if updates == PAST_UPDATES {
+        if updates == PAST_UPDATES || reads == PAST_READS {
             break;
         }
     }

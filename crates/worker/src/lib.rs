@@ -24,6 +24,7 @@ mod preview;
 mod probe;
 mod queue;
 mod reports;
+mod resolve;
 mod store;
 mod supersede;
 mod survey;
@@ -49,10 +50,11 @@ pub use heartbeat::beat_of;
 pub use listening::{hear_without_leader, listen, read_without_leader};
 pub use maintenance::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use neighbours::{Neighbours, neighbours};
-pub use preview::{Preview, preview, preview_among};
+pub use preview::{Preview, preview, preview_among, preview_for};
 pub use probe::Probe;
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
 pub use reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
+pub use resolve::{configured_hooks, resolve_spec};
 pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{survey, survey_among};
@@ -203,7 +205,14 @@ impl Worker {
         tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "begins");
         let (worker, bell) = (|| self.clone(), shared.bell.clone());
         services.spawn(heartbeat::run(worker(), shared.hands.clone(), beats_tx));
-        services.spawn(discovery::subscribe(worker(), position, bell, wake.clone(), beats.clone()));
+        services.spawn(discovery::subscribe(
+            worker(),
+            shared.commands.clone(),
+            position,
+            bell,
+            wake.clone(),
+            beats.clone(),
+        ));
         // A sender is kept: news end with the services, and what is in hand is brought to a safe point without them.
         services.spawn(discovery::poll_admissions(worker(), shared.clone(), wake.clone()));
         let ended = Drivers::new(self, shared).run(woken, &mut services, stop).await;

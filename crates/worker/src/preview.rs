@@ -6,13 +6,14 @@ use super::driver::Observations;
 use super::store::read_all;
 use super::supersede::{InLine, place_in_line};
 use super::{ClusterHandle, Neighbours};
+use crate::aggregate::ResolvedSpec;
 use crate::codec::Admissions;
 use crate::domain::ids::{Incarnation, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, StoreSeen, Survey};
-use crate::update::plan::{Assessment, Waiver, assess, check_request};
+use crate::update::plan::{Assessment, Waiver};
 use crate::update::state::State;
 
 /// Rest between two looks at what has been seen.
@@ -52,12 +53,25 @@ pub async fn preview_among(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
+    preview_for(cluster, neighbours, log, clock, &ResolvedSpec::of_request(request), request, waivers).await
+}
+
+/// The same, for any operation.
+pub async fn preview_for(
+    cluster: &ClusterHandle,
+    neighbours: &Neighbours,
+    log: &dyn EventLog,
+    clock: &std::sync::Arc<dyn Clock>,
+    spec: &ResolvedSpec,
+    request: &UpdateRequested,
+    waivers: &[Waiver],
+) -> Preview {
     let mut sights = Observations::default();
     let ((refused, ahead), ()) =
-        tokio::join!(place(cluster, log, &**clock, request), sights.look_up_earlier(&request.cluster, log));
+        tokio::join!(place(cluster, log, &**clock, spec, request), sights.look_up_earlier(&request.cluster, log));
     let (state, since) = (State::default(), clock.now());
     loop {
-        sights.look_around(cluster, neighbours, clock, Some((request, log))).await;
+        sights.look_around(cluster, neighbours, clock, Some((request, spec.operation(), log))).await;
         sights.set_cadence(&state);
         while let Some(sight) = sights.waiting() {
             sights.absorb(sight, &state, &*cluster.fleet);
@@ -85,7 +99,7 @@ pub async fn preview_among(
         };
         let now = clock.now();
         if let Some(survey) = sights.survey() {
-            let assessment = assess(request, survey, waivers, &observed, since, now);
+            let assessment = spec.assess(request, survey, waivers, &observed, since, now);
             if assessment.missing.is_empty() || !survey.reasons.is_empty() || now.since(since) > SURVEY_TIMEOUT {
                 return Preview { refused, assessment, survey: survey.clone() };
             }
@@ -99,13 +113,13 @@ async fn place(
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &dyn Clock,
+    spec: &ResolvedSpec,
     request: &UpdateRequested,
 ) -> (Vec<Reason>, Option<UpdateId>) {
-    let allowed = &cluster.policy.allowed_types;
-    let mut refused = check_request(request, allowed);
+    let mut refused = spec.validate(request, &cluster.policy.allowed_types);
     let found = async {
         let admissions = read_all(log, &request.cluster.admission_stream(), Revision(0)).await?;
-        place_in_line(log, clock, NOBODY, request, allowed, &Admissions::fold(&admissions)).await
+        place_in_line(log, clock, NOBODY, request, &refused, &Admissions::fold(&admissions)).await
     };
     let ahead = match found.await {
         Ok(InLine::Now | InLine::AfterRelease(_)) => None,

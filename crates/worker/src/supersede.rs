@@ -6,7 +6,6 @@ use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::{CancelRequested, Event, Reason, UpdateRequested};
-use crate::update::plan::check_request;
 use crate::update::state::{Body, Recorded, State, fold};
 
 /// An update may be asked so often to end in favour of a request: each time after the one before was cancelled.
@@ -83,7 +82,7 @@ async fn heir_among(
     Ok(None)
 }
 
-/// Where a request stands. `allowed_types` are those of its cluster.
+/// Where a request stands. `invalid` is what its validation found.
 ///
 /// # Errors
 /// The store does not answer.
@@ -92,14 +91,14 @@ pub(super) async fn place_in_line(
     clock: &dyn Clock,
     update: UpdateId,
     request: &UpdateRequested,
-    allowed_types: &[String],
+    invalid: &[Reason],
     admissions: &Admissions,
 ) -> Result<InLine, ReadError> {
     let cluster = &request.cluster;
     let mut named = None;
     if let Some(old) = request.supersedes {
         // Refused before anything is asked to end for it.
-        let mut reasons = check_request(request, allowed_types);
+        let mut reasons = invalid.to_vec();
         let theirs = read(log, clock, old).await?;
         reasons.extend(unfit(update, cluster, old, theirs.state.request.as_ref()));
         if !reasons.is_empty() {

@@ -7,6 +7,7 @@ use super::ClusterHandle;
 use super::inspect::{ask_beside, inspect};
 use super::neighbours::{Neighbours, shared_machines};
 use super::own_machine::is_own_machine;
+use crate::aggregate::{Operation, Spec};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::inspection::Inspection;
@@ -30,6 +31,15 @@ pub async fn survey_among(
     neighbours: &Neighbours,
     asked: Option<(&UpdateRequested, &dyn EventLog)>,
 ) -> Survey {
+    let spec = asked.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
+    survey_for(cluster, neighbours, asked.map(|(request, log)| (request, &spec.operation, log))).await
+}
+
+/// A request, its operation, and the store that holds the cluster's past updates.
+pub(super) type Asking<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn EventLog);
+
+/// The same, for any operation.
+pub(super) async fn survey_for(cluster: &ClusterHandle, neighbours: &Neighbours, asked: Option<Asking<'_>>) -> Survey {
     let mut survey = of_members(cluster, BTreeMap::new());
     let Some((addresses, silent)) = addresses(cluster, &mut survey).await else { return survey };
     let members = resolve(cluster, addresses).await;
@@ -43,7 +53,7 @@ pub async fn survey_among(
         ));
         return survey;
     }
-    let chosen = asked.and_then(|(request, _)| request.nodes.as_deref());
+    let chosen = asked.and_then(|(request, ..)| request.nodes.as_deref());
     if let Err(error) = match_instances(cluster, &members, chosen, &mut survey).await {
         fleet_failed(error, &mut survey);
         return survey;
@@ -51,11 +61,11 @@ pub async fn survey_among(
     let shared = shared_machines(cluster, neighbours, &survey).await;
     survey.reasons.extend(shared);
     survey.absent = absent(cluster, &members, silent, &survey.members).await;
-    if let Some((request, log)) = asked {
+    if let Some(asked @ (request, ..)) = asked {
         ask_ec2(cluster, request, &mut survey).await;
         // What is refused or must be looked at again anyway needs no more questions.
         if survey.reasons.is_empty() && survey.missing.is_empty() {
-            ask_beside(cluster, request, log, &mut survey).await;
+            ask_beside(cluster, asked, &mut survey).await;
         }
     }
     survey

@@ -41,7 +41,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
 
   function step({ node, role, fromType, toType, outOfServiceSeconds, already }) {
     const what = already ? 'stays as it is' : fromType === toType ? fromType : `${fromType} → ${toType}`;
-    const out = already || outOfServiceSeconds === null ? '' : `, out of service for about ${took(outOfServiceSeconds)}`;
+    const out = already || !outOfServiceSeconds ? '' : `, out of service for about ${took(outOfServiceSeconds)}`;
     return el('li', {}, el('strong', {}, node), ` (${roles[role]}): ${what}${out}`);
   }
 
@@ -52,7 +52,8 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
   }
 
   function show(plan, wanted) {
-    const title = plan.verdict === 'refused' ? 'It would be refused.' : plan.verdict === 'ready' ? 'It can begin.' : 'It can begin. Read this first.';
+    const isFrozen = plan.reasons.length === 1 && plan.reasons[0].code === 'frozen';
+    const title = isFrozen ? 'It cannot begin: the cluster is frozen.' : plan.verdict === 'refused' ? 'It would be refused.' : plan.verdict === 'ready' ? 'It can begin.' : 'It can begin. Read this first.';
     const hasWork = plan.steps.some(one => !one.already);
     const start = el('button', { type: 'button', class: 'first' }, 'Start exactly this');
     start.addEventListener('click', async () => {

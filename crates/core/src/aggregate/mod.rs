@@ -13,6 +13,7 @@ pub use events::*;
 pub use history::History;
 pub use queries::{LastRun, ProbeResult, Warning};
 
+pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
 pub use crate::update::spec::{Operation, ProbeSpec, Spec};
 use crate::update::state::{Body, State};
 

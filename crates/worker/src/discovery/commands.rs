@@ -1,11 +1,12 @@
 //! Looks at a command. A request is admitted or answered. Every other command is answered by the worker that holds the update.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::admissions::release;
 use super::snag::{Patience, Snag};
 use super::{ADMISSIONS_EVERY, RETRY_EVERY};
-use crate::Worker;
+use crate::aggregate::Entry;
 use crate::codec::{Admissions, encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::Expected;
@@ -14,6 +15,7 @@ use crate::supersede::{InLine, place_in_line};
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
 use crate::update::react::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
+use crate::{Commands, Worker, resolve_spec};
 
 /// The commands behind one that cannot be looked at wait for it no longer than this. An election, which keeps all of them waiting, is over by then:
 /// their order is kept. After that it is perhaps this stream alone that cannot be read.
@@ -37,11 +39,12 @@ pub(super) struct Case {
     /// How far that stream was read.
     pub seen: Option<Revision>,
     patience: Patience,
+    commands: Arc<dyn Commands>,
 }
 
 impl Case {
-    pub fn new(update: UpdateId, at: Revision) -> Self {
-        Case { update, at, seen: None, patience: Patience::default() }
+    pub fn new(update: UpdateId, at: Revision, commands: Arc<dyn Commands>) -> Self {
+        Case { update, at, seen: None, patience: Patience::default(), commands }
     }
 
     /// Looks at the command until it is settled, and says whether it is. `in_the_way`: others wait for this one, so it gives up early.
@@ -118,7 +121,7 @@ impl Case {
             tracing::warn!(%update, %cluster, "not answered: this worker has no such cluster; another may have taken the request");
             return Ok(Looked::Settled);
         }
-        let why = match admit(worker, update, &state, request).await {
+        let why = match admit(worker, &*self.commands, update, &state, request).await {
             Err(Snag::NotYet(why)) if !self.patience.is_left(worker.clock.now()) => why,
             Err(Snag::Never(why)) => why,
             looked => return looked,
@@ -142,16 +145,38 @@ fn not_admissible(cluster: &ClusterName, found: String) -> Reason {
     }
 }
 
+/// What is wrong with a stored request, by this worker's configuration.
+async fn validate(
+    worker: &Worker,
+    commands: &dyn Commands,
+    update: UpdateId,
+    request: &UpdateRequested,
+) -> Result<Vec<Reason>, Snag> {
+    let first = worker.log.read(&update.stream(), Revision(0), 1).await?;
+    let spec = first.first().and_then(|stored| Entry::decode(stored, worker.clock.now()).spec);
+    let spec = spec.ok_or_else(|| Snag::NotYet("no read shows its request; was it deleted?".into()))?;
+    let allowed = worker.clusters.get(&request.cluster).map(|handle| &*handle.policy.allowed_types);
+    Ok(resolve_spec(&spec, &request.cluster, commands).validate(request, allowed.unwrap_or_default()))
+}
+
 /// Admits a request of one of our clusters, or answers it.
-async fn admit(worker: &Worker, update: UpdateId, state: &State, request: &UpdateRequested) -> Result<Looked, Snag> {
+async fn admit(
+    worker: &Worker,
+    commands: &dyn Commands,
+    update: UpdateId,
+    state: &State,
+    request: &UpdateRequested,
+) -> Result<Looked, Snag> {
     let cluster = &request.cluster;
     let stream = cluster.admission_stream();
     let admissions = Admissions::fold(&read_all(&*worker.log, &stream, Revision(0)).await?);
     if admissions.active == Some(update) {
         return Ok(Looked::Settled);
     }
-    let allowed = worker.clusters.get(cluster).map(|handle| &*handle.policy.allowed_types).unwrap_or_default();
-    match place_in_line(&*worker.log, &*worker.clock, update, request, allowed, &admissions).await? {
+    // The holder validates every request. One that would end another update is validated before it does.
+    let invalid =
+        if request.supersedes.is_some() { validate(worker, commands, update, request).await? } else { vec![] };
+    match place_in_line(&*worker.log, &*worker.clock, update, request, &invalid, &admissions).await? {
         InLine::Now => {
             let event = AdmissionEvent::UpdateAdmitted(event::Admission { update });
             let event = encode_admission(cluster, &event, admissions.last, &worker.writer, worker.clock.wall())?;

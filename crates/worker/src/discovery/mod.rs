@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use self::checkpoint::Checkpoint;
 use self::commands::Case;
-use super::{Acknowledged, Found, Worker, WorkerError};
+use super::{Acknowledged, Commands, Found, Worker, WorkerError};
 use crate::domain::ids::{ADMISSION_PREFIX, Revision, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Feed, Position, StartFrom, StoredEvent};
 use crate::update::event::{Event, Kind};
@@ -41,6 +41,7 @@ const WAITERS_MAX: usize = 2_000;
 /// Follows the whole log.
 pub(super) async fn subscribe(
     worker: Worker,
+    commands: Arc<dyn Commands>,
     from: StartFrom,
     bell: Arc<Notify>,
     wake: mpsc::Sender<Found>,
@@ -52,8 +53,15 @@ pub(super) async fn subscribe(
         StartFrom::After(position) => Some(position),
     };
     let mut checkpoint = Checkpoint::new(handled, worker.clock.now(), beats);
-    let mut follower =
-        Follower { worker, bell, wake, looked: BTreeMap::new(), open: BTreeMap::new(), waiters: JoinSet::new() };
+    let mut follower = Follower {
+        worker,
+        commands,
+        bell,
+        wake,
+        looked: BTreeMap::new(),
+        open: BTreeMap::new(),
+        waiters: JoinSet::new(),
+    };
     loop {
         let item = tokio::select! {
             item = feed.recv(), if follower.waiters.len() < WAITERS_MAX => item,
@@ -87,6 +95,7 @@ pub(super) async fn subscribe(
 /// Sees to what the log tells of.
 struct Follower {
     worker: Worker,
+    commands: Arc<dyn Commands>,
     /// Rings when the admissions are worth a look.
     bell: Arc<Notify>,
     wake: mpsc::Sender<Found>,
@@ -113,7 +122,7 @@ impl Follower {
                 *last = event.revision;
                 return;
             }
-            let mut case = Case::new(update, event.revision);
+            let mut case = Case::new(update, event.revision, self.commands.clone());
             if case.settle(&self.worker, true).await {
                 self.settled(case);
             } else {
@@ -155,7 +164,7 @@ impl Follower {
             && case.seen < Some(last)
         {
             // That one came meanwhile.
-            self.wait(Case::new(case.update, last), handled);
+            self.wait(Case::new(case.update, last, self.commands.clone()), handled);
         }
         self.bell.notify_one();
     }

@@ -190,7 +190,9 @@ impl Driver {
             // What is found before its time says nothing of what is there when it has come.
             if self.untimely().is_none() {
                 self.look_up_earlier().await;
-                let asked = self.state.request.as_ref().map(|request| (request, &*self.worker.log));
+                let strategy = self.state.request.as_ref().map(|request| request.strategy).unwrap_or_default();
+                let operation = crate::aggregate::Spec::of(strategy, self.work.task.clone()).operation;
+                let asked = self.state.request.as_ref().map(|request| (request, &operation, &*self.worker.log));
                 let beside = neighbours(&self.worker.clusters, &self.cluster);
                 self.sights.look_around(&self.handle, &beside, &self.worker.clock, asked).await;
             }

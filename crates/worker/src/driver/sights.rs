@@ -15,14 +15,14 @@ use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
 use crate::observer::{Cadence, Observer, Sight};
 use crate::own_machine::is_own_machine;
-use crate::ports::{Clock, EventLog, Fleet};
-use crate::survey::survey_planned;
+use crate::ports::{Clock, Fleet};
+use crate::survey::{Asking, survey_for, survey_planned};
 use crate::update::action::Call;
 use crate::update::event::{Event, PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
 use crate::update::state::{Body, Recorded, State, Step};
-use crate::{ClusterHandle, Neighbours, survey_among};
+use crate::{ClusterHandle, Neighbours};
 
 /// Rest between two surveys: as often as a node's gossip changes. What it lacks comes by itself, or the request is refused within a minute.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
@@ -278,14 +278,14 @@ impl Observations {
         handle: &ClusterHandle,
         beside: &Neighbours,
         clock: &Arc<dyn Clock>,
-        asked: Option<(&UpdateRequested, &dyn EventLog)>,
+        asked: Option<Asking<'_>>,
     ) {
         let stands =
             |(at, survey): &(Moment, Survey)| !survey.is_worth_another() || clock.now().since(*at) < SURVEY_EVERY;
         if self.survey.as_ref().is_some_and(stands) {
             return;
         }
-        let found = survey_among(handle, beside, asked).await;
+        let found = survey_for(handle, beside, asked).await;
         let nodes: BTreeMap<NodeName, Address> =
             found.members.iter().map(|(n, m)| (n.clone(), m.address.clone())).collect();
         if !nodes.is_empty() && !self.watch.nodes().map(|(n, _)| n).eq(nodes.keys()) {

@@ -10,6 +10,7 @@ mod golden;
 mod hostile;
 mod idle;
 mod limits;
+mod operation_plans;
 mod pace;
 mod plan;
 mod probing;

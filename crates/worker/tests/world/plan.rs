@@ -506,6 +506,9 @@ fn in_order(found: &Assessment, what: &str) {
 const ELSEWHERE: &[(&str, &str)] = &[
     ("typeNotAllowed", "crates/worker/tests/world/survey.rs"),
     ("clusterNotObservable", "crates/worker/tests/world/survey.rs"),
+    ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),
+    ("capacityNotHeld", "crates/worker/tests/world/operation_plans.rs"),
+    ("recoveryStopUnsafe", "crates/worker/tests/world/operation_plans.rs"),
     ("gossipOff", "tests/secure.rs"),
     ("nodeNotTrusted", "tests/secure.rs"),
     ("nodeUserDenied", "tests/secure.rs"),

@@ -5,6 +5,7 @@ use crate::domain::ids::InstanceType;
 use crate::domain::inspection::{IamAction, Right};
 use crate::domain::words::count;
 use crate::update::event::OnSilentNode;
+use crate::update::spec::Operation;
 
 pub(super) fn right(scene: &CheckInput<'_>, verb: IamAction) -> CheckVerdict {
     if scene.survey.members.iter().all(|(node, m)| !to_be_done(scene.request, node, &m.instance)) {
@@ -24,10 +25,9 @@ pub(super) fn modify_denied(scene: &CheckInput<'_>) -> CheckVerdict {
 }
 
 pub(super) fn reboot_denied(scene: &CheckInput<'_>) -> CheckVerdict {
-    match scene.request.on_silent_node {
-        Some(OnSilentNode::Reboot) => right(scene, IamAction::Reboot),
-        Some(OnSilentNode::Hold) | None => CheckVerdict::NotApplicable,
-    }
+    let reboots =
+        *scene.spec.operation() == Operation::Reboot || scene.request.on_silent_node == Some(OnSilentNode::Reboot);
+    if reboots { right(scene, IamAction::Reboot) } else { CheckVerdict::NotApplicable }
 }
 
 pub(super) fn tag_denied(scene: &CheckInput<'_>) -> CheckVerdict {

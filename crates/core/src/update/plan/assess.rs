@@ -6,6 +6,7 @@ use super::catalogue::{self, CATALOGUE, reason};
 use super::check::{Check, CheckInput, CheckVerdict, Find, OneNode, to_be_done};
 use super::digest::digest;
 use super::outlook::exposure;
+use super::resolved::{Disruption, ResolvedSpec};
 use super::waiver::Waiver;
 use super::{order, remedy};
 use crate::domain::cluster::{MemberEntry, NodeState};
@@ -14,6 +15,7 @@ use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::limits::SILENT_FOR;
 use crate::update::observed::{Observed, Survey};
+use crate::update::spec::{Operation, Spec};
 
 /// What came of trying to plan.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,7 +81,33 @@ pub fn plan(
     since: Moment,
     now: Moment,
 ) -> Planning {
-    assess(request, survey, waivers, observed, since, now).into_planning()
+    plan_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, since, now)
+}
+
+/// Plans a stored request for this operation.
+pub(crate) fn plan_for(
+    spec: &ResolvedSpec,
+    request: &UpdateRequested,
+    survey: &Survey,
+    waivers: &[Waiver],
+    observed: &Observed<'_>,
+    since: Moment,
+    now: Moment,
+) -> Planning {
+    let assess = |spec, request| assess_for(spec, request, survey, waivers, observed, since, now);
+    if spec.operation().stops_the_instance() || request.plan_digest.is_none() {
+        return assess(spec, request).into_planning();
+    }
+    // Earlier releases gave every task the digest of a restart.
+    let restart = Spec::new(Operation::Restart).into();
+    let as_restart = assess(&restart, request);
+    if as_restart.plan.is_some_and(|plan| request.plan_digest == Some(plan.digest)) {
+        return assess(spec, &UpdateRequested { plan_digest: None, ..request.clone() }).into_planning();
+    }
+    if spec.check_digest(request).is_some() && !as_restart.missing.is_empty() && survey.reasons.is_empty() {
+        return Planning::Incomplete(as_restart.missing);
+    }
+    assess(spec, request).into_planning()
 }
 
 /// Looks at everything there is to check.
@@ -91,8 +119,21 @@ pub fn assess(
     since: Moment,
     now: Moment,
 ) -> Assessment {
+    assess_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, since, now)
+}
+
+/// Makes every check that applies to this operation.
+pub(super) fn assess_for(
+    spec: &ResolvedSpec,
+    request: &UpdateRequested,
+    survey: &Survey,
+    waivers: &[Waiver],
+    observed: &Observed<'_>,
+    since: Moment,
+    now: Moment,
+) -> Assessment {
     let mut missing = survey.missing.clone();
-    let mut scene = scene(request, survey, observed, since, now, &mut missing);
+    let mut scene = scene(spec, request, survey, observed, since, now, &mut missing);
     let mut checks = request_checks(&scene);
     checks.extend(make(|_| true, &scene, waivers, &mut missing));
     if survey.voters.is_none() && survey.reasons.is_empty() {
@@ -105,7 +146,7 @@ pub fn assess(
         member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
     }
     checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
-    let digest = digest(request, &scene.members, &order::by_role(request, &scene.members), &checks);
+    let digest = digest(spec.operation(), request, &scene.members, &order::by_role(request, &scene.members), &checks);
     if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
         checks.push(refused(&reason("planDigestDiffers", format!("digest {digest}, and {wanted} in the request"))));
     }
@@ -132,14 +173,27 @@ pub fn check_again(
     observed: &Observed<'_>,
     now: Moment,
 ) -> (Vec<Reason>, Vec<String>) {
+    check_again_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, now)
+}
+
+/// The same, with the checks of this operation.
+pub(crate) fn check_again_for(
+    spec: &ResolvedSpec,
+    request: &UpdateRequested,
+    survey: &Survey,
+    waivers: &[Waiver],
+    observed: &Observed<'_>,
+    now: Moment,
+) -> (Vec<Reason>, Vec<String>) {
     let mut missing = survey.missing.clone();
     // Whether every node answers is looked at before each step.
-    let scene = scene(request, survey, observed, now, now, &mut Vec::new());
+    let scene = scene(spec, request, survey, observed, now, now, &mut Vec::new());
     let checks = make(|check| check.again, &scene, waivers, &mut missing);
     (checks.iter().filter_map(as_reason).collect(), missing)
 }
 
 fn scene<'a>(
+    spec: &'a ResolvedSpec,
     request: &'a UpdateRequested,
     survey: &'a Survey,
     observed: &'a Observed<'a>,
@@ -149,7 +203,7 @@ fn scene<'a>(
 ) -> CheckInput<'a> {
     let members = members(request, survey, observed, now, missing);
     let order = order::current(request, &members, observed, now);
-    CheckInput { request, survey, observed, now, since, voters: survey.voters, members, order }
+    CheckInput { spec, request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 
 /// Makes these checks. What the survey found against the update need not be looked for again.
@@ -162,7 +216,8 @@ fn make(
     let surveyed = &scene.survey.reasons;
     let mut checks: Vec<PlannedCheck> =
         surveyed.iter().filter(|r| catalogue::find(&r.code).is_none_or(these)).map(refused).collect();
-    for check in CATALOGUE.iter().filter(|c| these(c) && !surveyed.iter().any(|r| r.code == c.code)) {
+    let applicable = CATALOGUE.iter().filter(|c| these(c) && c.applies.to(scene.spec));
+    for check in applicable.filter(|c| !surveyed.iter().any(|r| r.code == c.code)) {
         make_check(check, scene, &mut checks, missing);
     }
     checks.iter_mut().for_each(|check| waive(check, waivers, scene.observed.wall));
@@ -229,6 +284,7 @@ fn last_word<'a>(
 
 fn steps(scene: &CheckInput<'_>) -> Vec<ForetoldStep> {
     let predicted = exposure(scene.survey, &scene.order);
+    let keeps_serving = scene.spec.disruption() == Disruption::None;
     let step = |node: &NodeName| {
         let planned = scene.planned(node)?;
         let instance = &scene.survey.members.get(node)?.instance;
@@ -237,7 +293,7 @@ fn steps(scene: &CheckInput<'_>) -> Vec<ForetoldStep> {
         Some(ForetoldStep {
             node: node.clone(),
             elections: u32::from(leads && already.is_none()),
-            out_of_service: if already.is_some() { Some(0.0) } else { predicted.get(node).copied() },
+            out_of_service: if already.is_some() || keeps_serving { Some(0.0) } else { predicted.get(node).copied() },
             already,
         })
     };

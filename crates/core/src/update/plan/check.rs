@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::resolved::{Disruption, ResolvedSpec};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::inspection::{Ec2Answer, Unanswered, Volume};
 use crate::domain::instance::{Instance, InstanceState, TypeInfo};
@@ -11,6 +12,7 @@ use crate::domain::time::Moment;
 use crate::update::event::{PlannedMember, Role, Severity, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, Survey, SurveyedMember};
+use crate::update::spec::{Operation, Spec};
 
 /// A cluster that is not healthy is looked at for this long before that is taken for its state: roles settle within seconds of an
 /// election, and a node that fell behind for a moment is level again soon.
@@ -102,6 +104,46 @@ pub(super) enum Find {
     Elsewhere,
 }
 
+/// The operations to which a check applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Applies {
+    Always,
+    /// Those that restart the server process, alone or with the machine.
+    Restarts,
+    /// Those that restart the process, and a scavenge.
+    RestartsOrScavenges,
+    /// Those after which the machine boots.
+    Boots,
+    /// Those that stop the instance, and a command that restarts the machine from inside.
+    ShutsDown,
+    /// Those that stop the instance.
+    Stops,
+    /// Those that do not stop the instance.
+    Tasks,
+    /// Those that reserve capacity.
+    HeldCapacity,
+}
+
+impl Applies {
+    pub fn to(self, spec: &ResolvedSpec) -> bool {
+        let (operation, disruption) = (spec.operation(), spec.disruption());
+        match self {
+            Self::Always => true,
+            Self::Restarts => disruption >= Disruption::Process,
+            Self::RestartsOrScavenges => Self::Restarts.to(spec) || matches!(operation, Operation::Scavenge(_)),
+            Self::Boots => disruption >= Disruption::Machine,
+            Self::ShutsDown => Self::Boots.to(spec) && *operation != Operation::Reboot,
+            Self::Stops => disruption == Disruption::Stop,
+            Self::Tasks => disruption != Disruption::Stop,
+            Self::HeldCapacity => spec.spec().hold_capacity,
+        }
+    }
+
+    pub fn to_a_restart(self) -> bool {
+        self.to(&Spec::new(Operation::Restart).into())
+    }
+}
+
 /// A check, as data.
 #[derive(Clone, Copy)]
 pub struct Check {
@@ -119,6 +161,14 @@ pub struct Check {
     pub wanted: &'static str,
     pub remedy: &'static str,
     pub(super) find: Find,
+    pub(super) applies: Applies,
+}
+
+impl Check {
+    /// The same check, for some operations only.
+    pub(super) const fn only(self, applies: Applies) -> Self {
+        Self { applies, ..self }
+    }
 }
 
 impl fmt::Debug for Check {
@@ -129,6 +179,7 @@ impl fmt::Debug for Check {
 
 /// Everything a check may look at.
 pub(super) struct CheckInput<'a> {
+    pub spec: &'a ResolvedSpec,
     pub request: &'a UpdateRequested,
     pub survey: &'a Survey,
     pub observed: &'a Observed<'a>,

@@ -3,24 +3,51 @@
 use sha2::{Digest, Sha256};
 
 use super::catalogue;
+use super::check::{Applies, Check};
 use crate::domain::ids::NodeName;
 use crate::update::event::{CheckOutcome, PlannedCheck, PlannedMember, UpdateRequested};
-use crate::update::strategy::Strategy;
+use crate::update::spec::Operation;
+
+/// Bytes of a digest.
+const LENGTH: usize = 8;
+
+/// The last bytes of a task's digest depend on the operation alone, so that `start` can recognise another operation's digest without a survey.
+const MARK_LENGTH: usize = 2;
+
+/// The operation with its arguments. Resize and restart keep their released words.
+fn describe(operation: &Operation) -> String {
+    match operation {
+        Operation::Resize => "type".into(),
+        Operation::Restart => "restart".into(),
+        Operation::Reboot | Operation::Run(_) | Operation::Scavenge(_) => serde_json::json!(operation).to_string(),
+    }
+}
+
+fn hex(bytes: impl IntoIterator<Item = u8>, length: usize) -> String {
+    bytes.into_iter().take(length).map(|b| format!("{b:02x}")).collect()
+}
+
+/// How every digest of this operation ends.
+fn mark(operation: &Operation) -> String {
+    if operation.stops_the_instance() { String::new() } else { hex(Sha256::digest(describe(operation)), MARK_LENGTH) }
+}
+
+/// Whether some plan of this operation can have this digest.
+pub(super) fn may_be_of(digest: &str, operation: &Operation) -> bool {
+    digest.ends_with(&mark(operation))
+}
 
 /// Digest of what is done, with which other types, of members, order, and what was found wrong: the same from wherever one looks, until something changes. Numbers that move by
 /// themselves, and what depends on who asks, are left out.
 pub(super) fn digest(
+    operation: &Operation,
     request: &UpdateRequested,
     members: &[PlannedMember],
     order: &[NodeName],
     checks: &[PlannedCheck],
 ) -> String {
     let mut hash = Sha256::new();
-    let done = match request.strategy {
-        Strategy::Ec2InstanceTypeUpdate => "type",
-        Strategy::Ec2InstanceRestart => "restart",
-    };
-    hash.update(format!("{done}\n"));
+    hash.update(format!("{}\n", describe(operation)));
     for t in request.fallback_types.iter().flatten() {
         hash.update(format!("or {t}\n"));
     }
@@ -34,12 +61,16 @@ pub(super) fn digest(
     for n in order {
         hash.update(format!("{n}\n"));
     }
+    // `plan` may not know what a command restarts, and must find the worker's digest all the same.
+    let is_command = matches!(operation, Operation::Run(_));
+    let is_digested = |check: &Check| check.digested && (!is_command || check.applies == Applies::Always);
     let wrong = |c: &&PlannedCheck| {
-        c.outcome == Some(CheckOutcome::Failed) && catalogue::find(&c.code).is_some_and(|known| known.digested)
+        c.outcome == Some(CheckOutcome::Failed) && catalogue::find(&c.code).is_some_and(is_digested)
     };
     for c in checks.iter().filter(wrong) {
         let node = c.node.as_ref().map_or("-", NodeName::as_str);
         hash.update(format!("{} {node} {}\n", c.code, c.found));
     }
-    hash.finalize().iter().take(8).map(|b| format!("{b:02x}")).collect()
+    let mark = mark(operation);
+    hex(hash.finalize(), LENGTH - mark.len() / 2) + &mark
 }

@@ -7,6 +7,7 @@ use jiff::SignedDuration;
 use super::check::{CheckInput, CheckVerdict, OneNode, untold};
 use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
+use crate::update::spec::Operation;
 
 /// An event that AWS may begin within this time, beside the rests that are asked for, is as good as begun: an update of a few nodes takes
 /// hours at most.
@@ -15,9 +16,11 @@ const EVENT_IS_NEAR: SignedDuration = SignedDuration::from_hours(24);
 /// An update of one node has stopped and started it by then.
 const MOVES_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
-pub(super) fn instance_state(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn instance_state(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let found = format!("{node} is {}", node.instance.state);
+    let needs_it_running = matches!(scene.spec.operation(), Operation::Reboot | Operation::Scavenge(_));
     match node.instance.state {
+        InstanceState::Stopped | InstanceState::Stopping if needs_it_running => CheckVerdict::Failed(found),
         InstanceState::Running => CheckVerdict::Passed("running".into()),
         // A node that is down is taken before every other.
         InstanceState::Stopped | InstanceState::Pending | InstanceState::Stopping => CheckVerdict::Warned(found),
@@ -169,6 +172,12 @@ pub(super) fn dedicated_host(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVer
         Some(other) => CheckVerdict::Passed(other.to_owned()),
         None => untold(format!("the tenancy of {}", node.instance.id)),
     }
+}
+
+pub(super) fn capacity_not_held(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+    let failed = [placement_group(scene, node), dedicated_host(scene, node)].into_iter();
+    let found = failed.filter(|verdict| matches!(verdict, CheckVerdict::Failed(_)));
+    CheckVerdict::worst(found.chain([CheckVerdict::Passed("no placement group and no dedicated host".into())]))
 }
 
 pub(super) fn capacity_reservation(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {

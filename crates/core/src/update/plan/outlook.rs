@@ -34,10 +34,12 @@ pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
 }
 
 pub(super) fn exposure_unknown(scene: &CheckInput<'_>) -> CheckVerdict {
+    let operation = scene.spec.operation();
+    let kind = operation.task_name().map_or_else(|| "update".to_owned(), |task| format!("`{task}` update"));
     let past = match &scene.survey.past {
         Err(why) => return CheckVerdict::Unknown(why.clone()),
         Ok(past) if past.is_empty() => {
-            return CheckVerdict::Unknown("no past update of this cluster in the store".into());
+            return CheckVerdict::Unknown(format!("no past {kind} of this cluster in the store"));
         }
         Ok(past) => past,
     };

@@ -1,7 +1,9 @@
 //! What is wrong with a request itself, whatever the cluster.
 
 use super::catalogue::reason;
+use super::check::{CheckInput, CheckVerdict};
 use crate::update::event::*;
+use crate::update::spec::Operation;
 use crate::update::window;
 
 /// What is wrong with the request itself, whatever the cluster.
@@ -33,6 +35,19 @@ pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec
         reasons.push(Reason::new("badNumber", format!("{name} {value}"), "seconds, from 0 to 10000000", again));
     }
     reasons
+}
+
+pub(super) fn command_not_checked(scene: &CheckInput<'_>) -> CheckVerdict {
+    match scene.spec.operation() {
+        Operation::Run(run) if scene.spec.is_unchecked() => CheckVerdict::Unknown(format!(
+            "command `{}` and its arguments could not be checked, because this configuration has no [commands]; it is planned as if it restarts the machine",
+            run.command
+        )),
+        // A command that is refused is one of the reasons of `validate`.
+        Operation::Resize | Operation::Restart | Operation::Reboot | Operation::Run(_) | Operation::Scavenge(_) => {
+            CheckVerdict::NotApplicable
+        }
+    }
 }
 
 /// Whether a type matches a pattern in which `*` stands for anything.

@@ -47,7 +47,7 @@ pub fn held_by_checks(state: &State, observed: &Observed<'_>, asked_for: Duratio
 /// The same, with the checks of this spec.
 pub(crate) fn held_by_checks_for(
     state: &State,
-    _spec: &Spec,
+    spec: &Spec,
     observed: &Observed<'_>,
     asked_for: Duration,
     now: Moment,
@@ -56,7 +56,8 @@ pub(crate) fn held_by_checks_for(
     let Some(survey) = observed.survey else {
         return Some(wait(state, "surveying", "the plan's checks are made again before a node is touched", vec![]));
     };
-    let (reasons, unanswered) = plan::check_again(&request, survey, &state.waivers, observed, now);
+    let (reasons, unanswered) =
+        plan::check_again_for(&spec.clone().into(), &request, survey, &state.waivers, observed, now);
     let told_of = |code: &str| state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
     if let Some((first, check)) = reasons.iter().find_map(|r| Some((r, plan::find(&r.code)?))) {
         let others: Vec<&str> = reasons.iter().filter(|r| *r != first).map(|r| r.code.as_str()).collect();

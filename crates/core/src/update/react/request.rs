@@ -3,7 +3,7 @@
 use super::super::event::*;
 use super::super::limits::SURVEY_TIMEOUT;
 use super::super::observed::Observed;
-use super::super::plan::{self, Planning};
+use super::super::plan::{self, Planning, ResolvedSpec};
 use super::super::spec::Spec;
 use super::super::state::State;
 use super::{Next, record, wait};
@@ -33,7 +33,7 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     }
 }
 
-pub(super) fn before_plan(state: &State, _spec: &Spec, observed: &Observed<'_>, now: Moment) -> Next {
+pub(super) fn before_plan(state: &State, spec: &Spec, observed: &Observed<'_>, now: Moment) -> Next {
     let reject = |reasons: Vec<Reason>| record(UpdateRejected { reasons });
     let Some(request) = &state.request else {
         return reject(state.bad_request.clone().into_iter().collect());
@@ -41,7 +41,8 @@ pub(super) fn before_plan(state: &State, _spec: &Spec, observed: &Observed<'_>, 
     if let Some(cancel) = &state.cancelled {
         return record(cancelled_before_plan(cancel));
     }
-    let reasons = plan::check_request(request, &observed.policy.allowed_types);
+    let spec = &ResolvedSpec::from(spec.clone());
+    let reasons = spec.validate(request, &observed.policy.allowed_types);
     if !reasons.is_empty() {
         return reject(reasons);
     }
@@ -57,7 +58,7 @@ pub(super) fn before_plan(state: &State, _spec: &Spec, observed: &Observed<'_>, 
         let due_for = observed.wall.duration_since(at).unsigned_abs();
         taken.max(Moment(now.0.saturating_sub(due_for)))
     });
-    match plan::plan(request, survey, &state.waivers, observed, since, now) {
+    match plan::plan_for(spec, request, survey, &state.waivers, observed, since, now) {
         Planning::Ready(plan, cluster_id) => {
             Next::Record(vec![UpdateAccepted { request: request.clone(), cluster_id }.into(), (*plan).into()])
         }

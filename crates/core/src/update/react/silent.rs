@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::super::event::*;
 use super::super::limits::{PERSON_AFTER, START_RETRY_MAX};
 use super::super::observed::InstanceSeen;
+use super::super::plan::allows_a_stop;
 use super::super::safety;
 use super::super::state::{
     INSTANCE_NOT_THE_NODES, NODE_ANSWERS, NODE_NOT_REACHED, NOT_RUNNING, OUTCOME_UNKNOWN, State, Step, TURNED_BACK,
@@ -226,7 +227,8 @@ impl Hand<'_> {
         let helps = self.hand.foreign_type.as_ref() != Some(has) && (*has != self.hand.old_type || !self.hand.rebooted);
         let rests = self.hand.stop_refused.is_some() && self.now.since(self.hand.step_seen) < START_RETRY_MAX;
         let runs = seen.instance.state == InstanceState::Running;
-        self.given_up() && self.state.broken.is_none() && runs && helps && !rests
+        let is_safe = allows_a_stop(self.scene.plan, &self.hand.node);
+        self.given_up() && self.state.broken.is_none() && runs && helps && !rests && is_safe
     }
 
     /// Asks for the stop after which it is started as it was.
@@ -260,6 +262,9 @@ impl Hand<'_> {
 
     /// What a person can do about a silent node, besides mending what its own log tells.
     fn ways_out(&self, seen: &InstanceSeen) -> String {
+        if !allows_a_stop(self.scene.plan, &self.hand.node) {
+            return "look at the node's log, and start its process if it has ended; the plan found that stopping its instance is unsafe".into();
+        }
         let or = self.way_back(seen).unwrap_or_else(|| {
             let id = &seen.instance.id;
             format!("stop its instance, and the update starts it on another host: aws ec2 stop-instances --instance-ids {id}")

@@ -1,0 +1,102 @@
+//! A spec together with what the configuration says about its command: all that validation, checks and digest know of an operation.
+
+use super::assess::{Assessment, assess_for};
+use super::catalogue::reason;
+use super::digest;
+use super::request::check_request;
+use super::waiver::Waiver;
+use crate::domain::time::Moment;
+use crate::update::event::{Reason, UpdateRequested};
+use crate::update::observed::{Observed, Survey};
+use crate::update::spec::{Operation, Spec};
+
+/// What an operation does to a node, from the least to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Disruption {
+    /// The node keeps serving.
+    None,
+    /// The server process restarts.
+    Process,
+    /// The machine reboots on the same host.
+    Machine,
+    /// The instance is stopped and started.
+    Stop,
+}
+
+/// A spec, and the result of looking its command up in a configuration.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ResolvedSpec {
+    spec: Spec,
+    /// What the command restarts, or why it may not run. `None`: it was not looked up.
+    command: Option<Result<Disruption, Reason>>,
+}
+
+impl From<Spec> for ResolvedSpec {
+    fn from(spec: Spec) -> Self {
+        Self { spec, command: None }
+    }
+}
+
+impl ResolvedSpec {
+    /// The same, with what the configuration says about the command.
+    #[must_use]
+    pub fn with_command(self, command: Result<Disruption, Reason>) -> Self {
+        Self { command: Some(command), ..self }
+    }
+
+    /// The resize or restart that a request names by its released strategy.
+    pub fn of_request(request: &UpdateRequested) -> Self {
+        Spec::from(request.strategy).into()
+    }
+
+    pub fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    pub fn operation(&self) -> &Operation {
+        &self.spec.operation
+    }
+
+    /// Whether it runs a command that was not looked up.
+    pub fn is_unchecked(&self) -> bool {
+        matches!(self.operation(), Operation::Run(_)) && self.command.is_none()
+    }
+
+    /// What it does to each node. A command of which nothing is known counts as restarting the machine.
+    pub fn disruption(&self) -> Disruption {
+        match (self.operation(), &self.command) {
+            (Operation::Resize | Operation::Restart, _) => Disruption::Stop,
+            (Operation::Run(_), Some(Ok(declared))) => *declared,
+            (Operation::Reboot | Operation::Run(_), _) => Disruption::Machine,
+            (Operation::Scavenge(_), _) => Disruption::None,
+        }
+    }
+
+    /// What is wrong with the request, whatever state the cluster is in. `plan`, `start`, the API and the worker all call this.
+    pub fn validate(&self, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
+        let mut reasons = check_request(request, allowed_types);
+        reasons.extend(self.command.clone().and_then(Result::err));
+        reasons
+    }
+
+    /// Refuses a new request whose digest belongs to another operation. The worker cannot: it accepts the digest of a restart for a task, because
+    /// stored requests of earlier releases have it.
+    pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
+        let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
+        Some(reason("planDigestDiffers", format!("digest {foreign} is not of this operation with these arguments")))
+    }
+
+    /// Makes every check that applies, and the plan. `since`: since when the cluster has been observed.
+    pub fn assess(
+        &self,
+        request: &UpdateRequested,
+        survey: &Survey,
+        waivers: &[Waiver],
+        observed: &Observed<'_>,
+        since: Moment,
+        now: Moment,
+    ) -> Assessment {
+        assess_for(self, request, survey, waivers, observed, since, now)
+    }
+}

@@ -1,0 +1,193 @@
+//! A plan with its operation: what is done to each node, the hooks, the probe and the freeze.
+
+use jiff::Timestamp;
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use super::{PlanView, Wording};
+use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
+use crate::operation::{preposition, with_arguments};
+use crate::plain;
+use crate::update::event::{Reason, UpdateRequested};
+use crate::update::plan::Assessment;
+use crate::update::state::FROZEN;
+use crate::update::window;
+
+/// What reserved capacity means, below a plan.
+const HELD_CAPACITY: &str = "
+capacity is held for each node, from before its stop until it has caught up:
+  - EC2 keeps a place free for the new type, and one for the old type. Each costs as much as a running instance of that type for that time
+  - so there must be capacity for one more instance of the old type, too. A node for which there is none is not stopped
+  - any launch in the account that fits may still take a free place, up to the last second
+";
+
+/// A freeze of the cluster, as a plan shows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedFreeze {
+    until: Timestamp,
+    /// Who froze the cluster, until when, and why.
+    message: String,
+}
+
+impl PlannedFreeze {
+    /// A freeze that ends at `until`.
+    pub fn new(until: Timestamp, message: String) -> Self {
+        Self { until, message }
+    }
+
+    /// Why the update could not select its first node when it is due.
+    fn blocks(&self, request: &UpdateRequested, now: Timestamp) -> Option<Reason> {
+        let earliest = request.not_before.map_or(now, |at| at.max(now));
+        let closed = request.window.as_ref().filter(|window| !window::is_open(window, earliest));
+        let due =
+            closed.and_then(|window| window::next_opening(window, earliest)).map_or(earliest, |at| at.timestamp());
+        (due < self.until).then(|| Reason {
+            code: FROZEN.into(),
+            found: self.message.clone(),
+            wanted: "a cluster that is not frozen when the update is due".into(),
+            remedy:
+                "thaw the cluster, or schedule the update with --not-before; `start` accepts it as it is, and it waits"
+                    .into(),
+        })
+    }
+}
+
+/// A [`PlanView`] of any operation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct OperationPlan {
+    view: PlanView,
+    spec: ResolvedSpec,
+    hooks: HookNames,
+    freeze: Option<PlannedFreeze>,
+}
+
+impl OperationPlan {
+    /// The plan that an assessment amounts to at `now`. `refused`: what else speaks against the request.
+    pub fn new(
+        (request, spec): (&UpdateRequested, ResolvedSpec),
+        found: &Assessment,
+        mut refused: Vec<Reason>,
+        hooks: HookNames,
+        freeze: Option<PlannedFreeze>,
+        now: Timestamp,
+    ) -> Self {
+        let binding = freeze.as_ref().filter(|_| spec.spec().rolls_back.is_none());
+        refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
+        Self { view: PlanView::of(request, found, refused), spec, hooks, freeze }
+    }
+
+    /// The verdict, the nodes and the checks.
+    pub fn view(&self) -> &PlanView {
+        &self.view
+    }
+
+    /// The plan for people. `verbose`: with every check.
+    pub fn text(&self, verbose: bool) -> String {
+        let (operation, cluster) = (self.spec.operation(), &self.view.cluster);
+        let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
+        let task = format!("{article}{} {} {cluster}", with_arguments(operation), preposition(operation));
+        let wording = Wording {
+            update: if operation.stops_the_instance() { self.view.update() } else { task },
+            keeps_serving: self.spec.disruption() == Disruption::None,
+            details: self.details().iter().map(|line| plain(line)).collect(),
+        };
+        let capacity = if self.spec.spec().hold_capacity { HELD_CAPACITY } else { "" };
+        self.view.worded(&wording, verbose) + capacity
+    }
+
+    fn details(&self) -> [String; 4] {
+        let named = |hook: Hook| Some(format!("{} = {}", hook.key(), self.hooks.get(hook)?));
+        let hooks: Vec<String> =
+            [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode].into_iter().filter_map(named).collect();
+        let hooks = if hooks.is_empty() { "none in this configuration".into() } else { hooks.join(", ") };
+        let probe = match self.spec.spec().probe.map(|probe| probe.max_write_gap_seconds) {
+            None => "off".into(),
+            Some(None) => "measures write availability".into(),
+            Some(Some(limit)) => format!("a write that waits longer than {limit} s blocks the next node"),
+        };
+        [
+            format!("each node: {}", self.node_steps().join(", ")),
+            format!("hooks: {hooks}"),
+            format!("probe: {probe}"),
+            format!("freeze: {}", self.freeze.as_ref().map_or("none", |freeze| &freeze.message)),
+        ]
+    }
+
+    /// What is done to each node, in order.
+    fn node_steps(&self) -> Vec<String> {
+        let operation = self.spec.operation();
+        let hook = |hook: Hook| self.hooks.get(hook).map(|name| format!("run hook `{name}`"));
+        let mut steps: Vec<String> = Vec::new();
+        steps.extend(self.spec.spec().hold_capacity.then(|| "reserve capacity".into()));
+        steps.extend(hook(Hook::BeforeNode));
+        match operation {
+            Operation::Resize => steps.extend(["stop", "change the type", "start"].map(String::from)),
+            Operation::Restart => steps.extend(["stop", "start"].map(String::from)),
+            Operation::Run(_) => steps.push(format!("run {}", with_arguments(operation))),
+            _ => steps.push(with_arguments(operation)),
+        }
+        let restart = match (operation, self.spec.disruption()) {
+            _ if self.spec.is_unchecked() => Some("wait for any restart that the command declares"),
+            (Operation::Run(_), Disruption::Process) => Some("wait for the process to restart"),
+            (Operation::Run(_), Disruption::Machine) => Some("wait for the machine to restart"),
+            _ => None,
+        };
+        steps.extend(restart.map(String::from));
+        steps.extend((self.spec.disruption() != Disruption::None).then(|| "catch up".into()));
+        steps.extend(hook(Hook::AfterNode));
+        steps
+    }
+}
+
+/// The fields of [`PlanView`], with the operation's own `strategy`.
+impl Serialize for OperationPlan {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut json = serde_json::to_value(&self.view).map_err(serde::ser::Error::custom)?;
+        json["strategy"] = self.spec.operation().strategy_name().into();
+        json["spec"] = json!(self.spec.spec());
+        json["nodeSteps"] = json!(self.node_steps());
+        json["hooks"] = json!(self.hooks);
+        json["freeze"] = json!(self.freeze);
+        json.serialize(serializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aggregate::Spec;
+    use crate::stories::request;
+    use crate::update::event::Window;
+
+    #[test]
+    fn a_freeze_blocks_only_an_update_that_is_due_before_it_ends() {
+        let at = |text: &str| text.parse::<Timestamp>().unwrap();
+        let found = Assessment {
+            checks: vec![],
+            reasons: vec![],
+            missing: vec![],
+            plan: None,
+            steps: vec![],
+            cluster_id: String::new(),
+        };
+        let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 60, time_zone: "UTC".into() });
+        for (not_before, window, verdict) in [
+            (None, None, "refused"),
+            (Some(at("2026-12-22T23:59:59Z")), None, "refused"),
+            (Some(at("2026-12-23T00:00:00Z")), None, "ready"),
+            (None, window("0 2 * * TUE"), "refused"),
+            (None, window("0 2 * * SAT"), "ready"),
+        ] {
+            let request = UpdateRequested { not_before, window, ..request() };
+            let freeze = Some(PlannedFreeze::new(at("2026-12-23T00:00:00Z"), "frozen by ada".into()));
+            let asked = (&request, Spec::default().into());
+            let plan =
+                OperationPlan::new(asked, &found, vec![], HookNames::default(), freeze, at("2026-12-21T12:00:00Z"));
+            assert_eq!(plan.view().verdict, verdict, "{request:?}");
+            assert_eq!(
+                plan.text(false).starts_with("NOT READY: an update of prod to m6i.xlarge would wait"),
+                verdict == "refused"
+            );
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The plan of each operation: its own checks, estimates and digest, and the validation that the worker shares with `plan`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout_core::aggregate::{Operation, ResolvedSpec, Spec};
+use esdb_rollout_core::domain::ids::{ClusterName, UpdateId};
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_core::update::event::{CancelRequested, Reason, UpdateRequested};
+use esdb_rollout_core::update::plan::Assessment;
+use esdb_rollout_core::update::state::{End, State, fold};
+use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_sim::world::World;
+use esdb_rollout_worker::{
+    Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, resolve_spec, unknown_command,
+};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+const LIMIT: Duration = Duration::from_secs(4 * 3600);
+
+/// Three commands, named after what they declare to restart. Each takes ten seconds, and finds that no restart is needed.
+struct Declared;
+
+#[async_trait]
+impl Commands for Declared {
+    fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
+        match run.command.as_str() {
+            "nothing" => Ok(Terms::new(LIMIT, false)),
+            "process" => Ok(Terms::new(LIMIT, true)),
+            "machine" => Ok(Terms::new(LIMIT, true).restarting_the_machine()),
+            _ => Err(unknown_command(run, &[])),
+        }
+    }
+
+    async fn run(&self, _: Job) -> RunResult {
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        RunResult::new(None, vec![]).without_pending_restart()
+    }
+}
+
+fn command(name: &str) -> Operation {
+    Operation::Run(Run::of(name))
+}
+
+fn scavenge() -> Operation {
+    Operation::Scavenge(Scavenge::default())
+}
+
+fn request_data(spec: &Spec, mut fields: Value) -> Value {
+    fields["cluster"] = "prod".into();
+    spec.put(&mut fields);
+    fields
+}
+
+async fn assess(rig: &Rig, spec: &ResolvedSpec, fields: Value) -> Assessment {
+    let mut data = request_data(spec.spec(), fields);
+    Spec::take(&mut data).unwrap();
+    let request: UpdateRequested = serde_json::from_value(data).unwrap();
+    let handle = rig.worker(1).clusters.values().next().unwrap().clone();
+    preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, spec, &request, &[]).await.assessment
+}
+
+async fn plan(rig: &Rig, operation: &Operation) -> Assessment {
+    assess(rig, &resolve_spec(&Spec::new(operation.clone()), &"prod".into(), &Declared), json!({})).await
+}
+
+async fn digest(rig: &Rig, operation: &Operation) -> String {
+    plan(rig, operation).await.plan.unwrap().digest
+}
+
+fn worker(rig: &Rig) -> watch::Sender<Stop> {
+    let (stop, stopped) = watch::channel(Stop::No);
+    tokio::spawn(rig.worker(0).run_with(Arc::new(Declared), StartPoint::CheckpointOrBeginning, stopped));
+    stop
+}
+
+/// Stores a request as update number `n`.
+async fn submit(rig: &Rig, n: u128, spec: &Spec, fields: Value) -> Rig {
+    let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..rig.share() };
+    let (id, data) = (Uuid::from_u128(n), request_data(spec, fields));
+    let event = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    rig
+}
+
+fn verdict(state: &State) -> &str {
+    match &state.end {
+        Some(End::Rejected(end)) => &end.reasons[0].code,
+        Some(End::Completed(_)) => "completed",
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn run(rig: &Rig, n: u128, operation: &Operation, fields: Value) -> State {
+    submit(rig, n, &Spec::new(operation.clone()), fields).await.ended(LIMIT).await.1
+}
+
+/// Makes the replica's instance unfit for a stop in several ways, and takes the permissions to stop, start and reboot away.
+fn spoil(w: &mut World) {
+    let facts = w.facts_mut();
+    facts.denied.extend(["StopInstances", "StartInstances", "RebootInstances"].map(String::from));
+    for zone in ["eu-west-1a", "eu-west-1b", "eu-west-1c"] {
+        facts.not_offered.insert(("m6i.large".into(), zone.into()));
+    }
+    let replica = &mut facts.instances[3];
+    (replica.stop_protected, replica.lifecycle) = (true, Some("spot".into()));
+    (replica.shutdown_behavior, replica.auto_scaling_group) = ("terminate".into(), Some("asg".into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_operation_is_refused_only_for_what_endangers_it() {
+    let rig = Rig::new(quick_world(461));
+    rig.world.with(spoil);
+    let codes = |found: Assessment| {
+        let codes: BTreeSet<String> = found.reasons.into_iter().map(|reason| reason.code).collect();
+        Vec::from_iter(codes).join(" ")
+    };
+    let stop =
+        "autoScalingGroup presentTypeNotOffered spotInstance startDenied stopDenied stopProtection terminateOnShutdown";
+    for (operation, refused) in [
+        (Operation::Restart, stop),
+        (Operation::Reboot, "autoScalingGroup rebootDenied"),
+        (command("machine"), "autoScalingGroup terminateOnShutdown"),
+        (command("process"), "autoScalingGroup"),
+        (command("nothing"), ""),
+        (scavenge(), ""),
+    ] {
+        assert_eq!(codes(plan(&rig, &operation).await), refused, "{operation:?}");
+    }
+    // A command that cannot be looked up counts as the worst, and has the digest that the worker will find.
+    let unchecked = assess(&rig, &Spec::new(command("nothing")).into(), json!({})).await;
+    assert!(unchecked.warnings().any(|check| check.code == "commandNotChecked"));
+    assert_eq!(unchecked.plan.as_ref().unwrap().digest, digest(&rig, &command("nothing")).await);
+    assert_eq!(codes(unchecked), "autoScalingGroup terminateOnShutdown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_worker_makes_and_repeats_only_the_checks_of_the_operation() {
+    let rig = Rig::new(quick_world(462));
+    rig.world.with(spoil);
+    let update = submit(&rig, 1, &Spec::new(scavenge()), json!({})).await;
+    let waiver = json!({ "answers": 0, "check": "stopProtection", "why": "an earlier release needed it" });
+    update
+        .append(esdb_rollout_core::update::event::Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 9)
+        .await;
+    let _stop = worker(&rig);
+    let (history, state) = update.ended(LIMIT).await;
+    assert!(verdict(&state) == "completed" && !lines(&history).contains("CommandRefused"), "{}", lines(&history));
+    assert_eq!(verdict(&run(&rig, 2, &command("nothing"), json!({})).await), "completed");
+
+    rig.world.with(|w| {
+        w.facts_mut().instances[3].auto_scaling_group = None;
+        w.facts_mut().denied.remove("RebootInstances");
+    });
+    let update = submit(&rig, 3, &Spec::new(Operation::Reboot), json!({})).await;
+    update.until("TaskEnded", 1).await;
+    rig.world.with(|w| w.facts_mut().denied.insert("RebootInstances".into()));
+    update.until("UpdateParked", 1).await;
+    let state = fold(&update.history().await);
+    assert_eq!((state.parked.unwrap().code.as_str(), state.order.len()), ("rebootDenied", 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_task_recovers_a_silent_node_by_a_stop_only_if_that_is_safe() {
+    for (is_spot, stops) in [(false, 1), (true, 0)] {
+        let rig = Rig::new(quick_world(463));
+        rig.world.with(|w| w.facts_mut().instances[3].lifecycle = is_spot.then(|| "spot".into()));
+        let (truth, _stop) = (rig.watch_truth(), worker(&rig));
+        let update = submit(&rig, 1, &Spec::new(command("process")), json!({})).await;
+        update.until("TaskStarted", 1).await;
+        rig.world.with(|w| w.freeze(3));
+        update.until("UpdateParked", 1).await;
+        let checks = fold(&update.history().await).plan.unwrap().checks;
+        assert_eq!(checks.iter().any(|check| check.code == "recoveryStopUnsafe" && check.node.is_some()), is_spot);
+        update.append(CancelRequested::default().into(), 9).await;
+        tokio::time::sleep(Duration::from_secs(900)).await;
+        assert_eq!(truth.check()[3], stops, "{}", lines(&update.history().await));
+        assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_estimate_comes_from_the_same_operation() {
+    let rig = Rig::new(quick_world(464));
+    let _stop = worker(&rig);
+    let replica = || json!({ "nodes": ["esdb-4"] });
+    let estimate = async |operation: Operation| plan(&rig, &operation).await.steps[0].out_of_service;
+    run(&rig, 1, &Operation::Restart, replica()).await;
+    let restart = estimate(Operation::Restart).await;
+    assert!(restart > Some(7.0), "{restart:?}");
+    assert_eq!((estimate(Operation::Reboot).await, estimate(scavenge()).await), (None, Some(0.0)));
+    run(&rig, 2, &command("process"), replica()).await;
+    assert!(estimate(command("process")).await >= Some(10.0));
+    assert_eq!((estimate(command("machine")).await, estimate(Operation::Restart).await), (None, restart));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
+    let rig = Rig::new(quick_world(465));
+    let (mut throttled, mut with_argument, mut with_version) =
+        (Scavenge::default(), Run::of("process"), Run::of("process"));
+    throttled.throttle_percent = Some(50);
+    with_argument.arguments.insert("version".into(), "24.10.14".into());
+    with_version.expect_version = Some("24.10".into());
+    let operations = [
+        Operation::Restart,
+        Operation::Reboot,
+        scavenge(),
+        Operation::Scavenge(throttled),
+        command("process"),
+        command("machine"),
+        Operation::Run(with_argument),
+        Operation::Run(with_version),
+    ];
+    let mut digests = Vec::new();
+    for operation in &operations {
+        digests.push(digest(&rig, operation).await);
+    }
+    for (own, operation) in operations.iter().enumerate().skip(1) {
+        let spec = ResolvedSpec::from(Spec::new(operation.clone()));
+        for (n, digest) in digests.iter().enumerate() {
+            let request = serde_json::from_value(json!({ "cluster": "prod", "planDigest": digest })).unwrap();
+            assert_eq!(spec.check_digest(&request).is_none(), n == own, "{operation:?} with {:?}", operations[n]);
+        }
+    }
+    let _stop = worker(&rig);
+    let of_scavenge = json!({ "planDigest": digests[2] });
+    for (n, other) in [(1, 0), (2, 1), (3, 3)] {
+        assert_eq!(verdict(&run(&rig, n, &operations[other], of_scavenge.clone()).await), "planDigestDiffers");
+    }
+    assert_eq!(verdict(&run(&rig, 4, &scavenge(), of_scavenge).await), "completed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_cluster_has_changed() {
+    let rig = Rig::new(quick_world(466));
+    // A finding that only a restart has is part of that digest.
+    rig.world.with(|w| w.facts_mut().instances[3].details.placement_group = Some("near".into()));
+    let fields = |digest: Value| json!({ "nodes": ["esdb-4"], "planDigest": digest });
+    let old = assess(&rig, &Spec::new(Operation::Restart).into(), fields(Value::Null)).await.plan.unwrap().digest;
+    let _stop = worker(&rig);
+    assert_eq!(verdict(&run(&rig, 1, &scavenge(), fields(json!(old))).await), "completed");
+    rig.world.with(|w| w.facts_mut().instances[3].details.placement_group = None);
+    assert_eq!(verdict(&run(&rig, 2, &scavenge(), fields(json!(old))).await), "planDigestDiffers");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_worker_refuses_to_hold_capacity_where_ec2_reserves_none() {
+    let spoils: [fn(&mut World); 2] = [
+        |w| w.facts_mut().instances[0].details.placement_group = Some("near".into()),
+        |w| w.facts_mut().instances[0].details.tenancy = Some("host".into()),
+    ];
+    for spoil in spoils {
+        let rig = Rig::new(quick_world(467));
+        rig.world.with(spoil);
+        assert_eq!(plan(&rig, &Operation::Restart).await.reasons, []);
+        let mut spec = Spec::new(Operation::Restart);
+        spec.hold_capacity = true;
+        let _stop = worker(&rig);
+        let (_, state) = submit(&rig, 1, &spec, json!({})).await.ended(Duration::from_secs(60)).await;
+        assert_eq!(verdict(&state), "capacityNotHeld");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_command_is_refused_at_once_and_ends_no_other_update() {
+    let rig = Rig::new(quick_world(468));
+    let _stop = worker(&rig);
+    let later = json!({ "notBefore": "2026-02-01T00:00:00Z" });
+    assert_eq!(verdict(&run(&rig, 1, &command("nosuch"), later.clone()).await), "commandUnknown");
+    let active = submit(&rig, 2, &Spec::new(Operation::Restart), later).await;
+    active.until("WorkerAssigned", 1).await;
+    assert_eq!(
+        verdict(&run(&rig, 3, &command("nosuch"), json!({ "supersedes": active.update })).await),
+        "commandUnknown"
+    );
+    assert_eq!(fold(&active.history().await).cancelled, None);
+}
