@@ -4,13 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use crate::aggregate::{CommandTerms, DeclaredRestart, OnRestartTimeout, RestartKind};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
-use crate::domain::time::Moment;
 use crate::ports::EventLog;
 use crate::update::event::{Reason, Role};
 use crate::update::task::Run;
@@ -135,33 +133,6 @@ impl RunResult {
     #[must_use]
     pub fn without_pending_restart(self) -> Self {
         Self { no_restart_pending: true, ..self }
-    }
-
-    /// Why it failed, with the last that it said.
-    pub(super) fn why(&self) -> Option<String> {
-        let said = self.said.last().map(|line| format!(": {line}")).unwrap_or_default();
-        self.failed.as_ref().map(|failed| format!("{failed}{said}"))
-    }
-}
-
-/// A run that goes on beside a driver.
-pub(super) struct Running {
-    runs: Option<JoinHandle<RunResult>>,
-    ended: Option<(Moment, RunResult)>,
-}
-
-impl Running {
-    pub fn begin(run: impl Future<Output = RunResult> + Send + 'static) -> Self {
-        Self { runs: Some(tokio::spawn(run)), ended: Option::None }
-    }
-
-    /// When it was seen to have ended, and how.
-    pub async fn ended(&mut self, now: Moment) -> Option<&(Moment, RunResult)> {
-        if let Some(runs) = self.runs.take_if(|runs| runs.is_finished()) {
-            let died = |error| RunResult::new(Some(format!("it died: {error}")), vec![]);
-            self.ended = Some((now, runs.await.unwrap_or_else(died)));
-        }
-        self.ended.as_ref()
     }
 }
 

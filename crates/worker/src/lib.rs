@@ -1,4 +1,4 @@
-//! The loop: wake → fold → observe → react → audit → act → append.
+//! The loop: wake → fold → observe → decide → audit → execute → append.
 //!
 //! Knows every pure room and the ports; no adapter by name. A wake-up carries no input: whatever woke a driver, it reads on, looks,
 //! and decides anew.

@@ -30,8 +30,13 @@ pub(super) async fn told<T>(node: &Address, answer: impl Future<Output = Result<
 }
 
 async fn node(call: impl Future<Output = Result<(), NodeError>>) -> CallOutcome {
-    match tokio::time::timeout(NODE_CALL_TIMEOUT, call).await {
-        Ok(Ok(())) => CallOutcome::Accepted { request_id: None },
+    node_call(call).await.err().unwrap_or(CallOutcome::Accepted { request_id: None })
+}
+
+/// Makes a call to a node, within its time-out. `Err`: it was refused, or its outcome is unknown.
+pub(super) async fn node_call<T>(call: impl Future<Output = Result<T, NodeError>>) -> Result<T, CallOutcome> {
+    Err(match tokio::time::timeout(NODE_CALL_TIMEOUT, call).await {
+        Ok(Ok(answer)) => return Ok(answer),
         Ok(Err(error)) => {
             let message = error.to_string();
             match error {
@@ -54,7 +59,7 @@ async fn node(call: impl Future<Output = Result<(), NodeError>>) -> CallOutcome 
             }
         }
         Err(_) => CallOutcome::Unknown { message: format!("no answer within {} s", NODE_CALL_TIMEOUT.as_secs()) },
-    }
+    })
 }
 
 /// Makes a call to EC2, within its time-out.

@@ -1,12 +1,11 @@
 //! Reading the store.
 
 use crate::aggregate::{Entry, History};
-use crate::codec::{decode, task_of};
+use crate::codec::decode;
 use crate::domain::ids::{Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::update::state::{Recorded, State};
-use crate::update::task::Task;
 
 /// Events asked for at once: the store takes up to 1 MiB each, and all of a page is held.
 const PAGE: usize = 100;
@@ -46,8 +45,8 @@ pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -
 pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {
     let mut state = State::default();
     loop {
-        let Page { events, is_last, .. } = read_page(log, update, state.last_revision(), seen).await?;
-        events.iter().for_each(|recorded| state.evolve(recorded));
+        let Page { events, is_last } = read_page(log, update, state.last_revision(), seen).await?;
+        events.iter().for_each(|entry| state.evolve(&entry.recorded));
         if is_last {
             return Ok(state);
         }
@@ -57,11 +56,9 @@ pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Mome
 /// A part of a history.
 pub(super) struct Page {
     /// Its events, in order.
-    pub events: Vec<Recorded>,
+    pub events: Vec<Entry>,
     /// Whether nothing came after it.
     pub is_last: bool,
-    /// What is asked to be done to each node in place of a stop, if that stands here.
-    pub task: Option<Task>,
 }
 
 /// The next events of an update after the last that is known, as first seen at `seen`.
@@ -72,8 +69,7 @@ pub(super) async fn read_page(
     seen: Moment,
 ) -> Result<Page, ReadError> {
     let page = log.read(&update.stream(), last.map_or(Revision(0), Revision::next), PAGE).await?;
-    let task = page.first().and_then(task_of);
-    Ok(Page { events: page.iter().map(|e| decode(e, seen)).collect(), is_last: page.len() < PAGE, task })
+    Ok(Page { events: page.iter().map(|stored| Entry::decode(stored, seen)).collect(), is_last: page.len() < PAGE })
 }
 
 /// The history of an update from `from` on, as first seen at `seen`.

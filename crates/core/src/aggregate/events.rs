@@ -470,6 +470,14 @@ impl CommandTerms {
     }
 }
 
+impl ProbeInterval {
+    /// This interval, in whole milliseconds like the times of events.
+    pub fn new(from: jiff::Timestamp, until: jiff::Timestamp) -> Self {
+        let rounded = |at: jiff::Timestamp| jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at);
+        Self { measured_from: rounded(from), measured_until: rounded(until) }
+    }
+}
+
 impl Hook {
     /// Its key in the configuration.
     pub fn key(self) -> &'static str {

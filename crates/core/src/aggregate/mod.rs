@@ -1,17 +1,25 @@
-//! One update, whatever its operation: the only fold ([`Update::evolve`]).
+//! One update, whatever its operation: the only fold ([`Update::evolve`]), and the only decision ([`Update::decide`]).
 //!
 //! The released [`State`] and `react` are its node lifecycle: order, safety, stop, start and catch-up. Tasks, hooks, capacity and the probe have typed
 //! state beside it. Pure: no I/O, no clock, no randomness. Everything here can grow, and `esdb_rollout` does not re-export it.
 
 pub mod codes;
+mod decide;
+mod decision;
 mod events;
 mod fold;
 mod history;
 mod queries;
+mod signals;
 
+pub use decision::*;
 pub use events::*;
 pub use history::History;
 pub use queries::{LastRun, ProbeResult, Warning};
+pub use signals::{
+    Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, ReservationWatch,
+    ScavengePoll, Signals, WorkerSetup,
+};
 
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
 pub use crate::update::spec::{Operation, ProbeSpec, Spec};

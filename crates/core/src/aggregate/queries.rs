@@ -59,6 +59,12 @@ impl Update {
         self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
     }
 
+    /// Whether the current node may be down because of the update.
+    pub fn node_is_out_of_service(&self) -> bool {
+        let hand = self.state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
+        hand.is_some_and(|hand| !(hand.has_a_task() && self.spec.operation.leaves_the_node_serving()))
+    }
+
     /// Whether the current node's task has been announced and has not ended.
     pub fn task_is_running(&self) -> bool {
         self.task.run.as_ref().is_some_and(|run| run.ended.is_none()) && self.state.in_hand.is_some()

@@ -22,7 +22,7 @@ use super::observed::{InstanceSeen, Observed};
 use super::state::{InHand, State, Step};
 use crate::domain::capacity::Reservation;
 use crate::domain::cluster::{MemberEntry, NodeState};
-use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::{InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 
@@ -64,7 +64,9 @@ const BEFORE_A_REBOOT: &[(&str, AuditRule)] =
 
 /// Everything that a rule may look at.
 struct LastLook<'a> {
-    action: &'a Action,
+    warrant: Warrant,
+    /// `None`: the start of a task.
+    call: Option<&'a Call>,
     state: &'a State,
     plan: &'a UpdatePlanned,
     hand: &'a InHand,
@@ -76,12 +78,6 @@ struct LastLook<'a> {
 
 /// Judges an action. `Err` with every rule that it would break.
 pub fn audit(action: &Action, state: &State, observed: &Observed<'_>, now: Moment) -> Result<(), Vec<Violation>> {
-    let hand = state.in_hand.as_ref().filter(|hand| hand.node == action.node);
-    let (Some(plan), Some(hand), Some(member)) = (&state.plan, hand, state.member(&action.node)) else {
-        let found = format!("{} is not the node in hand", action.node);
-        return Err(vec![Violation { rule: "S5", found }]);
-    };
-    let look = LastLook { action, state, plan, hand, member, observed, now };
     let by_warrant: &[(&str, AuditRule)] = match action.warrant {
         Warrant::Intent(_) => &[("S4", is_the_newest_intent)],
         Warrant::ReturnTicket(_) => &[("S4", ticket_is_open), ("S6", is_described), ("S9", carries_no_other_tag)],
@@ -96,8 +92,37 @@ pub fn audit(action: &Action, state: &State, observed: &Observed<'_>, now: Momen
         Call::Tag { .. } => &[("S4", tag_is_asked_for), ("S9", is_described), ("S9", nobody_else_is_at_work)],
         Call::Untag { .. } => &[("S4", tag_is_asked_for)],
     };
+    judge(&action.node, action.warrant, Some(&action.call), [by_warrant, by_call], state, observed, now)
+}
+
+/// Judges the start of a reboot, command or scavenge. It may take the node out of service, so the rules of a stop apply.
+pub(crate) fn audit_task(
+    node: &NodeName,
+    intent: Revision,
+    state: &State,
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Result<(), Vec<Violation>> {
+    let rules: [&[(&str, AuditRule)]; 2] = [&[("S4", is_the_newest_intent)], BEFORE_A_STOP];
+    judge(node, Warrant::Intent(intent), None, rules, state, observed, now)
+}
+
+fn judge(
+    node: &NodeName,
+    warrant: Warrant,
+    call: Option<&Call>,
+    rules: [&[(&'static str, AuditRule)]; 2],
+    state: &State,
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Result<(), Vec<Violation>> {
+    let hand = state.in_hand.as_ref().filter(|hand| hand.node == *node);
+    let (Some(plan), Some(hand), Some(member)) = (&state.plan, hand, state.member(node)) else {
+        return Err(vec![Violation { rule: "S5", found: format!("{node} is not the node in hand") }]);
+    };
+    let look = LastLook { warrant, call, state, plan, hand, member, observed, now };
     let of_all: &[(&str, AuditRule)] = &[("S4", holds_the_update), ("S5", is_the_planned_one)];
-    let rules = of_all.iter().chain(by_warrant).chain(by_call);
+    let rules = of_all.iter().chain(rules.into_iter().flatten());
     let found: Vec<Violation> =
         rules.filter_map(|(rule, holds)| Some(Violation { rule, found: holds(&look).err()? })).collect();
     if found.is_empty() { Ok(()) } else { Err(found) }
@@ -116,7 +141,7 @@ fn holds_the_update(look: &LastLook<'_>) -> Result<(), String> {
 fn is_the_newest_intent(look: &LastLook<'_>) -> Result<(), String> {
     let newest = look.hand.intent.as_ref().map(|open| open.revision);
     let mine = look.observed.intent.filter(|i| Some(i.revision) == newest);
-    let Some(mine) = mine.filter(|i| look.action.warrant == Warrant::Intent(i.revision)) else {
+    let Some(mine) = mine.filter(|i| look.warrant == Warrant::Intent(i.revision)) else {
         return Err("it is not the newest intent, or another worker's".into());
     };
     ensure(mine.called.is_none(), "its call was made already")?;
@@ -124,13 +149,13 @@ fn is_the_newest_intent(look: &LastLook<'_>) -> Result<(), String> {
     let age = look.now.since(mine.first_sent);
     ensure(age <= ACT_WINDOW, format!("the intent is {:.1} s old", age.as_secs_f64()))?;
     // A call of the worker before may still be under way; only the return of the node in hand does not wait for it.
-    let returns = matches!(look.action.call, Call::ModifyType { .. } | Call::StartInstance { .. });
+    let returns = matches!(look.call, Some(Call::ModifyType { .. } | Call::StartInstance { .. }));
     let is_quiet = look.observed.took_over_at.is_none_or(|at| look.now.since(at) >= TAKE_OVER_QUIET);
     ensure(returns || is_quiet, "the update was taken over a moment ago")
 }
 
 fn is_the_planned_one(look: &LastLook<'_>) -> Result<(), String> {
-    let named = match &look.action.call {
+    let named = look.call.is_none_or(|call| match call {
         Call::SetPriority { address, .. } | Call::Resign { address } => address == &look.member.address,
         Call::StopInstance { instance }
         | Call::ModifyType { instance, .. }
@@ -138,9 +163,9 @@ fn is_the_planned_one(look: &LastLook<'_>) -> Result<(), String> {
         | Call::RebootInstance { instance }
         | Call::Tag { instance, .. }
         | Call::Untag { instance, .. } => instance == &look.member.instance,
-    };
+    });
     let planned = look.plan.members.iter().filter(|m| m.instance == look.member.instance || m.node == look.member.node);
-    ensure(named && planned.count() == 1, format!("the call is not about {} alone", look.action.node))
+    ensure(named && planned.count() == 1, format!("the call is not about {} alone", look.member.node))
 }
 
 fn is_another_machine(look: &LastLook<'_>) -> Result<(), String> {
@@ -277,13 +302,13 @@ fn can_come_back(look: &LastLook<'_>) -> Result<(), String> {
 }
 
 fn priority_is_known(look: &LastLook<'_>) -> Result<(), String> {
-    let Call::SetPriority { priority, .. } = look.action.call else { return Ok(()) };
+    let Some(&Call::SetPriority { priority, .. }) = look.call else { return Ok(()) };
     let known = look.hand.lowered.is_some_and(|l| l.to == priority || l.original == priority);
     ensure(known, format!("priority {priority} is neither the lowered nor the original one"))
 }
 
 fn type_is_named(look: &LastLook<'_>) -> Result<(), String> {
-    let Call::ModifyType { to, .. } = &look.action.call else { return Ok(()) };
+    let Some(Call::ModifyType { to, .. }) = look.call else { return Ok(()) };
     ensure(look.hand.return_types.contains(to), format!("the intent to stop it does not name {to}"))
 }
 
@@ -296,10 +321,10 @@ fn it_runs(look: &LastLook<'_>) -> Result<(), String> {
 }
 
 fn tag_is_asked_for(look: &LastLook<'_>) -> Result<(), String> {
-    let asked_for = if let Call::Untag { value, .. } = &look.action.call {
+    let asked_for = if let Some(Call::Untag { value, .. }) = look.call {
         let asked = look.hand.fence.as_ref().and_then(|fence| fence.remove.as_ref());
         asked == Some(value) && is_fence_of(value, look.observed.update) && !look.hand.step.out_of_service()
-    } else if let (Call::Tag { value, .. }, Warrant::Intent(revision)) = (&look.action.call, look.action.warrant) {
+    } else if let (Some(Call::Tag { value, .. }), Warrant::Intent(revision)) = (look.call, look.warrant) {
         // The cluster's name may follow.
         let by_this_intent = format!("{}@{revision}", look.observed.update);
         let says_so = value.split(' ').next() == Some(&by_this_intent);
@@ -332,9 +357,9 @@ fn it_is_silent(look: &LastLook<'_>) -> Result<(), String> {
 /// The return ticket: the store is gone, and the last intent to stop the node is the right to start it as it is.
 fn ticket_is_open(look: &LastLook<'_>) -> Result<(), String> {
     let observed = look.observed;
-    let starts = matches!(look.action.call, Call::StartInstance { .. });
+    let starts = matches!(look.call, Some(Call::StartInstance { .. }));
     ensure(starts, "a return ticket starts a node as it is, and does nothing else")?;
-    let is_last = look.hand.ticket.is_some_and(|ticket| look.action.warrant == Warrant::ReturnTicket(ticket));
+    let is_last = look.hand.ticket.is_some_and(|ticket| look.warrant == Warrant::ReturnTicket(ticket));
     ensure(is_last, "the ticket is not the last stop's")?;
     ensure(!observed.ticket_spent, "the node has been back since its stop")?;
     let lasts = |since: Option<Moment>, needed| since.is_some_and(|since| look.now.since(since) >= needed);

@@ -20,8 +20,9 @@ fn finds_no_room(hand: &InHand) -> bool {
 impl Driver {
     /// Reads the request in whose favour this update is to end, once, where that may help the node in hand.
     pub(super) async fn ask_the_heir(&mut self) {
-        let heir = self.state.cancelled.as_ref().and_then(|cancel| cancel.superseded_by);
-        let Some((heir, hand)) = heir.zip(self.state.in_hand.as_ref().filter(|hand| finds_no_room(hand))) else {
+        let heir = self.aggregate.state().cancelled.as_ref().and_then(|cancel| cancel.superseded_by);
+        let Some((heir, hand)) = heir.zip(self.aggregate.state().in_hand.as_ref().filter(|hand| finds_no_room(hand)))
+        else {
             self.heir = Heir::default();
             return;
         };
@@ -32,7 +33,9 @@ impl Driver {
         match read_page(&*self.worker.log, heir, None, self.now()).await {
             Ok(page) => {
                 let allowed = &self.handle.policy.allowed_types;
-                let request = fold(&page.events).request.filter(|request| check_request(request, allowed).is_empty());
+                let request = fold(page.events.iter().map(|entry| &entry.recorded))
+                    .request
+                    .filter(|request| check_request(request, allowed).is_empty());
                 self.heir = Heir(Some((heir, request.and_then(|request| request.wanted_type(&hand.node)))));
             }
             Err(error) => tracing::debug!(%error, "what the next update wants cannot be read yet"),

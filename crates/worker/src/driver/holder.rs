@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{After, Driver, READ_EVERY};
+use crate::aggregate::Decision;
 use crate::discovery::rest_after_all;
 use crate::domain::ids::{Incarnation, NodeName, Revision};
 use crate::domain::time::Moment;
@@ -12,7 +13,7 @@ use crate::lease::{HEARTBEAT_EVERY, LEASE, Silence};
 use crate::ports::ReadError;
 use crate::queue::WhyQueued;
 use crate::update::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
-use crate::update::react::{Next, Waiting};
+use crate::update::react::Waiting;
 use crate::update::state::{Holder, State};
 use crate::{Acknowledged, Stop};
 
@@ -66,7 +67,7 @@ impl Holding {
 impl Driver {
     /// Whether this worker holds the update.
     pub(super) fn is_mine(&self) -> bool {
-        self.state.holder.as_ref().is_some_and(|h| h.incarnation == self.worker.writer.incarnation)
+        self.aggregate.state().holder.as_ref().is_some_and(|h| h.incarnation == self.worker.writer.incarnation)
     }
 
     /// Notices who holds the update now.
@@ -78,12 +79,12 @@ impl Driver {
             self.shared.hands.let_go(self.update);
             self.shared.hands.offer(self.update, me, false);
         }
-        self.holding.note_take_over(&self.state, me);
+        self.holding.note_take_over(self.aggregate.state(), me);
     }
 
     /// Takes an update that nobody has begun, where a hand is free, and the limits let it.
     pub(super) async fn begin(&mut self) -> After {
-        if *self.stop.borrow() != Stop::No || self.state.end.is_some() {
+        if *self.stop.borrow() != Stop::No || self.aggregate.state().end.is_some() {
             return self.take(AssignedBecause::Admitted).await;
         }
         if !self.shared.hands.reserve(self.update) {
@@ -122,7 +123,7 @@ impl Driver {
         if *self.stop.borrow() != Stop::No {
             return After::Leave;
         }
-        if self.state.end.is_some() {
+        if self.aggregate.state().end.is_some() {
             return self.leave_ended().await;
         }
         let assigned = WorkerAssigned {
@@ -131,25 +132,25 @@ impl Driver {
             reason,
         };
         self.holding.take_over_sent = Some(self.now());
-        self.record(vec![assigned.into()]).await
+        self.record(assigned).await
     }
 
     /// Offers the update to the other workers for as long as this one must not do what comes next.
-    pub(super) fn offer(&mut self, next: &Next) {
-        let node = match next {
-            Next::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
-            Next::Wait(_) | Next::Act(_) | Next::Record(_) | Next::Done(_) => None,
+    pub(super) fn offer(&mut self, decision: &Decision) {
+        let node = match decision {
+            Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
+            _ => None,
         };
         self.shared.hands.offer(self.update, self.worker.writer.incarnation, node.is_some());
         if let Some(node) = node {
-            let outcome = self.state.results.get(&node).cloned();
+            let outcome = self.aggregate.state().results.get(&node).cloned();
             self.holding.offered = Some((node, outcome));
         }
     }
 
     /// Another holds the update: listens for its heartbeats, and takes the update over when it offers it or is silent.
     pub(super) async fn watch_holder(&mut self) -> After {
-        let Some(holder) = self.state.holder.clone() else { return After::Again };
+        let Some(holder) = self.aggregate.state().holder.clone() else { return After::Again };
         let now = self.now();
         let rested = self.holding.read_at.map_or(READ_EVERY, |at| now.since(at));
         if rested < READ_EVERY {
@@ -159,7 +160,7 @@ impl Driver {
         let Acknowledged { beats, elders, first_written, .. } = self.shared.beats.borrow().clone();
         match self.worker.log.read_last(&holder.worker.stream()).await {
             Ok(last)
-                if !self.holding.is_for_another(&self.state)
+                if !self.holding.is_for_another(self.aggregate.state())
                     && heartbeat_of(last.as_ref()).is_some_and(|beat| {
                         beat.handed_over.iter().any(|h| h.update == self.update && h.incarnation == holder.incarnation)
                     }) =>

@@ -36,13 +36,16 @@ impl Intent {
         ids.iter().map(|id| *self.sent.entry(*id).or_insert(now)).min().unwrap_or(now)
     }
 
-    /// An event was folded. An intent that is not the open one any more has been answered, or replaced.
-    pub fn folded(&mut self, recorded: &Recorded, state: &State) {
+    /// An event was folded. An intent that is not the open one any more has been answered, or replaced. If this process sent the event, says
+    /// when it first did.
+    pub fn folded(&mut self, recorded: &Recorded, state: &State) -> Option<Moment> {
         let open = state.in_hand.as_ref().and_then(|hand| hand.intent.as_ref()).map(|intent| intent.revision);
         self.own = self.own.take().filter(|own| Some(own.revision) == open);
-        if let Some(first_sent) = self.sent.remove(&recorded.id).filter(|_| open == Some(recorded.revision)) {
+        let first_sent = self.sent.remove(&recorded.id)?;
+        if open == Some(recorded.revision) {
             self.own = Some(IntentInHand { revision: recorded.revision, first_sent, acknowledged: None, called: None });
         }
+        Some(first_sent)
     }
 
     /// The store acknowledged an append whose facts stand from `first` on, and were folded. What was sent before it stands, and was read, or never

@@ -19,18 +19,18 @@ impl Driver {
                 self.shared.queue.lock().await.forget(&self.cluster);
             }
         }
-        tracing::info!(verdict = crate::update::react::verdict_word(&self.state), "the update has ended");
+        tracing::info!(verdict = crate::update::react::verdict_word(self.aggregate.state()), "the update has ended");
         After::Leave
     }
 
     /// Somebody has deleted the update's stream. Nothing can be written there, so nothing is done for the update. Perhaps a node is out of service by it: its
     /// cluster stays taken until a person releases it, and the other clusters go on.
     pub(super) async fn set_aside(&mut self, found: &str) -> After {
-        if self.state.end.is_some() {
+        if self.aggregate.state().end.is_some() {
             return self.leave_ended().await;
         }
         self.shared.queue.lock().await.put_aside(self.update, true);
-        let node = self.state.in_hand.as_ref().map(|hand| format!("{} was {}", hand.node, hand.step));
+        let node = self.aggregate.state().in_hand.as_ref().map(|hand| format!("{} was {}", hand.node, hand.step));
         let remedy = format!(
             "see that every instance of the cluster runs, then append UpdateReleased with {{\"update\":\"{}\"}} to {}",
             self.update,

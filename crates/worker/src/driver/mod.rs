@@ -1,23 +1,19 @@
-//! Drives one update: wake → read on and fold → observe → react → audit → act → append.
+//! Drives one update: wake → read on and fold → observe → decide → audit → execute → append. It decides nothing itself.
 
 mod act;
-mod capacity;
-mod checks;
 mod earlier;
+mod execute;
 mod heir;
-mod hold;
 mod holder;
-mod hooks;
 mod intent;
 mod leaving;
 mod notices;
+mod polls;
 mod probing;
 mod reach;
 mod reading;
 mod record;
-mod reservations;
 mod sights;
-mod task;
 mod ticket;
 
 use std::time::Duration;
@@ -27,12 +23,13 @@ use tokio::sync::{mpsc, watch};
 pub(super) use self::sights::Observations;
 use super::observer::Sight;
 use super::{ClusterHandle, Shared, Stop, Worker, asked, neighbours};
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::aggregate::{Decision, Inputs, Signals, Update};
+use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::event::{Number, StepDelayed};
 use crate::update::observed::Observed;
-use crate::update::react::{Next, Verdict, Waiting, react, serves_unheard};
-use crate::update::state::{State, round_ms};
+use crate::update::react::{Verdict, Waiting, serves_unheard};
+use crate::update::state::round_ms;
 use crate::views::trouble::STORE_AWAY;
 
 /// The stream is read on at least this often. The subscription tells of news sooner, and may fail.
@@ -40,6 +37,9 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// The same for an update whose time has not come. A command wakes its driver.
 const UNTIMELY_EVERY: Duration = Duration::from_secs(60);
+
+/// Reads that one decision may ask for. With more, the stream is read again first.
+const QUERIES_MAX: usize = 4;
 
 pub(super) struct Driver {
     worker: Worker,
@@ -50,7 +50,8 @@ pub(super) struct Driver {
     shared: Shared,
     wake: mpsc::Receiver<()>,
     /// The fold of the update's stream.
-    state: State,
+    aggregate: Update,
+    signals: Signals,
     reading: reading::Reading,
     reach: reach::Reach,
     sights: Observations,
@@ -58,12 +59,10 @@ pub(super) struct Driver {
     ticket: ticket::Ticket,
     holding: holder::Holding,
     notices: notices::Notices,
-    work: task::Work,
-    reservations: reservations::Reservations,
+    /// The tasks and hooks that this process is running, by their intents.
+    commands: Vec<(Revision, execute::RunningCommand)>,
+    health: polls::HealthPoller,
     probes: probing::Probes,
-    pardons: hold::Pardons,
-    word: hooks::Word,
-    hooks: hooks::LastHook,
     heir: heir::Heir,
 }
 
@@ -96,7 +95,8 @@ impl Driver {
             stop,
             shared,
             wake,
-            state: State::default(),
+            aggregate: Update::default(),
+            signals: Signals::default(),
             reading: Default::default(),
             reach: reach::Reach::since(began),
             sights: Observations::default(),
@@ -104,12 +104,9 @@ impl Driver {
             ticket: Default::default(),
             holding: Default::default(),
             notices: Default::default(),
-            work: Default::default(),
-            reservations: Default::default(),
+            commands: Vec::new(),
+            health: Default::default(),
             probes: Default::default(),
-            pardons: Default::default(),
-            word: Default::default(),
-            hooks: Default::default(),
             heir: Default::default(),
         }
     }
@@ -131,9 +128,12 @@ impl Driver {
             // What another holds is the other's to bring to a safe point.
             let is_needed = self.node_in_hand_is_down()
                 && !self.is_back_unrecorded()
-                && !serves_unheard(&self.state, &self.sights.watch, self.now());
+                && !serves_unheard(self.aggregate.state(), &self.sights.watch, self.now());
+            let store_takes_writes = self.shared.beats.borrow().failing_since.is_none();
+            let is_needed =
+                is_needed || store_takes_writes && self.aggregate.awaits_own_hook(&self.signals, self.now());
             if *self.stop.borrow() == Stop::AtSafePoint && !(self.is_mine() && is_needed) {
-                if self.is_mine() && self.state.end.is_none() {
+                if self.is_mine() && self.aggregate.state().end.is_none() {
                     tracing::info!("handed over at a safe point: no node is out of service");
                     self.shared.hands.offer(self.update, self.worker.writer.incarnation, true);
                 }
@@ -163,10 +163,11 @@ impl Driver {
     }
 
     fn absorb(&mut self, sight: Sight) {
-        self.sights.absorb(sight, &self.state, &*self.handle.fleet);
-        let in_hand = self.state.in_hand.as_ref().and_then(|hand| self.sights.instances.get(&hand.instance));
+        self.sights.absorb(sight, self.aggregate.state(), &*self.handle.fleet);
+        let in_hand =
+            self.aggregate.state().in_hand.as_ref().and_then(|hand| self.sights.instances.get(&hand.instance));
         if let Some(seen) = in_hand {
-            self.ticket.note_return(&self.state, seen);
+            self.ticket.note_return(self.aggregate.state(), seen);
         }
     }
 
@@ -174,62 +175,78 @@ impl Driver {
         if let Some(after) = self.read_on().await {
             return after;
         }
-        match &self.state.holder {
+        match &self.aggregate.state().holder {
             None => return self.begin().await,
             Some(holder) if holder.incarnation != self.worker.writer.incarnation => {
                 self.sights.forget();
-                self.probes.rest(self.worker.clock.wall());
-                if self.state.end.is_some() {
+                self.run_probe(None);
+                if self.aggregate.state().end.is_some() {
                     return self.leave_ended().await;
                 }
                 return self.watch_holder().await;
             }
             Some(_) => {}
         }
-        if self.state.plan.is_none() && self.state.end.is_none() {
+        if self.aggregate.state().plan.is_none() && self.aggregate.state().end.is_none() {
             // What is found before its time says nothing of what is there when it has come.
             if self.untimely().is_none() {
                 self.look_up_earlier().await;
-                let strategy = self.state.request.as_ref().map(|request| request.strategy).unwrap_or_default();
-                let operation = crate::aggregate::Spec::of(strategy, self.work.task.clone()).operation;
-                let asked = self.state.request.as_ref().map(|request| (request, &operation, &*self.worker.log));
+                let (request, operation) = (self.aggregate.state().request.as_ref(), &self.aggregate.spec().operation);
+                let asked = request.map(|request| (request, operation, &*self.worker.log));
                 let beside = neighbours(&self.worker.clusters, &self.cluster);
                 self.sights.look_around(&self.handle, &beside, &self.worker.clock, asked).await;
             }
         } else if !self.sights.are_open()
-            && let Some(plan) = &self.state.plan
+            && let Some(plan) = &self.aggregate.state().plan
         {
             let nodes = plan.members.iter().map(|m| (m.node.clone(), m.address.clone())).collect();
             let instances = plan.members.iter().map(|m| m.instance.clone()).collect();
             self.sights.open_eyes(nodes, instances, &self.worker.clock, &self.handle);
         }
         self.ask_the_heir().await;
-        // A look at a store that does not answer takes seconds, and what brings a node back rests on what was seen just now.
-        self.take_sights();
-        let now = self.now();
-        let next = react(&self.state, &self.observed(), now);
-        // First, so that EC2 is not asked again and again for as long as the cluster is frozen.
-        let next = self.unless_frozen(next).await;
-        let next = self.unless_checks_hold(next);
-        let next = self.with_its_task(next).await;
-        let next = self.with_writes_probed(next);
-        let next = self.unless_the_world_objects(next).await;
-        // It costs money, so nothing else keeps the node from being taken by then.
-        let next = self.with_capacity_held(next).await;
-        let next = self.after_its_hook(next).await;
-        self.sights.set_cadence(&self.state);
-        self.offer(&next);
-        match next {
-            Next::Record(facts) => self.record(facts).await,
-            Next::Act(action) => self.act(action).await,
-            Next::Wait(waiting) => self.wait(waiting).await,
-            Next::Done(Verdict::Ended) => self.leave_ended().await,
-            Next::Done(Verdict::HeldByAnother) => After::Rest(READ_EVERY),
+        let decision = self.decide().await;
+        self.offer(&decision);
+        match decision {
+            Decision::Record(entries) => self.record_entries(entries).await,
+            Decision::Call(_) | Decision::Execute(_) => self.act(decision).await,
+            Decision::Wait(waiting) => self.wait(waiting).await,
+            Decision::Done(Verdict::Ended) => self.leave_ended().await,
+            _ => After::Rest(READ_EVERY),
         }
     }
 
+    /// Has the aggregate decide, and makes the reads that it asks for on the way.
+    async fn decide(&mut self) -> Decision {
+        self.collect_commands().await;
+        self.collect_health().await;
+        self.signals.freeze = None;
+        let mut queries = 0;
+        loop {
+            // A read may take seconds, and what brings a node back rests on what was seen just now.
+            self.take_sights();
+            self.sights.collect_survey(self.now());
+            self.collect_writes();
+            let directive = self.aggregate.decide(&self.inputs(), self.now());
+            match directive.decision {
+                Decision::Observe(query) if queries < QUERIES_MAX => self.query(query).await,
+                decision => {
+                    self.poll(&directive.polls);
+                    return decision;
+                }
+            }
+            queries += 1;
+        }
+    }
+
+    fn inputs(&self) -> Inputs<'_> {
+        let mut inputs = Inputs::new(self.observed(), &self.signals);
+        inputs.survey = self.sights.dated_survey();
+        inputs.survey_unanswered_for = self.sights.unanswered_for(self.now());
+        inputs
+    }
+
     fn observed(&self) -> Observed<'_> {
-        let ticket = self.ticket.in_hand(&self.state);
+        let ticket = self.ticket.in_hand(self.aggregate.state());
         let failing_since = self.shared.beats.borrow().failing_since;
         Observed {
             me: self.worker.writer.incarnation,
@@ -261,30 +278,30 @@ impl Driver {
             let detail = format!("the store took no writes in time from {} to {} UTC", at(from), at(to));
             let numbers = vec![Number { name: "seconds".into(), value: round_ms(to.since(from).as_secs_f64()) }];
             let fact = StepDelayed { reason: STORE_AWAY.into(), detail, numbers, ..waiting.into() };
-            return self.record(vec![fact.into()]).await;
+            return self.record(fact).await;
         }
-        if self.reach.seen.away_since.is_none() && self.notices.records(&self.state, &waiting, now) {
-            return self.record(vec![StepDelayed::from(waiting).into()]).await;
+        if self.reach.seen.away_since.is_none() && self.notices.records(self.aggregate.state(), &waiting, now) {
+            return self.record(StepDelayed::from(waiting)).await;
         }
-        self.notices.say_waits(&self.state, &waiting, now);
+        self.notices.say_waits(self.aggregate.state(), &waiting, now);
         After::Rest(self.untimely().map_or(READ_EVERY, |left| left.min(UNTIMELY_EVERY)))
     }
 
     /// How long it is until the update may be planned, if its request names a time that has not come.
     fn untimely(&self) -> Option<Duration> {
-        let at = self.state.request.as_ref()?.not_before.filter(|_| self.state.plan.is_none())?;
+        let at =
+            self.aggregate.state().request.as_ref()?.not_before.filter(|_| self.aggregate.state().plan.is_none())?;
         let wall = self.worker.clock.wall();
         (at > wall).then(|| at.duration_since(wall).unsigned_abs())
     }
 
     fn node_in_hand_is_down(&self) -> bool {
-        let hand = self.state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
-        hand.is_some_and(|hand| !(hand.has_a_task() && self.work.leaves_the_node_serving()))
+        self.aggregate.node_is_out_of_service()
     }
 
     /// Whether the node in hand runs again, and the store takes nothing that says so: it may be another store by now.
     fn is_back_unrecorded(&self) -> bool {
-        let is_back = self.ticket.in_hand(&self.state).is_some_and(|ticket| ticket.spent);
+        let is_back = self.ticket.in_hand(self.aggregate.state()).is_some_and(|ticket| ticket.spent);
         is_back && self.shared.beats.borrow().failing_since.is_some()
     }
 

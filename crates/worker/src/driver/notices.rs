@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::aggregate::{Extension, NewEntry, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
@@ -32,6 +33,22 @@ fn log_recorded(event: &Event) {
         | Event::InstanceStartFailed(_)
         | Event::UpdateRejected(_) => tracing::warn!(fact, node, what, "recorded: somebody should look"),
         _ => tracing::info!(fact, node, what, "recorded"),
+    }
+}
+
+/// The same of an added event type.
+fn log_added(added: &Extension, entry: &NewEntry) {
+    let (fact, node) = (added.type_name(), added.node().map(NodeName::as_str));
+    let what = entry.data().map_or_else(|error| error.to_string(), |data| data.to_string());
+    let is_warning = match added {
+        Extension::HookEnded(ended) => ended.outcome != Outcome::Succeeded,
+        Extension::HealthChanged(changed) => !changed.healthy,
+        _ => matches!(added, Extension::HookSkipped(_) | Extension::RestartNotSeen(_)),
+    };
+    if is_warning {
+        tracing::warn!(fact, node, what, "recorded: somebody should look");
+    } else {
+        tracing::info!(fact, node, what, "recorded");
     }
 }
 
@@ -75,10 +92,18 @@ impl Notices {
     }
 
     /// Facts were recorded. What the update waits for after that is told anew.
-    pub fn went_on(&mut self, facts: &[Event]) {
-        facts.iter().for_each(log_recorded);
+    pub fn went_on(&mut self, facts: &[NewEntry]) {
+        for fact in facts {
+            match (fact.event(), fact.extension()) {
+                (Some(event), _) => log_recorded(event),
+                (None, added) => added.into_iter().for_each(|added| log_added(added, fact)),
+            }
+        }
         (self.said, self.waits) = (None, None);
-        self.called = facts.iter().any(|f| matches!(f, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
+        self.called = facts
+            .iter()
+            .filter_map(NewEntry::event)
+            .any(|f| matches!(f, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
     }
 
     /// Whether a delay is to be recorded now: it is one, and the stream does not say so already.

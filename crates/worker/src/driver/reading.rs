@@ -1,13 +1,13 @@
 //! Reads the update's stream on, and folds what stands there.
 
 use super::{After, Driver, READ_EVERY};
+use crate::aggregate::Entry;
 use crate::discovery::Patience;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::ports::ReadError;
 use crate::queue::Queue;
 use crate::store::{Page, read_page};
-use crate::update::state::Recorded;
 
 /// How far the stream was read.
 #[derive(Debug, Default)]
@@ -50,16 +50,16 @@ impl Driver {
                     self.reach.is_there();
                     let now = self.now();
                     self.reading.is_at_end(now);
-                    if self.reading.conflicted_at.take() == Some(self.state.last_revision()) {
+                    if self.reading.conflicted_at.take() == Some(self.aggregate.state().last_revision()) {
                         // What the append met shows in no read: no quorum has acknowledged it yet, or the store is another one.
                         self.reading.append_from = now.after(READ_EVERY);
                         return Some(After::Rest(READ_EVERY));
                     }
-                    if self.state.last.is_none() && !self.reading.empty.is_left(now) {
+                    if self.aggregate.state().last.is_none() && !self.reading.empty.is_left(now) {
                         return Some(self.set_aside("its stream holds nothing").await);
                     }
                     let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
-                    let goes_on = self.node_in_hand_is_down() || self.state.end.is_some();
+                    let goes_on = self.node_in_hand_is_down() || self.aggregate.state().end.is_some();
                     if !goes_on && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue)) {
                         tracing::warn!("somebody has released the cluster: nothing more is done for the update");
                         return Some(After::Leave);
@@ -78,17 +78,14 @@ impl Driver {
             }
         }
         // Where nothing stands, nothing is to be begun.
-        self.state.last.is_none().then_some(After::Rest(READ_EVERY))
+        self.aggregate.state().last.is_none().then_some(After::Rest(READ_EVERY))
     }
 
     /// Folds what came after the last that is known.
     async fn read_pages(&mut self, seen: Moment) -> Result<(), ReadError> {
         loop {
-            let last = self.state.last_revision();
-            let Page { events, is_last, task } = read_page(&*self.worker.log, self.update, last, seen).await?;
-            if let Some(task) = task {
-                (self.probes.wish, self.work.task) = task.parted();
-            }
+            let last = self.aggregate.state().last_revision();
+            let Page { events, is_last } = read_page(&*self.worker.log, self.update, last, seen).await?;
             self.fold_on(events);
             if is_last {
                 return Ok(());
@@ -97,16 +94,20 @@ impl Driver {
     }
 
     /// Folds what stands in the stream after all that was folded.
-    pub(super) fn fold_on(&mut self, news: Vec<Recorded>) {
-        for recorded in &news {
-            self.state.evolve(recorded);
+    pub(super) fn fold_on(&mut self, news: Vec<Entry>) {
+        for entry in &news {
+            let recorded = &entry.recorded;
+            self.aggregate.evolve(entry);
+            if entry.spec.is_some() {
+                self.signals.setup = self.setup();
+            }
             self.sights.folded(recorded);
-            self.work.folded(recorded);
-            self.reservations.folded(self.update, recorded);
-            self.probes.folded(recorded);
-            self.pardons.folded(recorded);
-            self.intent.folded(recorded, &self.state);
+            self.note_recorded_writes(recorded);
+            if let Some(first_sent) = self.intent.folded(recorded, self.aggregate.state()) {
+                self.signals.attempts.appended(recorded.revision, first_sent);
+            }
         }
+        self.signals.prune(&self.aggregate);
         self.note_holder();
     }
 }

@@ -5,26 +5,30 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::{After, Driver, READ_EVERY};
-use crate::codec::encode_facts;
+use crate::aggregate::{Entry, NewEntry};
 use crate::domain::ids::Revision;
 use crate::ports::{AppendError, Expected};
 use crate::update::event::Event;
 use crate::update::limits::ACT_WINDOW;
-use crate::update::state::{Body, Recorded};
 
 /// Rest after the store refused a fact: that is mended by a person, if at all, and a node may be down meanwhile.
 const REFUSED_EVERY: Duration = Duration::from_secs(5);
 
 impl Driver {
+    /// Appends one event of a released type.
+    pub(super) async fn record(&mut self, event: impl Into<Event>) -> After {
+        self.record_entries(vec![NewEntry::from(event.into())]).await
+    }
+
     /// Appends facts at exactly the revision that was folded, and folds them when they stand.
-    pub(super) async fn record(&mut self, facts: Vec<Event>) -> After {
+    pub(super) async fn record_entries(&mut self, facts: Vec<NewEntry>) -> After {
         let sent = self.now();
         if sent < self.reading.append_from {
             return After::Rest(self.reading.append_from.since(sent));
         }
         let wall = self.worker.clock.wall();
-        let last = self.state.last;
-        let events = match encode_facts(self.update, &facts, last, &self.worker.writer, wall) {
+        let last = self.aggregate.state().last;
+        let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {
             Ok(events) => events,
             Err(error) => {
                 tracing::error!(%error, "facts cannot be written down");
@@ -33,7 +37,7 @@ impl Driver {
         };
         let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
         let first_sent = self.intent.send(&ids, sent);
-        let expected = Expected::after(self.state.last_revision());
+        let expected = Expected::after(self.aggregate.state().last_revision());
         match self.worker.log.append(&self.update.stream(), expected, events).await {
             Ok(_) => {
                 self.reach.is_there();
@@ -41,22 +45,23 @@ impl Driver {
                 self.notices.went_on(&facts);
                 let first = last.map_or(Revision(0), |(r, _)| r.next());
                 let seen = self.now();
-                let news = facts.into_iter().zip(ids).enumerate().map(|(i, (fact, id))| {
-                    let revision = Revision(first.0 + i as u64);
-                    Recorded { revision, id, at: wall, seen, body: Body::Event(Box::new(fact)) }
-                });
+                let news = facts
+                    .into_iter()
+                    .zip(ids)
+                    .enumerate()
+                    .map(|(i, (fact, id))| Entry::appended(fact, Revision(first.0 + i as u64), id, wall, seen));
                 self.fold_on(news.collect());
                 // A store that crawls acknowledges what it was sent before at once.
                 if seen.since(first_sent) <= ACT_WINDOW {
                     self.reach.served_at = seen;
                 }
                 self.intent.acknowledged(first, seen);
-                self.reservations.acknowledged(first, first_sent);
+                self.signals.attempts.acknowledged(first);
                 After::Again
             }
             // No verdict: read on, fold, decide again.
             Err(AppendError::Conflict { .. }) => {
-                self.reading.conflicted(self.state.last_revision());
+                self.reading.conflicted(self.aggregate.state().last_revision());
                 After::Again
             }
             Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => {

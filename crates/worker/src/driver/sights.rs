@@ -220,12 +220,20 @@ impl Observations {
 
     /// What the plan is made of, if it was looked for.
     pub fn survey(&self) -> Option<&Survey> {
-        self.survey_since(Moment::default())
+        self.dated_survey().map(|(_, survey)| survey)
     }
 
-    /// The same, where it was found at that moment or later.
-    pub fn survey_since(&self, moment: Moment) -> Option<&Survey> {
-        self.survey.as_ref().filter(|(at, _)| *at >= moment).map(|(_, survey)| survey)
+    /// The same, and when it was made.
+    pub fn dated_survey(&self) -> Option<(Moment, &Survey)> {
+        self.survey.as_ref().map(|(at, survey)| (*at, survey))
+    }
+
+    /// Takes the survey that was made in the background, if it has finished.
+    pub fn collect_survey(&mut self, now: Moment) {
+        while let Some(found) = self.asking.try_join_next() {
+            let found = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
+            self.keep(found, now);
+        }
     }
 
     /// For how long some of it has been asked for in vain.
@@ -248,9 +256,6 @@ impl Observations {
         now: Moment,
         handle: &ClusterHandle,
     ) {
-        while let Some(found) = self.asking.try_join_next() {
-            self.keep(found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic())), now);
-        }
         let hopeful = self.unanswered_since.is_some() && self.unanswered_for(now) <= SURVEY_TIMEOUT;
         let due = |at: Moment| at < outdated || hopeful && now.since(at) >= SURVEY_EVERY;
         if !self.asking.is_empty() || self.survey.as_ref().is_some_and(|(at, _)| !due(*at)) {

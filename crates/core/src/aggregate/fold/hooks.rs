@@ -83,6 +83,12 @@ impl HookState {
         }
     }
 
+    /// The attempt that has no outcome yet. One hook runs at a time.
+    pub fn open_attempt(&self) -> Option<&(Announcement, HookStarted)> {
+        let cycle = self.cycle.as_ref()?;
+        cycle.before.open.as_ref().or(cycle.after.open.as_ref())
+    }
+
     /// The cycle that precedes this node's turn: a new one, unless it is open.
     fn open(&mut self, node: &NodeName) -> &mut HookCycle {
         self.cycle.take_if(|cycle| !cycle.precedes(node));

@@ -37,7 +37,8 @@ impl Overrides {
     }
 
     fn revoke_hooks(&mut self) {
-        self.granted.retain(|gate| !matches!(gate, GateName::BeforeNode | GateName::AfterNode));
+        self.granted
+            .retain(|gate| !matches!(gate, GateName::BeforeNode | GateName::AfterNode | GateName::HooksMissing));
     }
 
     pub fn has(&self, gate: GateName) -> bool {

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 
 use super::{Folded, ends_a_turn};
 use crate::aggregate::{Extension, ProbeResult};
+use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::state::round_ms;
 
@@ -15,6 +16,8 @@ pub(in crate::aggregate) struct ProbeState {
     pub result: ProbeResult,
     /// What exceeded the request's limit since the last node was selected.
     pub violation: Option<String>,
+    /// When this process first saw the last `WritesProbed`.
+    pub recorded_at: Option<Moment>,
     /// Up to when the current turn is accounted for.
     covered_until: Option<Timestamp>,
 }
@@ -25,6 +28,7 @@ impl ProbeState {
         match folded.event {
             Some(Event::NodeSelected(_)) => (self.violation, self.covered_until) = (None, Some(at)),
             Some(Event::WritesProbed(probed)) => {
+                self.recorded_at = Some(folded.recorded.seen);
                 self.result.writes.add(&probed.writes);
                 self.violation = probed.too_much().or(self.violation.take());
                 let mut until = at;

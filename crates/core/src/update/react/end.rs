@@ -57,6 +57,12 @@ pub(super) fn cancelled(state: &State, observed: &Observed<'_>, cancel: &CancelR
     }
 }
 
+/// The end of an update that was cancelled, or whose rollback has nothing more to undo.
+pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) -> Option<Event> {
+    let rollback = state.rollback.clone().map(|r| CancelRequested { superseded_by: None, by: r.by, why: r.why });
+    Some(cancelled(state, observed, &state.cancelled.clone().or(rollback)?, now))
+}
+
 /// What is left to do for an update whose history cannot be trusted: it waits for a person, and ends where one cancels it. The end names what does not run:
 /// what could not be folded may have stopped a node.
 pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Next {
@@ -75,12 +81,8 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     if let Some(failure) = state.failure.as_ref().filter(|_| !state.held()) {
         return Some(failure_end(state, observed, &failure.code, &failure.remedy, now));
     }
-    if let Some(cancel) = &state.cancelled {
-        return Some(cancelled(state, observed, cancel, now));
-    }
-    if let Some(rollback) = &state.rollback {
-        let (by, why) = (rollback.by.clone(), rollback.why.clone());
-        return Some(cancelled(state, observed, &CancelRequested { superseded_by: None, by, why }, now));
+    if let Some(end) = unwanted_end(state, observed, now) {
+        return Some(end);
     }
     // What was left to somebody else's change is not done: a person says what becomes of it.
     let left = state.foreign.is_some() && state.results.values().any(|r| r.result == NodeResult::RolledBack);

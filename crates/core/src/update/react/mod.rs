@@ -38,8 +38,10 @@ use hand::{Hand, Situation};
 use person::held_for_long;
 use request::before_plan;
 
+pub(crate) use checks::held_by_checks_for;
 pub use checks::{held_by_checks, left_to_do, touches_a_node};
 pub use commands::answer_command;
+pub(crate) use end::unwanted_end;
 pub use foreign::change_in_words;
 pub use request::{cancelled_before_plan, not_wanted};
 pub use select::types_to_start;

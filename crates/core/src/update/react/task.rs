@@ -1,4 +1,4 @@
-//! A task is done to the node in place of its stop. How it goes is said by the worker that does it (`driver/task/`).
+//! A task is done to the node in place of its stop. The lifecycle waits meanwhile, and `aggregate::decide` carries the task out.
 
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};

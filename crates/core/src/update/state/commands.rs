@@ -93,7 +93,10 @@ impl State {
         if let Some(hand) = &mut self.in_hand {
             hand.step_seen = seen;
             hand.failed_starts.clear();
-            (hand.rebooted, hand.reboot_refused) = (false, None);
+            hand.rebooted = false;
+            if !hand.ran_on() {
+                hand.reboot_refused = None;
+            }
         }
     }
 

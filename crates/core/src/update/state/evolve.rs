@@ -131,7 +131,7 @@ impl State {
             Event::UpdateResumed(_) => self.resume()?,
             Event::UpdateParked(e) => (self.parked, self.parked_at) = (Some(e.clone()), Some(recorded.revision)),
             Event::ForeignChangeSeen(e) if self.in_hand.is_none() => self.foreign_change_between(e)?,
-            // Whoever holds the update keeps account of that, beside this state.
+            // `aggregate` folds these.
             Event::CapacityRequested(_)
             | Event::CapacityReleaseRequested(_)
             | Event::CapacityReleased(_)

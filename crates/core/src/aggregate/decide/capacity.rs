@@ -1,0 +1,317 @@
+//! Held capacity: a node is selected and stopped only while EC2 has a free reservation for its new type, and one for its old type. Releasing them is a
+//! cleanup. Any worker finds them by their tags.
+
+use std::time::Duration;
+
+use super::Deciding;
+use super::gates::Gates;
+use super::intent::EffectStatus;
+use crate::aggregate::fold::{ReservationRequest, duration};
+use crate::aggregate::{
+    CapacityReserved, Decision, EffectReport, Execution, GateName, NewEntry, Outcome, Query, SideEffect,
+};
+use crate::domain::capacity::{Reservation, WantedPlace, tag_of};
+use crate::domain::ec2::in_its_words;
+use crate::domain::ids::{InstanceType, NodeName};
+use crate::update::action::{Again, CallOutcome};
+use crate::update::event::{
+    CapacityReleaseRequested, CapacityReleased, CapacityRequested, Evidence, InstanceStopRequested,
+};
+use crate::update::limits::{
+    DELAY_CALLS_AFTER, EC2_CALL_TIMEOUT, LASTING, NODE_TIMEOUT, SETTLE_AFTER, TAKE_OVER_QUIET,
+};
+use crate::update::react::types_to_start;
+use crate::update::state::{CAPACITY_NOT_HELD, CAPACITY_NOT_RELEASED, round_ms};
+
+const POLL_EVERY: Duration = Duration::from_secs(2);
+
+/// An older list is unknown.
+const LIST_MAX_AGE: Duration = Duration::from_secs(4);
+
+/// EC2 lists within this what it has done. It usually does so at once.
+const LISTED_WITHIN: Duration = Duration::from_secs(10);
+
+/// A reservation that has been free for this long is not about to be taken by a running instance.
+const FREE_FOR: Duration = Duration::from_secs(5);
+
+/// Backoff after a refusal for lack of capacity or permission.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
+
+/// Backoff after throttling. No other type is tried meanwhile.
+const TRANSIENT_BACKOFF: Duration = Duration::from_secs(5);
+
+/// A reservation expires this long after its node's time limit.
+const EXPIRES_AFTER: Duration = Duration::from_secs(2 * 3600);
+
+/// The longest time limit that a reservation is made for.
+const TIME_LIMIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Backoff between two releases. It grows with the attempts.
+const RELEASE_BACKOFF: Duration = Duration::from_secs(10);
+
+/// The update parks after this many attempts to release.
+const RELEASE_ATTEMPTS: u32 = 5;
+
+/// Whether a type has a reservation.
+enum Availability {
+    Held,
+    /// One may appear, or is about to be taken.
+    Pending,
+    /// There is none, for this reason.
+    Unavailable(String),
+    NotRequested,
+}
+
+impl Deciding<'_> {
+    fn tag(&self, request: &ReservationRequest) -> String {
+        tag_of(self.observed.update, request.announced.revision)
+    }
+
+    fn listed(&self) -> &[Reservation] {
+        self.signals.reservations.listed.as_ref().map_or(&[], |(_, listed)| listed)
+    }
+
+    fn list_is_fresh(&self) -> bool {
+        self.signals.reservations.listed.as_ref().is_some_and(|(at, _)| self.now.since(*at) <= LIST_MAX_AGE)
+    }
+
+    fn poll_error(&self) -> Option<&str> {
+        self.signals.reservations.polled.as_ref()?.1.as_deref()
+    }
+
+    fn poll_reservations(&self) -> Option<Decision> {
+        let is_due = self.signals.reservations.polled.as_ref().is_none_or(|(at, _)| self.now.since(*at) >= POLL_EVERY);
+        is_due.then_some(Decision::Observe(Query::Reservations))
+    }
+
+    fn listed_evidence(&self, what: String) -> Vec<Evidence> {
+        let age = self.signals.reservations.listed.as_ref().map(|(at, _)| self.now.since(*at).as_secs_f64());
+        age.map(|age| Evidence { what, by: "ec2".into(), age_seconds: round_ms(age) }).into_iter().collect()
+    }
+
+    /// The listed reservations that are still to be cancelled.
+    fn uncancelled(&self) -> Vec<Reservation> {
+        self.listed().iter().filter(|r| !self.signals.reservations.cancelled.contains(&r.tag)).cloned().collect()
+    }
+
+    pub(super) fn due_reservation(&self) -> Option<Execution> {
+        let request = self.update.capacity.requests.last().filter(|request| request.result.is_none())?;
+        let CapacityRequested { node, instance, instance_type, until, .. } = &request.event;
+        let place = || WantedPlace::new(instance.clone(), instance_type.clone(), *until, self.tag(request));
+        self.if_due(request.announced, node, || Some(SideEffect::Reserve(place())))
+    }
+
+    pub(super) fn due_release(&self) -> Option<Execution> {
+        let capacity = &self.update.capacity;
+        self.if_due(capacity.release?.0, capacity.node.as_ref()?, || Some(SideEffect::Release(self.uncancelled())))
+    }
+
+    /// The outcome of a request, once EC2 has refused it, listed it, or not listed it for long enough.
+    pub(super) fn reservation_outcome(&self) -> Option<NewEntry> {
+        self.update.capacity.requests.iter().filter(|request| request.result.is_none()).find_map(|request| {
+            let mut result = CapacityReserved {
+                node: request.event.node.clone(),
+                request: request.announced.revision,
+                instance_type: request.event.instance_type.clone(),
+                outcome: Outcome::Unknown,
+                reservation_id: None,
+                reason: None,
+                transient: false,
+            };
+            let listed_by = match self.status(request.announced) {
+                EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
+                EffectStatus::Expired => {
+                    return Some(CapacityReserved { outcome: Outcome::NotStarted, ..result }.into());
+                }
+                EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, again })) => {
+                    let (reason, transient) = (Some(in_its_words(code, message)), *again == Again::Soon);
+                    return Some(CapacityReserved { outcome: Outcome::Failed, reason, transient, ..result }.into());
+                }
+                EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Accepted { .. })) => at.after(SETTLE_AFTER),
+                EffectStatus::Finished(at, _) => at.after(EC2_CALL_TIMEOUT + LISTED_WITHIN),
+                EffectStatus::Foreign => request.announced.seen.after(TAKE_OVER_QUIET + LISTED_WITHIN),
+            };
+            let ((asked, listed), tag) = (self.signals.reservations.listed.as_ref()?, self.tag(request));
+            match listed.iter().find(|reservation| reservation.tag == tag) {
+                Some(found) => (result.outcome, result.reservation_id) = (Outcome::Succeeded, Some(found.id.clone())),
+                None if *asked >= listed_by => {}
+                None => return None,
+            }
+            Some(result.into())
+        })
+    }
+
+    /// The gate. While `before_node` fails nothing is reserved, since that may last for days.
+    pub(super) fn capacity_before_selection(&self, node: &NodeName) -> Option<Decision> {
+        if !self.update.spec.hold_capacity || self.before_node_fails(node) {
+            return None;
+        }
+        let types = types_to_start(self.state, self.observed, node, self.now).unwrap_or_default();
+        self.hold_capacity(node, &types).err().map(|blocked| *blocked)
+    }
+
+    /// The stop of a serving node, with the reserved type first. `Err`: what happens until one is reserved.
+    pub(super) fn with_capacity(
+        &self,
+        mut stop: InstanceStopRequested,
+    ) -> Result<InstanceStopRequested, Box<Decision>> {
+        if self.update.spec.hold_capacity {
+            let held = self.hold_capacity(&stop.node, &stop.return_types)?;
+            stop.return_types.sort_by_key(|t| *t != held);
+        }
+        Ok(stop)
+    }
+
+    /// The type with which the node is to be started. The last of `types` is its present one.
+    fn hold_capacity(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
+        if let Some(poll) = self.poll_reservations() {
+            return Err(Box::new(poll));
+        }
+        let waits =
+            |detail, delay| Box::new(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_HELD, detail, delay)));
+        if !self.list_is_fresh() {
+            let why = self.poll_error().map(|why| format!(": {why}")).unwrap_or_default();
+            return Err(waits(format!("EC2 has yet to say what is reserved for {node}{why}"), !why.is_empty()));
+        }
+        let Some((present, new)) = types.split_last() else {
+            return Err(waits(format!("EC2 has not described the instance of {node} yet"), false));
+        };
+        // The present type first: without a way back nothing else is wanted.
+        let back = self.first_held(node, std::slice::from_ref(present))?;
+        if new.is_empty() { Ok(back) } else { self.first_held(node, new) }
+    }
+
+    /// The first of these types that has a reservation. A type that EC2 refuses gives way to the next.
+    fn first_held(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
+        if let Some(held) = types.iter().find(|t| matches!(self.availability(t), Availability::Held)) {
+            return Ok(held.clone());
+        }
+        let mut refusals = Vec::new();
+        for t in types {
+            let pending =
+                || self.wait(Some(node), CAPACITY_NOT_HELD, format!("a place for {node} as {t} is being reserved"));
+            match self.availability(t) {
+                Availability::Held | Availability::Pending => return Err(Box::new(pending())),
+                Availability::NotRequested => {
+                    return Err(Box::new(self.request_capacity(node, t).unwrap_or_else(pending)));
+                }
+                Availability::Unavailable(why) => refusals.push(format!("none for {t}: {why}")),
+            }
+        }
+        let found = format!("{node} is not stopped, since EC2 holds no place for it; {}", refusals.join("; "));
+        if !self.delayed_for(CAPACITY_NOT_HELD, DELAY_CALLS_AFTER) {
+            return Err(Box::new(self.delay(Some(node), CAPACITY_NOT_HELD, found)));
+        }
+        let remedy = format!(
+            "every node serves, and the update goes on by itself once there is capacity; or end it: esdb-rollout cancel {}; then ask for another type, or \
+             without held capacity",
+            self.observed.update
+        );
+        Err(Box::new(self.park(Some(GateName::Capacity), CAPACITY_NOT_HELD, found, remedy)))
+    }
+
+    fn reservations_of(&self, t: &InstanceType) -> u32 {
+        u32::try_from(self.listed().iter().filter(|r| r.instance_type == *t).count()).unwrap_or(u32::MAX)
+    }
+
+    fn availability(&self, t: &InstanceType) -> Availability {
+        if let Some(since) = self.signals.reservations.free_since.get(t) {
+            return if self.now.since(*since) >= FREE_FOR { Availability::Held } else { Availability::Pending };
+        }
+        let requests = || self.update.capacity.requests.iter().filter(|request| request.event.instance_type == *t);
+        if requests().any(|request| request.result.is_none()) {
+            return Availability::Pending;
+        }
+        let last = requests().next_back().and_then(|request| request.result.as_ref());
+        let max = self.signals.setup.max_reservations;
+        match last.filter(|(_, result)| result.outcome == Outcome::Failed) {
+            Some((at, refusal)) if refusal.transient && self.now.since(*at) < TRANSIENT_BACKOFF => {
+                Availability::Pending
+            }
+            Some((at, refusal)) if !refusal.transient && self.now.since(*at) < REFUSAL_BACKOFF => {
+                Availability::Unavailable(refusal.reason.clone().unwrap_or_default())
+            }
+            _ if self.reservations_of(t) >= max => {
+                Availability::Unavailable(format!("instances that run take all {max} places that may be reserved"))
+            }
+            _ => Availability::NotRequested,
+        }
+    }
+
+    fn request_capacity(&self, node: &NodeName, t: &InstanceType) -> Option<Decision> {
+        let (existing, request) = (self.reservations_of(t), self.state.request.as_ref()?);
+        let limit = request.node_timeout_seconds.map_or(NODE_TIMEOUT, duration).min(TIME_LIMIT_MAX);
+        Some(Decision::record_event(CapacityRequested {
+            node: node.clone(),
+            attempt: existing + 1,
+            instance: self.state.member(node)?.instance.clone(),
+            instance_type: t.clone(),
+            places: existing + 1,
+            until: self.observed.wall + limit + EXPIRES_AFTER,
+            observed: self.listed_evidence(format!("{existing} places are reserved for {t}, and none is free")),
+        }))
+    }
+
+    /// Whether every reservation is gone, and none will appear. EC2 may omit one that it has listed a moment ago.
+    fn is_released(&self) -> bool {
+        let watch = &self.signals.reservations;
+        let is_gone = |request: &ReservationRequest| {
+            let (tag, Some((recorded, result))) = (self.tag(request), &request.result) else { return false };
+            let listed = watch.last_listed.get(&tag).or((result.outcome == Outcome::Succeeded).then_some(recorded));
+            watch.cancelled.contains(&tag) || listed.is_none_or(|at| self.now.since(*at) >= LISTED_WITHIN)
+        };
+        self.list_is_fresh() && self.listed().is_empty() && self.update.capacity.requests.iter().all(is_gone)
+    }
+
+    /// The cleanup. `None`: nothing is reserved, or it is still needed.
+    pub(super) fn release_capacity(&self, gates: &Gates<'_>) -> Option<Decision> {
+        let capacity = &self.update.capacity;
+        let node = capacity.node.as_ref()?;
+        let is_over = capacity.turn_ended || capacity.release.is_some();
+        let is_unneeded = is_over || self.before_node_fails(node) || self.is_abandoned(node, gates);
+        if !(self.ends_the_update() || self.state.in_hand.is_none() && is_unneeded) {
+            return None;
+        }
+        let waits =
+            |detail, delay| Some(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_RELEASED, detail, delay)));
+        if self.took_over_recently() {
+            return waits("a call that the worker before this one made may still take effect".into(), false);
+        }
+        if let Some(poll) = self.poll_reservations() {
+            return Some(poll);
+        }
+        let attempt = capacity.release.map_or(0, |(_, attempt)| attempt);
+        if self.is_released() {
+            let (node, observed) = (node.clone(), self.listed_evidence("nothing is reserved".into()));
+            return Some(Decision::record_event(CapacityReleased { node, attempt: attempt.max(1), observed }));
+        }
+        let left = self.uncancelled();
+        let waited = capacity.release.map(|(announced, _)| self.now.since(announced.seen));
+        if !left.is_empty() && waited.is_none_or(|waited| waited >= RELEASE_BACKOFF * attempt.min(30)) {
+            return Some(self.request_release(node, attempt, &left));
+        }
+        let refusal = capacity.release.and_then(|(announced, _)| match self.status(announced) {
+            EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { message, .. }))
+            | EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Unknown { message })) => Some(message.as_str()),
+            _ => None,
+        });
+        let why = refusal.or(self.poll_error()).map(|why| format!(": {why}")).unwrap_or_default();
+        let lasts = !why.is_empty() || waited.is_some_and(|waited| waited > LASTING);
+        waits(format!("what was reserved for {node} is being cancelled{why}"), lasts)
+    }
+
+    fn request_release(&self, node: &NodeName, attempts: u32, left: &[Reservation]) -> Decision {
+        let ids = left.iter().map(|reservation| reservation.id.as_str()).collect::<Vec<_>>().join(", ");
+        if let Some(first) = left.first().filter(|_| attempts >= RELEASE_ATTEMPTS && self.state.parked.is_none()) {
+            let found = format!("what is reserved for {node} could not be cancelled, and costs money: {ids}");
+            let remedy = format!(
+                "every node serves, and the update goes on by itself once this is done, for each of them: aws ec2 cancel-capacity-reservation \
+                 --capacity-reservation-id {}",
+                first.id
+            );
+            return self.park(Some(GateName::Capacity), CAPACITY_NOT_RELEASED, found, remedy);
+        }
+        let (node, observed) = (node.clone(), self.listed_evidence(format!("reserved: {ids}")));
+        Decision::record_event(CapacityReleaseRequested { node, attempt: attempts.saturating_add(1), observed })
+    }
+}

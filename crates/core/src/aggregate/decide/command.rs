@@ -1,0 +1,112 @@
+//! A configured command as the task of a node. It runs at least once: after a crash it is run again with the same id, when the first run must have exited.
+
+use std::time::Duration;
+
+use super::Deciding;
+use super::intent::EffectStatus;
+use super::task::{OpenTask, RunEnd, instance_was_stopped};
+use crate::aggregate::codes::{COMMAND_UNKNOWN, INSTANCE_STOPPED};
+use crate::aggregate::fold::{TaskRun, duration};
+use crate::aggregate::{CommandReport, CommandTerms, Decision, EffectReport, RestartKind};
+use crate::domain::ids::NodeName;
+use crate::domain::instance::InstanceState;
+use crate::domain::time::Moment;
+use crate::update::observed::InstanceSeen;
+use crate::update::state::TASK_RUNS;
+
+/// A command that restarts the machine may stop and start the instance itself. It may leave it stopped for this long.
+const OWN_STOP_MAX: Duration = Duration::from_secs(60);
+
+impl Deciding<'_> {
+    /// The terms of the request's command in this worker's configuration.
+    pub(super) fn configured_terms(&self) -> Option<CommandTerms> {
+        self.signals.setup.command.as_ref()?.as_ref().ok().copied()
+    }
+
+    /// Blocks while this worker's configuration lacks the request's command.
+    pub(super) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
+        let reason = self.signals.setup.command.as_ref()?.as_ref().err()?;
+        Some(self.offer(node, COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
+    }
+
+    fn terms(&self, run: &TaskRun) -> Option<CommandTerms> {
+        run.terms.or_else(|| self.configured_terms())
+    }
+
+    /// When the run's command has certainly exited. `Err`: the wait until then.
+    pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
+        let waits = match (self.status(run.announced), self.terms(run)) {
+            (EffectStatus::Finished(at, _), _) => return Ok(at),
+            (EffectStatus::Expired, _) => return Ok(run.announced.seen),
+            (EffectStatus::Foreign, Some(terms)) => {
+                match self.foreign_command_exited(run.announced, duration(terms.timeout_seconds)) {
+                    Ok(at) => return Ok(at),
+                    Err(until) => {
+                        let until = until.strftime("%H:%M:%S");
+                        let detail = format!(
+                            "a worker that is gone may have started {name} on {node}, and it may run until {until} UTC; unless the update is \
+                             cancelled, it is then run again with the same id"
+                        );
+                        self.delay(None, TASK_RUNS, detail)
+                    }
+                }
+            }
+            (EffectStatus::Foreign, None) => {
+                let unknown = || self.delay(None, COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"));
+                self.command_is_configured(node).unwrap_or_else(unknown)
+            }
+            _ => self.delay(None, TASK_RUNS, format!("{name} is still running for {node}")),
+        };
+        Err(Box::new(waits))
+    }
+
+    pub(super) fn command_step(&self, task: OpenTask<'_>, stopped: Option<&InstanceSeen>) -> Decision {
+        let restart = self.terms(task.run).and_then(|terms| terms.restart);
+        let mut end = match (self.status(task.run.announced), stopped) {
+            (EffectStatus::Finished(at, EffectReport::Command(report)), _) => {
+                return self.command_ended(task, at, report);
+            }
+            (EffectStatus::Running, None) => return self.task_waits(task, "is running"),
+            (EffectStatus::Running, Some(seen))
+                if restart.is_some_and(|restart| restart.kind == RestartKind::Machine)
+                    && (seen.instance.state == InstanceState::Stopping
+                        || self.now.since(seen.state_since) < OWN_STOP_MAX) =>
+            {
+                let detail = format!(
+                    "the instance of {} is {} while {} runs; it is started once it has been stopped for {} s",
+                    task.hand.node,
+                    seen.instance.state,
+                    task.name,
+                    OWN_STOP_MAX.as_secs()
+                );
+                return self.delay(None, INSTANCE_STOPPED, detail);
+            }
+            // The node comes back first. Its turn stays open until the command has exited.
+            (_, Some(_)) => instance_was_stopped(),
+            (EffectStatus::Finished(..), None) => RunEnd::unknown("the worker could not wait for its exit"),
+            (_, None) => match self.command_exited(task.name, &task.hand.node, task.run) {
+                Ok(_) => self.interrupted("the worker that announced it is gone"),
+                Err(waits) => return *waits,
+            },
+        };
+        end.result.restart_pending =
+            restart.filter(|r| r.kind == RestartKind::Machine || !self.has_restarted(task.hand));
+        self.end_task(task, end)
+    }
+
+    fn command_ended(&self, task: OpenTask<'_>, exited: Moment, report: &CommandReport) -> Decision {
+        let node = &task.hand.node;
+        // An earlier answer may be of a process that the command ended last of all.
+        if self.own_entry(node).is_some() && self.own_entry_since(node, exited).is_none() {
+            return self.task_waits(task, "has exited");
+        }
+        let end = report.failure.clone().map_or_else(RunEnd::succeeded, RunEnd::failed);
+        let mut end = end.with_output(report.output.clone());
+        let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| !report.no_restart_pending);
+        let pending = declared.filter(|r| r.kind == RestartKind::Machine || !self.has_restarted(task.hand));
+        (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
+        // In the same append, since the machine may go down within a second.
+        let serving = pending.filter(|r| r.kind == RestartKind::Machine).and_then(|_| self.serving_since(node, exited));
+        Decision::Record([self.task_ended(task, end)].into_iter().chain(serving.map(Into::into)).collect())
+    }
+}

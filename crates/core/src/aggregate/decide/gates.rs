@@ -1,0 +1,150 @@
+//! The gates before a node: one ordered table. The first gate that blocks decides what happens instead of the selection.
+
+use std::time::Duration;
+
+use super::{Deciding, parked_at};
+use crate::aggregate::{Decision, GateName, Query};
+use crate::domain::catch_up::{NotCaughtUp, level};
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::event::{Event, StepDelayed};
+use crate::update::observed::Observed;
+use crate::update::react::{Next, held_by_checks_for, touches_a_node};
+use crate::update::state::{FROZEN, Step};
+
+/// `None`: the node passes.
+type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
+
+/// Gates that only read come first. Capacity costs money and a drain takes a node out of use, so nothing else is in the way by then.
+const GATES: [(GateName, GateCheck); 7] = [
+    (GateName::Freeze, |d, _| d.freeze()),
+    (GateName::Checks, |d, _| d.checks()),
+    (GateName::HooksMissing, |d, node| d.command_is_configured(node).or_else(|| d.hooks_are_configured(node))),
+    (GateName::WriteGap, |d, _| d.write_gap()),
+    (GateName::WhileOut, |d, node| d.health(node)),
+    (GateName::Capacity, |d, node| d.capacity_before_selection(node)),
+    (GateName::BeforeNode, |d, node| d.before_node(node)),
+];
+
+/// A survey is unknown after this.
+const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
+
+/// It is repeated at half that age, so that no node waits for it.
+const SURVEY_EVERY: Duration = Duration::from_secs(30);
+
+/// What was prepared for a node is undone when the node has not been ready for this long.
+pub(super) const PREPARED_FOR: Duration = Duration::from_secs(60);
+
+/// How far the proposed node has come through the gates.
+pub(super) struct Gates<'a> {
+    /// `None`: the lifecycle proposes no selection.
+    pub node: Option<&'a NodeName>,
+    blocked: Option<(GateName, Decision)>,
+}
+
+impl Gates<'_> {
+    /// Whether the node has passed every gate before this one.
+    pub fn reached(&self, gate: GateName) -> bool {
+        let position = |gate| GATES.iter().position(|(name, _)| *name == gate);
+        self.node.is_some() && self.blocked.as_ref().is_none_or(|(at, _)| position(*at) >= position(gate))
+    }
+
+    /// Whether the node has passed them all.
+    pub fn are_open(&self) -> bool {
+        self.node.is_some() && self.blocked.is_none()
+    }
+
+    /// Whether the cluster is frozen, or its freeze cannot be read.
+    pub fn is_frozen(&self) -> bool {
+        matches!(self.blocked, Some((GateName::Freeze, _))) && self.query().is_none()
+    }
+
+    /// What the blocking gate has to read first.
+    pub fn query(&self) -> Option<Query> {
+        if let Some((_, Decision::Observe(query))) = &self.blocked { Some(query.clone()) } else { None }
+    }
+
+    pub fn into_blocker(self) -> Option<Decision> {
+        self.blocked.map(|(_, decision)| decision)
+    }
+}
+
+impl Deciding<'_> {
+    pub(super) fn gates(&self) -> Gates<'_> {
+        let node = self.selected_node();
+        let blocked = node.and_then(|node| GATES.iter().find_map(|(gate, check)| Some((*gate, check(self, node)?))));
+        Gates { node, blocked }
+    }
+
+    pub(super) fn is_overridden(&self, gate: GateName) -> bool {
+        self.update.overrides.has(gate)
+    }
+
+    /// Whether what was prepared for this node, which is not selected, is to be undone.
+    pub(super) fn is_abandoned(&self, node: &NodeName, gates: &Gates<'_>) -> bool {
+        let held_since = self.state.holder.as_ref().map_or(self.now, |holder| holder.seen);
+        let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
+        let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;
+        let is_halted = self.state.stands_still() || gates.is_frozen();
+        is_stale || is_halted || gates.node.is_some_and(|next| next != node)
+    }
+
+    /// A freeze does not block a rollback: an operator has asked for that.
+    fn freeze(&self) -> Option<Decision> {
+        if self.state.goes_back() || self.update.spec.rolls_back.is_some() {
+            return None;
+        }
+        let detail = match &self.signals.freeze {
+            None => return Some(Decision::Observe(Query::Freeze)),
+            Some(Err(error)) => {
+                return Some(self.wait(
+                    None,
+                    "storeAway",
+                    format!("whether the cluster is frozen cannot be read: {error}"),
+                ));
+            }
+            Some(Ok(freeze)) => freeze.clone()?,
+        };
+        // Recorded once for each freeze.
+        let is_recorded = self.state.delayed.as_ref().is_some_and(|d| d.reason == FROZEN && d.detail == detail);
+        let waiting = self.waiting(None, FROZEN, detail, false);
+        Some(if is_recorded { Decision::Wait(waiting) } else { Decision::record_event(StepDelayed::from(waiting)) })
+    }
+
+    /// The plan's checks are repeated before each step that touches a serving node.
+    pub(super) fn checks(&self) -> Option<Decision> {
+        if !touches_a_node(self.state, self.proposal) {
+            return None;
+        }
+        let fresh = self.inputs.survey.filter(|(at, _)| self.now.since(*at) <= SURVEY_MAX_AGE);
+        let observed = Observed { survey: fresh.map(|(_, survey)| survey), ..self.observed.clone() };
+        let unanswered_for = self.inputs.survey_unanswered_for;
+        let next = held_by_checks_for(self.state, &self.update.spec, &observed, unanswered_for, self.now)?;
+        if let Next::Record(events) = &next
+            && let [Event::UpdateParked(parked)] = &events[..]
+        {
+            return Some(Decision::record(parked_at(Some(GateName::Checks), parked.clone())));
+        }
+        Some(next.into())
+    }
+
+    /// The survey is repeated before a node is touched, and ahead of time while the previous node catches up.
+    pub(super) fn survey_poll(&self, gates: &Gates<'_>) -> Option<Moment> {
+        let aged = Moment(self.now.0.saturating_sub(SURVEY_EVERY));
+        if touches_a_node(self.state, self.proposal) && !gates.is_frozen() {
+            return Some(aged);
+        }
+        let hand = self.state.in_hand.as_ref().filter(|hand| hand.step >= Step::Rejoined)?;
+        if self.state.goes_back() || self.state.remaining().next().is_none() {
+            return None;
+        }
+        let watch = self.observed.watch;
+        let is_level = watch.node(&hand.node).is_some_and(|track| {
+            let level = level(track, watch.samples(), self.observed.policy.max_replication_delay, self.now);
+            matches!(level, Ok(()) | Err(NotCaughtUp::Confirming { .. }))
+        });
+        // Once when it is back, and again when it has caught up, if that took long.
+        let rejoined = (hand.step == Step::Rejoined).then_some(hand.step_seen);
+        rejoined.max(is_level.then_some(aged))
+    }
+}

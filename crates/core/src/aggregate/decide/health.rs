@@ -1,0 +1,55 @@
+//! The `while_out` hook: a read-only health check that is polled during every operation. It never interrupts a node, and blocks the next one.
+
+use std::time::Duration;
+
+use super::Deciding;
+use super::gates::Gates;
+use crate::aggregate::codes::{HOOK_FAILED, HOOK_RUNS};
+use crate::aggregate::signals::{HEALTH_FAILURES_MAX, HEALTH_MAX_AGE};
+use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
+use crate::domain::ids::NodeName;
+
+/// A failing check sends no alert for this long: an alarm takes minutes to clear.
+const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
+
+impl Deciding<'_> {
+    pub(super) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {
+        let (run, _) = self.signals.setup.hooks.get(&Hook::WhileOut)?;
+        let out = self.state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()).map(|hand| &hand.node);
+        let node = out.or(gates.node.filter(|_| gates.reached(GateName::WhileOut)))?;
+        Some(CommandJob { id: self.hook_run_id(Hook::WhileOut, node, 0), run: run.clone(), node: node.clone() })
+    }
+
+    pub(super) fn health_change(&self) -> Option<NewEntry> {
+        let answer = self.signals.health.0.as_ref().filter(|answer| self.now.since(answer.at) <= HEALTH_MAX_AGE)?;
+        let (healthy, command) = (answer.reason.is_none(), self.hook_name(Hook::WhileOut)?);
+        let changed = HealthChanged { node: answer.node.clone(), command, healthy, reason: answer.reason.clone() };
+        (self.update.hooks.healthy != Some(healthy)).then(|| changed.into())
+    }
+
+    /// The gate. It does not block a rollback.
+    pub(super) fn health(&self, node: &NodeName) -> Option<Decision> {
+        let name = self.hook_name(Hook::WhileOut)?;
+        if self.state.goes_back() || self.is_overridden(GateName::WhileOut) {
+            return None;
+        }
+        let Some(answer) = self.signals.health.0.as_ref().filter(|answer| self.now.since(answer.at) <= HEALTH_MAX_AGE)
+        else {
+            return Some(self.wait(
+                Some(node),
+                HOOK_RUNS,
+                format!("while_out `{name}` is polled before {node} is selected"),
+            ));
+        };
+        let reason = answer.reason.as_ref().filter(|_| answer.failures >= HEALTH_FAILURES_MAX)?;
+        let found = format!("while_out `{name}` fails, so {node} is not selected ({reason})");
+        if !self.delayed_for(HOOK_FAILED, PARKS_AFTER) {
+            return Some(self.delay(Some(node), HOOK_FAILED, found));
+        }
+        let remedy = format!(
+            "no node is down; fix the cause, and the update continues by itself; to select {node} although while_out fails: esdb-rollout retry {}",
+            self.observed.update
+        );
+        Some(self.park(Some(GateName::WhileOut), HOOK_FAILED, found, remedy))
+    }
+}

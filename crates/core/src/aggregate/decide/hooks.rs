@@ -1,0 +1,285 @@
+//! The hooks around a node: `before_node` is a gate, and `after_node` is the cleanup that it creates. Both run at least once, with a stable id.
+
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use super::Deciding;
+use super::gates::{Gates, PREPARED_FOR};
+use super::intent::EffectStatus;
+use crate::aggregate::codes::{HOOK_FAILED, HOOK_RUNS, HOOKS_MISSING};
+use crate::aggregate::fold::{HookAttempts, HookCycle, duration};
+use crate::aggregate::signals::with_last_line;
+use crate::aggregate::{
+    CommandJob, Decision, EffectReport, Execution, GateName, Hook, HookEnded, HookNames, HookSkipped, HookStarted,
+    NewEntry, Outcome, SideEffect,
+};
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::event::Event;
+use crate::update::limits::PERSON_AFTER;
+use crate::update::react::Next;
+
+/// `after_node` is retried this soon at first, and parks the update when these attempts have failed.
+const QUICK_ATTEMPTS: u32 = 3;
+const QUICK_BACKOFF: Duration = Duration::from_secs(10);
+
+const BACKOFF: Duration = Duration::from_secs(60);
+
+/// Each attempt is two events, and an update may be parked for days: after this many failures the backoff is long.
+const FREQUENT_ATTEMPTS: u32 = 60;
+const LONG_BACKOFF: Duration = Duration::from_secs(15 * 60);
+
+const NOT_CONFIGURED: &str = "the worker's configuration lacks it";
+
+fn backoff(hook: Hook, failures: u32) -> Duration {
+    match failures {
+        ..QUICK_ATTEMPTS if hook == Hook::AfterNode => QUICK_BACKOFF,
+        ..FREQUENT_ATTEMPTS => BACKOFF,
+        _ => LONG_BACKOFF,
+    }
+}
+
+impl HookAttempts {
+    /// When the last attempt failed, and in words why.
+    fn failure(&self) -> Option<(Moment, String)> {
+        let (at, ended) = self.last.as_ref().filter(|(_, ended)| ended.outcome == Outcome::Failed)?;
+        let reason = with_last_line(ended.reason.as_deref().unwrap_or("no reason recorded"), &ended.output);
+        Some((*at, format!("{} `{}` failed for {} ({reason})", ended.hook.key(), ended.command, ended.node)))
+    }
+
+    fn succeeded_at(&self) -> Option<Moment> {
+        self.last.as_ref().filter(|(_, ended)| ended.outcome == Outcome::Succeeded).map(|(at, _)| *at)
+    }
+}
+
+impl Deciding<'_> {
+    /// The hooks in this worker's configuration.
+    pub(super) fn configured_hooks(&self) -> HookNames {
+        let name = |hook| self.hook_name(hook);
+        HookNames {
+            before_node: name(Hook::BeforeNode),
+            after_node: name(Hook::AfterNode),
+            while_out: name(Hook::WhileOut),
+        }
+    }
+
+    pub(super) fn hook_name(&self, hook: Hook) -> Option<String> {
+        self.signals.setup.hooks.get(&hook).map(|(run, _)| HookNames::display_name(&run.command))
+    }
+
+    /// Whether the plan names the hook, or this worker has it.
+    fn has_hook(&self, hook: Hook) -> bool {
+        self.update.hooks.required.get(hook).is_some() || self.signals.setup.hooks.contains_key(&hook)
+    }
+
+    /// The hooks that the plan names and this worker lacks.
+    fn missing_hooks(&self) -> impl Iterator<Item = Hook> {
+        let hooks = [Hook::BeforeNode, Hook::AfterNode, Hook::WhileOut].into_iter();
+        hooks.filter(|hook| self.has_hook(*hook) && !self.signals.setup.hooks.contains_key(hook))
+    }
+
+    /// The id of a hook's run: the same in every attempt, and another in the node's next cycle.
+    pub(super) fn hook_run_id(&self, hook: Hook, node: &NodeName, cycle: u32) -> Uuid {
+        let cycle = if cycle == 0 { String::new() } else { format!("\n{cycle}") };
+        Uuid::new_v5(&self.observed.update.0, format!("{node}\n{hook:?}{cycle}").as_bytes())
+    }
+
+    pub(super) fn due_hook(&self) -> Option<Execution> {
+        let (announced, started) = self.update.hooks.open_attempt()?;
+        self.if_due(*announced, &started.node, || {
+            let (run, _) = self.signals.setup.hooks.get(&started.hook)?;
+            Some(SideEffect::RunHook(CommandJob { id: started.run, run: run.clone(), node: started.node.clone() }))
+        })
+    }
+
+    /// The outcome of the open attempt, once it has one.
+    pub(super) fn hook_outcome(&self) -> Option<NewEntry> {
+        let (announced, HookStarted { node, hook, command, run, timeout_seconds, .. }) =
+            self.update.hooks.open_attempt()?;
+        let unknown = |why: &str| (Outcome::Unknown, None, Some(why.to_owned()), vec![]);
+        let (outcome, exit_code, reason, output) = match self.status(*announced) {
+            EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
+            EffectStatus::Expired => (Outcome::NotStarted, None, Some("the store was too slow".to_owned()), vec![]),
+            EffectStatus::Finished(_, EffectReport::Command(report)) => {
+                let outcome = if report.failure.is_some() { Outcome::Failed } else { Outcome::Succeeded };
+                (outcome, report.exit_code, report.failure.clone(), report.output.clone())
+            }
+            EffectStatus::Finished(..) => {
+                (Outcome::Failed, None, Some("the worker could not wait for its exit".to_owned()), vec![])
+            }
+            // A drain that outlives its worker could otherwise finish after the hook that undoes it.
+            EffectStatus::Foreign => {
+                self.foreign_command_exited(*announced, duration(*timeout_seconds)).ok()?;
+                unknown("the worker that announced it is gone")
+            }
+        };
+        let (node, hook, command, run) = (node.clone(), *hook, command.clone(), *run);
+        Some(HookEnded { node, hook, command, run, outcome, exit_code, reason, output }.into())
+    }
+
+    /// The wait for the open attempt.
+    fn hook_is_running(&self) -> Option<Decision> {
+        let (announced, started) = self.update.hooks.open_attempt()?;
+        let (key, command, node) = (started.hook.key(), &started.command, &started.node);
+        if let EffectStatus::Foreign = self.status(*announced)
+            && let Err(until) = self.foreign_command_exited(*announced, duration(started.timeout_seconds))
+        {
+            let until = until.strftime("%H:%M:%S");
+            let detail = format!(
+                "a worker that is gone may have started {key} `{command}` for {node}, and it may run until {until} UTC"
+            );
+            return Some(self.delay(Some(node), HOOK_RUNS, detail));
+        }
+        Some(self.wait(Some(node), HOOK_RUNS, format!("{key} `{command}` is running for {node}")))
+    }
+
+    fn start_hook(&self, hook: Hook, node: &NodeName, cycle: u32, attempts: u32) -> Option<Decision> {
+        let (_, limit) = self.signals.setup.hooks.get(&hook)?;
+        Some(Decision::record(HookStarted {
+            node: node.clone(),
+            hook,
+            command: self.hook_name(hook)?,
+            run: self.hook_run_id(hook, node, cycle),
+            attempt: attempts.saturating_add(1),
+            timeout_seconds: limit.as_secs_f64(),
+        }))
+    }
+
+    /// The gate that blocks a worker which lacks a hook of the plan.
+    pub(super) fn hooks_are_configured(&self, node: &NodeName) -> Option<Decision> {
+        let missing: Vec<&str> = self.missing_hooks().map(Hook::key).collect();
+        let blocks = !missing.is_empty() && !self.is_overridden(GateName::HooksMissing);
+        blocks.then(|| self.hooks_are_missing(node, &missing.join(", ")))
+    }
+
+    fn hooks_are_missing(&self, node: &NodeName, keys: &str) -> Decision {
+        let found = format!("the update was planned with hooks that this worker's configuration lacks: {keys}");
+        let gate = Some(GateName::HooksMissing);
+        if !self.delayed_for(HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, HOOKS_MISSING) {
+            return self.offer(node, HOOKS_MISSING, found);
+        }
+        let remedy = format!(
+            "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: esdb-rollout retry {}",
+            self.observed.update
+        );
+        self.park(gate, HOOKS_MISSING, found, remedy)
+    }
+
+    /// The open cycle in which this node may be selected.
+    fn cycle_before(&self, node: &NodeName) -> Option<&HookCycle> {
+        self.update.hooks.cycle.as_ref().filter(|cycle| cycle.precedes(node))
+    }
+
+    /// Whether `before_node` has failed for this node, and is being retried.
+    pub(super) fn before_node_fails(&self, node: &NodeName) -> bool {
+        let fails = |cycle: &HookCycle| cycle.before.failures > 0 && cycle.before.succeeded_at().is_none();
+        self.cycle_before(node).is_some_and(fails) && !self.is_overridden(GateName::BeforeNode)
+    }
+
+    /// The gate that runs `before_node`.
+    pub(super) fn before_node(&self, node: &NodeName) -> Option<Decision> {
+        if let Some(waits) = self.hook_is_running() {
+            return Some(waits);
+        }
+        if self.is_overridden(GateName::BeforeNode) || !self.signals.setup.hooks.contains_key(&Hook::BeforeNode) {
+            return None;
+        }
+        let Some(HookCycle { number, before, .. }) = self.cycle_before(node) else {
+            return self.start_hook(
+                Hook::BeforeNode,
+                node,
+                self.update.hooks.cycles.get(node).copied().unwrap_or(0),
+                0,
+            );
+        };
+        // A drain lasts until `after_node`. Without that hook it is a check, whose answer gets stale.
+        let is_valid = |at| self.has_hook(Hook::AfterNode) || self.now.since(at) <= PREPARED_FOR;
+        if before.succeeded_at().is_some_and(is_valid) {
+            return None;
+        }
+        let gate = Some(GateName::BeforeNode);
+        if let Some((at, found)) = before.failure()
+            && (!self.is_parked(gate, HOOK_FAILED) || self.now.since(at) < backoff(Hook::BeforeNode, before.failures))
+        {
+            let remedy = format!(
+                "no node is down; fix the cause, and the update continues by itself; to select {node} without before_node: esdb-rollout retry {}",
+                self.observed.update
+            );
+            return Some(self.park(gate, HOOK_FAILED, found, remedy));
+        }
+        self.start_hook(Hook::BeforeNode, node, *number, before.started)
+    }
+
+    /// The hooks that an operator has overridden for the node that is being selected.
+    pub(super) fn skipped_hooks(&self) -> Vec<NewEntry> {
+        let Some(node) = self.selected_node() else { return Vec::new() };
+        let succeeded = self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some());
+        let failed = [(Hook::BeforeNode, GateName::BeforeNode), (Hook::WhileOut, GateName::WhileOut)];
+        let failed = failed.into_iter().filter(|(_, gate)| self.is_overridden(*gate));
+        let failed = failed.map(|(hook, _)| (hook, "it failed, and an operator continued with `retry`"));
+        let missing = self.missing_hooks().filter(|hook| *hook != Hook::AfterNode).map(|hook| (hook, NOT_CONFIGURED));
+        let skipped = failed.chain(missing).filter(|(hook, _)| !(*hook == Hook::BeforeNode && succeeded));
+        skipped.map(|(hook, reason)| HookSkipped { node: node.clone(), hook, reason: reason.into() }.into()).collect()
+    }
+
+    /// Whether the cycle is over: its node's turn has ended, or the node is not selected after all.
+    fn is_over(&self, cycle: &HookCycle, gates: &Gates<'_>) -> bool {
+        if self.ends_the_update() || cycle.after.started > 0 {
+            return true;
+        }
+        if cycle.selected {
+            return self.state.in_hand.is_none();
+        }
+        let is_stale = cycle.before.succeeded_at().is_some_and(|at| self.now.since(at) > PREPARED_FOR);
+        is_stale && !gates.are_open() || self.is_abandoned(&cycle.node, gates)
+    }
+
+    /// The cleanup that runs `after_node`. `None`: it is not due, or done.
+    pub(super) fn after_node(&self, gates: &Gates<'_>) -> Option<Decision> {
+        let HookCycle { node, number, after, .. } =
+            self.update.hooks.cycle.as_ref().filter(|c| self.is_over(c, gates))?;
+        if let Some(waits) = self.hook_is_running() {
+            return Some(waits);
+        }
+        if !self.has_hook(Hook::AfterNode) && after.started == 0 {
+            return None;
+        }
+        let skip =
+            |reason: String| Some(Decision::record(HookSkipped { node: node.clone(), hook: Hook::AfterNode, reason }));
+        // A cancelled or failed update ends without an operator. One that would complete does not.
+        let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
+        let gives_up = self.ends_the_update() && !completes;
+        let blocks = gates.node.is_some() || self.ends_the_update();
+        if !self.signals.setup.hooks.contains_key(&Hook::AfterNode) {
+            if self.is_overridden(GateName::HooksMissing) || gives_up && self.delayed_for(HOOKS_MISSING, PERSON_AFTER) {
+                return skip(NOT_CONFIGURED.into());
+            }
+            return blocks.then(|| self.hooks_are_missing(node, Hook::AfterNode.key()));
+        }
+        if let Some((at, found)) = after.failure() {
+            let is_exhausted = after.failures >= QUICK_ATTEMPTS;
+            // Without `before_node` there is nothing to undo.
+            if !self.has_hook(Hook::BeforeNode) || self.is_overridden(GateName::AfterNode) || gives_up && is_exhausted {
+                return skip(found);
+            }
+            let gate = Some(GateName::AfterNode);
+            // The lifecycle's own reason to park comes first.
+            let may_park = self.state.parked.is_none() || !matches!(self.proposal, Next::Wait(_));
+            if is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
+                let remedy = format!(
+                    "{node} may still be drained; fix the cause, and the update continues by itself; to continue without after_node: esdb-rollout retry {}",
+                    self.observed.update
+                );
+                return Some(self.park(gate, HOOK_FAILED, found, remedy));
+            }
+            if self.now.since(at) < backoff(Hook::AfterNode, after.failures) {
+                return Some(self.wait(Some(node), HOOK_FAILED, found));
+            }
+        }
+        if self.took_over_recently() {
+            return Some(self.wait(Some(node), HOOK_RUNS, format!("after_node is about to run for {node}")));
+        }
+        self.start_hook(Hook::AfterNode, node, *number, after.started)
+    }
+}

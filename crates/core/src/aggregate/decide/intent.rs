@@ -1,0 +1,123 @@
+//! The life of an intent: its effect is executed by the process that appended it, once, within seconds, after an audit; or never.
+
+use std::time::Duration;
+
+use super::Deciding;
+use crate::aggregate::fold::Announcement;
+use crate::aggregate::{Attempts, Decision, EffectReport, Execution, Inputs, SideEffect, Signals, Update};
+use crate::domain::ids::{NodeName, Revision};
+use crate::domain::time::Moment;
+use crate::update::audit::{Violation, audit, audit_capacity, audit_task};
+use crate::update::limits::ACT_WINDOW;
+
+/// A command that is killed at its time limit needs this long to exit.
+const KILLED_WITHIN: Duration = Duration::from_secs(20);
+
+/// What this process knows about the effect of an intent.
+#[derive(Clone, Copy)]
+pub(super) enum EffectStatus<'a> {
+    /// The store has not acknowledged the intent.
+    Unacknowledged,
+    /// It may be executed until this moment.
+    Due(Moment),
+    /// It was not executed, and never will be.
+    Expired,
+    Running,
+    Finished(Moment, &'a EffectReport),
+    /// Another process appended the intent, and may have executed it.
+    Foreign,
+}
+
+impl Attempts {
+    fn status(&self, intent: Revision, now: Moment) -> EffectStatus<'_> {
+        let Some(attempt) = self.0.get(&intent) else { return EffectStatus::Foreign };
+        let deadline = attempt.first_sent.after(ACT_WINDOW);
+        match &attempt.report {
+            Some((at, report)) => EffectStatus::Finished(*at, report),
+            None if attempt.executed => EffectStatus::Running,
+            None if now > deadline => EffectStatus::Expired,
+            None if attempt.acknowledged => EffectStatus::Due(deadline),
+            None => EffectStatus::Unacknowledged,
+        }
+    }
+}
+
+impl Update {
+    /// The intents whose effects may still matter.
+    pub(in crate::aggregate) fn open_intents(&self) -> impl Iterator<Item = Revision> {
+        let task = self.task.run.iter().flat_map(|run| [Some(run.announced), run.stop.map(|stop| stop.announced)]);
+        let hook = self.hooks.open_attempt().map(|(announced, _)| *announced);
+        let requests = self.capacity.requests.iter().filter(|r| r.result.is_none()).map(|r| r.announced);
+        let release = self.capacity.release.map(|(announced, _)| announced);
+        task.flatten().chain(hook).chain(requests).chain(release).map(|announced| announced.revision)
+    }
+
+    /// Whether this process has a hook whose outcome it has yet to record. A successor would have to wait for the hook's time limit.
+    pub fn awaits_own_hook(&self, signals: &Signals, now: Moment) -> bool {
+        let status = self.hooks.open_attempt().map(|(announced, _)| signals.attempts.status(announced.revision, now));
+        status.is_some_and(|status| !matches!(status, EffectStatus::Foreign))
+    }
+
+    /// The last check before a call or effect, with the latest observations. It shares no rule with `decide`.
+    ///
+    /// # Errors
+    /// Every rule that it would break.
+    pub fn audit(&self, decision: &Decision, inputs: &Inputs<'_>, now: Moment) -> Result<(), Vec<Violation>> {
+        let Inputs { observed, signals, .. } = inputs;
+        match decision {
+            Decision::Call(action) => {
+                audit(action, &self.state, observed, now)?;
+                let listed = signals.reservations.listed.as_ref().map(|(at, listed)| (*at, &**listed));
+                if self.spec.hold_capacity { audit_capacity(action, &self.state, listed, now) } else { Ok(()) }
+            }
+            Decision::Execute(execution) if execution.effect.starts_the_task() => {
+                audit_task(&execution.node, execution.intent, &self.state, observed, now)
+            }
+            Decision::Execute(execution) => {
+                let is_mine = self.state.holder.as_ref().is_some_and(|holder| holder.incarnation == observed.me);
+                let is_due = matches!(signals.attempts.status(execution.intent, now), EffectStatus::Due(_));
+                let found = "this worker does not hold the update, or the intent is not due".to_owned();
+                if is_mine && is_due { Ok(()) } else { Err(vec![Violation { rule: "S4", found }]) }
+            }
+            Decision::Record(_) | Decision::Observe(_) | Decision::Wait(_) | Decision::Done(_) => Ok(()),
+        }
+    }
+}
+
+impl Deciding<'_> {
+    pub(super) fn status(&self, intent: Announcement) -> EffectStatus<'_> {
+        self.signals.attempts.status(intent.revision, self.now)
+    }
+
+    /// The effect that was announced just now.
+    pub(super) fn due_effect(&self) -> Option<Execution> {
+        let task = self.due_task().or_else(|| self.due_scavenge_stop());
+        task.or_else(|| self.due_hook()).or_else(|| self.due_reservation()).or_else(|| self.due_release())
+    }
+
+    /// The execution of an intent's effect, if that is due.
+    pub(super) fn if_due(
+        &self,
+        intent: Announcement,
+        node: &NodeName,
+        effect: impl FnOnce() -> Option<SideEffect>,
+    ) -> Option<Execution> {
+        let EffectStatus::Due(deadline) = self.status(intent) else { return None };
+        Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect: effect()? })
+    }
+
+    /// When the command of another process's intent has certainly exited. `Err`: it may run until this time.
+    pub(super) fn foreign_command_exited(
+        &self,
+        intent: Announcement,
+        limit: Duration,
+    ) -> Result<Moment, jiff::Timestamp> {
+        let lifetime = ACT_WINDOW + limit + KILLED_WITHIN;
+        let until = intent.at.checked_add(lifetime).unwrap_or(jiff::Timestamp::MAX);
+        // A wall clock may be set back by hours, so this process's own clock ends the wait as well.
+        let by_own_clock = Some(intent.seen.after(lifetime)).filter(|at| *at <= self.now);
+        let overdue = Duration::try_from(self.observed.wall.duration_since(until)).ok();
+        let by_wall_clock = overdue.map(|overdue| Moment(self.now.0.saturating_sub(overdue)));
+        by_own_clock.into_iter().chain(by_wall_clock).min().ok_or(until)
+    }
+}

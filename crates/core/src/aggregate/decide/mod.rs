@@ -1,0 +1,195 @@
+//! The one decision function of an update.
+//!
+//! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] is the order of precedence between that proposal, announced effects, their
+//! outcomes, the cleanups, and the gates before a node.
+
+mod capacity;
+mod command;
+mod gates;
+mod health;
+mod hooks;
+mod intent;
+mod operation;
+mod probe;
+mod reboot;
+mod restart;
+mod scavenge;
+mod task;
+
+use std::time::Duration;
+
+use super::fold::ends_a_turn;
+use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
+use crate::domain::cluster::MemberEntry;
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::event::{Event, UpdateParked};
+use crate::update::limits::TAKE_OVER_QUIET;
+use crate::update::observed::Observed;
+use crate::update::react::{Next, Waiting, react_for, waiting};
+use crate::update::state::State;
+
+impl Update {
+    /// Decides the next step. It depends only on the stream and on `inputs`, so a crash needs no code of its own.
+    pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
+        let proposal = react_for(&self.state, &self.spec, &inputs.observed, now);
+        let Inputs { observed, signals, .. } = inputs;
+        let deciding =
+            Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
+        if self.state.plan.is_none() || self.state.end.is_some() || matches!(proposal, Next::Done(_)) {
+            return Directive { decision: deciding.accept(), polls: Polls::default() };
+        }
+        let gates = deciding.gates();
+        let polls = Polls {
+            survey_older_than: deciding.survey_poll(&gates),
+            health: deciding.health_poll(&gates),
+            probe: deciding.probe_rate(&gates),
+            next_node_is_ready: gates.reached(GateName::Capacity),
+        };
+        Directive { decision: deciding.decide(gates), polls }
+    }
+}
+
+/// Everything that one decision reads.
+struct Deciding<'a> {
+    update: &'a Update,
+    state: &'a State,
+    inputs: &'a Inputs<'a>,
+    observed: &'a Observed<'a>,
+    signals: &'a Signals,
+    /// What the node lifecycle would do next.
+    proposal: &'a Next,
+    now: Moment,
+}
+
+impl Deciding<'_> {
+    fn decide(&self, gates: gates::Gates<'_>) -> Decision {
+        if let Next::Act(action) = self.proposal {
+            return Decision::Call(action.clone());
+        }
+        if let Some(execution) = self.due_effect() {
+            return Decision::Execute(execution);
+        }
+        // Bringing a node back waits for nothing else.
+        let is_out = self.state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
+        let records = matches!(self.proposal, Next::Record(_));
+        let restart = self.outstanding_restart();
+        if is_out && records && restart.is_none() && !self.ends_the_update() {
+            return self.lifecycle_step();
+        }
+        if let Some(outcome) = self.unrecorded_outcome() {
+            return Decision::record(outcome);
+        }
+        if let Some(decision) = restart {
+            return decision;
+        }
+        let needs_cleanups = self.selected_node().is_some() || self.ends_the_update();
+        if records && !needs_cleanups {
+            return self.lifecycle_step();
+        }
+        if let Some(query) = gates.query() {
+            return Decision::Observe(query);
+        }
+        // A cleanup advances while the lifecycle waits, and blocks only the next node and the end.
+        let mut blocker = None;
+        for cleanup in [Self::release_capacity, Self::after_node] {
+            match cleanup(self, &gates) {
+                Some(wait @ Decision::Wait(_)) => blocker = blocker.or(Some(wait)),
+                Some(step) => return step,
+                None => {}
+            }
+        }
+        let blocker = blocker.filter(|_| needs_cleanups).or(gates.into_blocker());
+        blocker.or_else(|| self.task_step()).unwrap_or_else(|| self.lifecycle_step())
+    }
+
+    /// An outcome or observation that belongs in the stream. An append to an unavailable store takes seconds, which a stopped node may need.
+    fn unrecorded_outcome(&self) -> Option<NewEntry> {
+        if self.observed.store.away_since.is_some() {
+            return None;
+        }
+        let outcome = self.hook_outcome().or_else(|| self.reservation_outcome());
+        outcome.or_else(|| self.write_gap_violation()).or_else(|| self.health_change())
+    }
+
+    /// The events that the lifecycle proposes.
+    fn proposed(&self) -> &[Event] {
+        if let Next::Record(events) = self.proposal { events } else { &[] }
+    }
+
+    /// The node that the lifecycle proposes to select.
+    fn selected_node(&self) -> Option<&NodeName> {
+        self.proposed().iter().find_map(|event| if let Event::NodeSelected(e) = event { Some(&e.node) } else { None })
+    }
+
+    fn ends_the_turn(&self) -> bool {
+        self.proposed().iter().any(ends_a_turn)
+    }
+
+    fn ends_the_update(&self) -> bool {
+        self.proposed().iter().any(Event::ends_the_update) || self.ends_without_the_task()
+    }
+
+    /// Whether the update is not to change any further node.
+    fn is_unwanted(&self) -> bool {
+        self.state.cancelled.is_some() || self.state.rollback.is_some()
+    }
+
+    /// What a node says of itself now.
+    fn own_entry(&self, node: &NodeName) -> Option<&MemberEntry> {
+        self.observed.watch.node(node)?.own(self.now)
+    }
+
+    /// The same, if it has said so after that moment.
+    fn own_entry_since(&self, node: &NodeName, moment: Moment) -> Option<&MemberEntry> {
+        let answered = self.observed.watch.node(node)?.last_view.as_ref()?.0;
+        self.own_entry(node).filter(|_| answered > moment)
+    }
+
+    /// Whether a call of the previous holder may still be on its way.
+    fn took_over_recently(&self) -> bool {
+        self.observed.took_over_at.is_some_and(|at| self.now.since(at) < TAKE_OVER_QUIET)
+    }
+
+    fn waiting(&self, node: Option<&NodeName>, code: &'static str, detail: String, delay: bool) -> Waiting {
+        let waiting = waiting(self.state, code, detail, vec![], delay);
+        Waiting { node: node.cloned().or(waiting.node), ..waiting }
+    }
+
+    /// An ordinary wait.
+    fn wait(&self, node: Option<&NodeName>, code: &'static str, detail: String) -> Decision {
+        Decision::Wait(self.waiting(node, code, detail, false))
+    }
+
+    /// A wait that is recorded as `StepDelayed`.
+    fn delay(&self, node: Option<&NodeName>, code: &'static str, detail: String) -> Decision {
+        Decision::Wait(self.waiting(node, code, detail, true))
+    }
+
+    /// A wait for what this worker's configuration lacks. The update is offered to other workers.
+    fn offer(&self, node: &NodeName, code: &'static str, detail: String) -> Decision {
+        Decision::Wait(Waiting { for_another: true, ..self.waiting(Some(node), code, detail, true) })
+    }
+
+    /// Whether the recorded delay has this code, and has lasted for that long.
+    fn delayed_for(&self, code: &str, duration: Duration) -> bool {
+        let is_recorded = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
+        is_recorded && self.state.delayed_seen.is_some_and(|at| self.now.since(at) > duration)
+    }
+
+    fn is_parked(&self, gate: Option<GateName>, code: &str) -> bool {
+        self.state.parked.as_ref().is_some_and(|parked| parked.code == code) && self.update.parked_gate() == gate
+    }
+
+    /// Parks the update, which sends an alert, unless it is parked for this already.
+    fn park(&self, gate: Option<GateName>, code: &'static str, found: String, remedy: String) -> Decision {
+        if self.is_parked(gate, code) {
+            return self.wait(None, code, found);
+        }
+        Decision::record(parked_at(gate, UpdateParked { code: code.into(), found, remedy }))
+    }
+}
+
+fn parked_at(gate: Option<GateName>, parked: UpdateParked) -> NewEntry {
+    NewEntry::Released(Box::new(parked.into()), gate.map(|gate| Extension::Parked(ParkedFields { gate })))
+}

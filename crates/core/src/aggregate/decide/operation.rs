@@ -1,0 +1,175 @@
+//! The adapter between an operation and the node lifecycle.
+//!
+//! The lifecycle knows that a node is taken out of service and comes back. Here its stop becomes the operation's task, and the end of its turn takes the
+//! task's outcome into account.
+
+use super::Deciding;
+use crate::aggregate::codes::TASK_FAILED;
+use crate::aggregate::signals::with_last_line;
+use crate::aggregate::{AcceptedFields, Decision, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields};
+use crate::update::event::{
+    Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
+    UpdateRejected, UpdateSuperseded,
+};
+use crate::update::react::{Next, unwanted_end};
+use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
+use crate::update::task::run_id;
+
+impl Deciding<'_> {
+    /// The proposal before there is a plan. The acceptance records the spec, and the plan the hooks.
+    pub(super) fn accept(&self) -> Decision {
+        if !self.proposed().iter().any(|event| matches!(event, Event::UpdateAccepted(_))) {
+            return self.proposal.clone().into();
+        }
+        if let Some(Err(reason)) = &self.signals.setup.command {
+            return Decision::record_event(UpdateRejected { reasons: vec![reason.clone()] });
+        }
+        let hooks = self.configured_hooks();
+        let extension = |event: &Event| match event {
+            Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
+            Event::UpdatePlanned(_) if hooks != Default::default() => {
+                Some(Extension::Planned(PlannedFields { hooks: hooks.clone() }))
+            }
+            _ => None,
+        };
+        Decision::Record(
+            self.proposed().iter().map(|e| NewEntry::Released(Box::new(e.clone()), extension(e))).collect(),
+        )
+    }
+
+    /// The lifecycle's proposal, as this operation and its options carry it out.
+    pub(super) fn lifecycle_step(&self) -> Decision {
+        let Next::Record(events) = self.proposal else { return self.proposal.clone().into() };
+        // The gates have made the checks for a selection.
+        if let Some(blocked) = self.selected_node().is_none().then(|| self.checks()).flatten() {
+            return blocked;
+        }
+        let mut entries: Vec<NewEntry> = self.probe_measurement().into_iter().chain(self.skipped_hooks()).collect();
+        for event in events {
+            let entry = match self.adapt(event) {
+                Ok(entry) => entry,
+                Err(blocked) => return *blocked,
+            };
+            let is_end = entry.event().is_some_and(Event::ends_the_update);
+            entries.push(entry);
+            if is_end {
+                break;
+            }
+        }
+        Decision::Record(entries)
+    }
+
+    /// `Err`: what happens instead.
+    fn adapt(&self, event: &Event) -> Result<NewEntry, Box<Decision>> {
+        let Some(hand) = &self.state.in_hand else { return Ok(event.clone().into()) };
+        let task = self.update.spec.operation.task_name();
+        let end = || self.is_turn_without_result(event).then(|| unwanted_end(self.state, self.observed, self.now))?;
+        Ok(match (end().unwrap_or_else(|| event.clone()), task) {
+            // A second stop only brings the node back.
+            (Event::InstanceStopRequested(stop), Some(task)) if hand.started_type.is_none() => {
+                if let Some(blocked) = self.command_is_configured(&hand.node) {
+                    return Err(Box::new(blocked));
+                }
+                self.task_started(task, hand, stop)
+            }
+            (Event::InstanceStopRequested(stop), None) if hand.started_type.is_none() => {
+                Event::from(self.with_capacity(stop)?).into()
+            }
+            (Event::NodeUpdated(updated), Some(task)) => self.turn_result(task, hand, updated).into(),
+            (event, Some(task)) => self.noting_unfinished_task(task, hand, event).into(),
+            (event, None) => event.into(),
+        })
+    }
+
+    fn task_started(&self, task: &str, hand: &InHand, stop: InstanceStopRequested) -> NewEntry {
+        let InstanceStopRequested { node, instance, baseline, process, observed, .. } = stop;
+        let (attempt, run) = (hand.next_attempt(Step::Rebooting), run_id(self.observed.update, hand));
+        let started = TaskStarted { node, attempt, instance, task: task.to_owned(), run, baseline, process, observed };
+        NewEntry::Released(Box::new(started.into()), self.configured_terms().map(Extension::TaskStarted))
+    }
+
+    /// The last run of the current turn that may have started.
+    fn last_run(&self) -> Option<&LastRun> {
+        let hand = self.state.in_hand.as_ref().filter(|_| self.update.task.may_have_run)?;
+        self.update.last_run(&hand.node)
+    }
+
+    /// Whether this event would call a node updated or unchanged, although its task may have run in part.
+    fn is_turn_without_result(&self, event: &Event) -> bool {
+        let claims = matches!(event, Event::NodeUpdated(_))
+            || matches!(event, Event::NodeRolledBack(rolled_back) if rolled_back.code == ROLLED_BACK);
+        claims && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
+    }
+
+    /// Whether a cancelled update ends in place of such an event.
+    pub(super) fn ends_without_the_task(&self) -> bool {
+        self.is_unwanted() && self.proposed().iter().any(|event| self.is_turn_without_result(event))
+    }
+
+    /// An end says of the current node that its task may have run.
+    fn noting_unfinished_task(&self, task: &str, hand: &InHand, mut event: Event) -> Event {
+        if let Event::UpdateCancelled(UpdateCancelled { nodes, .. })
+        | Event::UpdateSuperseded(UpdateSuperseded { nodes, .. }) = &mut event
+            && let Some(run) = self.last_run()
+            && let Some(outcome) = nodes.iter_mut().find(|outcome| outcome.node == hand.node)
+        {
+            match run.outcome {
+                Outcome::Suspended => outcome.left_in = Some(format!("{task} stopped before its end")),
+                Outcome::Unknown => outcome.left_in = Some(format!("outcome of {task} unknown")),
+                Outcome::Succeeded | Outcome::Failed | Outcome::NotStarted => {}
+            }
+        }
+        event
+    }
+
+    /// The node has caught up. It is updated only if its task is known to have succeeded.
+    fn turn_result(&self, task: &str, hand: &InHand, updated: NodeUpdated) -> Event {
+        let (node, id) = (&hand.node, self.observed.update);
+        let failed = |found: String, left_in: String| {
+            let remedy = format!("{found}, and the node serves; fix the cause, then retry: esdb-rollout retry {id}");
+            let (node, observed) = (node.clone(), updated.observed.clone());
+            Event::from(NodeFailed { node, attempt: 1, code: TASK_FAILED.into(), remedy, left_in, observed })
+        };
+        let failure = match self.last_run() {
+            Some(LastRun { outcome: Outcome::Succeeded, .. }) => self.missed_effect(hand),
+            Some(LastRun { outcome: Outcome::Failed, reason, output }) => {
+                Some(with_last_line(reason.as_deref().unwrap_or("no reason recorded"), output))
+            }
+            // The update pauses, and `resume` selects the node again.
+            _ if hand.marks.contains_key(&Step::Stopped) => {
+                let NodeUpdated { node, attempt, instance_type, seconds, observed } = updated;
+                let remedy = format!(
+                    "the instance was stopped during {task}, whose outcome is unknown; to run it again: esdb-rollout resume {id}; to end the \
+                     update: esdb-rollout cancel {id}"
+                );
+                let code = FOREIGN_CHANGE.into();
+                return NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into();
+            }
+            unknown => {
+                let why = unknown.and_then(|run| run.output.last()).map(|why| format!(" ({why})")).unwrap_or_default();
+                let found = format!("the outcome of {task} on {node} is unknown{why}");
+                return failed(found, format!("running, outcome of {task} unknown"));
+            }
+        };
+        match failure {
+            Some(why) => failed(format!("{task} failed on {node} ({why})"), format!("running, {task} failed")),
+            None => updated.into(),
+        }
+    }
+
+    /// What the node contradicts of a task that has reported success.
+    fn missed_effect(&self, hand: &InHand) -> Option<String> {
+        match &self.update.spec.operation {
+            Operation::Reboot => hand.ran_on().then(|| super::reboot::not_restarted(&hand.node)),
+            Operation::Run(run) => {
+                let expected = run.expect_version.as_ref()?;
+                let own = self.observed.watch.node(&hand.node).and_then(|track| track.last_own());
+                let found = own.and_then(|own| own.version.as_deref()).unwrap_or("a version that it does not tell");
+                let mut parts = found.split(['.', '-']);
+                let is_expected = expected.split('.').all(|part| parts.next() == Some(part));
+                (!is_expected).then(|| format!("it runs {found}, and {expected} was expected"))
+            }
+            Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
+        }
+    }
+}

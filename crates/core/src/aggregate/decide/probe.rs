@@ -1,0 +1,89 @@
+//! The write probe: when it runs, when its measurements are recorded, and the gate that a write gap closes.
+
+use std::time::Duration;
+
+use super::Deciding;
+use super::gates::Gates;
+use crate::aggregate::fold::duration;
+use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
+use crate::domain::time::lasting;
+use crate::update::event::WritesProbed;
+use crate::update::state::WRITE_GAP;
+
+/// A probe has its first write acknowledged within this, or something is wrong.
+const FIRST_WRITE_WITHIN: Duration = Duration::from_secs(30);
+
+/// The probe stops when no node is selected for this long: a pause may last for days.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
+
+/// A violation that grows is recorded again after this, or after a quarter of its length.
+const RECORD_EVERY: Duration = Duration::from_secs(1);
+
+impl Deciding<'_> {
+    pub(super) fn probe_rate(&self, gates: &Gates<'_>) -> Option<ProbeRate> {
+        self.update.spec.probe?;
+        let is_recent = self.state.turn_ended.is_some_and(|at| self.now.since(at) < IDLE_AFTER);
+        let is_active = self.state.in_hand.is_some() || is_recent || gates.node.is_some() && !gates.is_frozen();
+        let is_parked = self.state.in_hand.is_none() && self.state.parked.is_some();
+        is_active.then_some(if is_parked { ProbeRate::Reduced } else { ProbeRate::Normal })
+    }
+
+    fn unrecorded_writes(&self) -> Option<NewEntry> {
+        let probe = &self.signals.probe;
+        Some(NewEntry::Released(Box::new(probe.unrecorded.clone()?.into()), probe.interval.map(Extension::Probed)))
+    }
+
+    /// Whether the unrecorded measurement is worse than all recorded ones.
+    fn is_worse(&self, probed: &WritesProbed) -> bool {
+        let longest = self.update.probe.result.writes.longest_gap_seconds;
+        probed.writes.longest_gap_seconds > longest || probed.writes.harm().is_some()
+    }
+
+    /// A violation is recorded as soon as the store accepts it, so that a crash cannot lose it.
+    pub(super) fn write_gap_violation(&self) -> Option<NewEntry> {
+        let probed = self.signals.probe.unrecorded.as_ref().filter(|probed| probed.too_much().is_some())?;
+        let recorded = &self.update.probe;
+        let interval = RECORD_EVERY.max(duration(recorded.result.writes.longest_gap_seconds / 4.0));
+        let is_due = recorded.recorded_at.is_none_or(|at| self.now.since(at) >= interval);
+        (recorded.violation.is_none() || is_due && self.is_worse(probed)).then(|| self.unrecorded_writes())?
+    }
+
+    /// The measurement that is recorded together with the proposal: at the end of each turn, and of the update.
+    pub(super) fn probe_measurement(&self) -> Option<NewEntry> {
+        let probed = self.signals.probe.unrecorded.as_ref()?;
+        let ends = self.ends_the_update() && (self.state.in_hand.is_some() || self.is_worse(probed));
+        // What an operator has overridden is recorded before the selection, so that it does not block the node after it.
+        let is_overridden = self.selected_node().is_some() && self.is_overridden(GateName::WriteGap);
+        (ends || self.ends_the_turn() || is_overridden).then(|| self.unrecorded_writes())?
+    }
+
+    /// The gate. It does not block a rollback.
+    pub(super) fn write_gap(&self) -> Option<Decision> {
+        self.update.spec.probe?.max_write_gap_seconds?;
+        if self.state.goes_back() || self.is_overridden(GateName::WriteGap) {
+            return None;
+        }
+        let unrecorded = self.signals.probe.unrecorded.as_ref().and_then(WritesProbed::too_much);
+        let found = match (self.update.probe.violation.clone().or(unrecorded), &self.signals.probe.status) {
+            (Some(violation), _) => violation,
+            (None, ProbeStatus::Writing) => return None,
+            (None, ProbeStatus::Off) => return Some(self.wait(None, WRITE_GAP, "the probe is starting".into())),
+            (None, ProbeStatus::Starting { name, since, error }) => {
+                let error = error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+                let found = format!("no write of probe {name} was acknowledged yet{error}");
+                if self.now.since(*since) < FIRST_WRITE_WITHIN {
+                    return Some(self.wait(None, WRITE_GAP, found));
+                }
+                found
+            }
+            (None, ProbeStatus::Unresponsive { name, duration }) => {
+                format!("probe {name} has reported nothing for {}", lasting(*duration))
+            }
+        };
+        let id = self.observed.update;
+        let remedy = format!(
+            "no node is down; find out why, then take the next node: esdb-rollout retry {id}; or end the update: esdb-rollout cancel {id}"
+        );
+        Some(self.park(Some(GateName::WriteGap), WRITE_GAP, found, remedy))
+    }
+}

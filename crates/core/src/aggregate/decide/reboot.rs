@@ -1,0 +1,48 @@
+//! A reboot as the task of a node. As with every call to EC2, its effect is judged by what is observed: a new process.
+
+use std::time::Duration;
+
+use super::Deciding;
+use super::intent::EffectStatus;
+use super::task::{OpenTask, RunEnd};
+use crate::aggregate::{Decision, EffectReport};
+use crate::domain::ids::NodeName;
+use crate::update::action::{Again, CallOutcome};
+
+/// EC2 forces a reboot where the system has not shut down after four minutes. Until then a second call could reboot the node after its turn.
+const REBOOTS_WITHIN: Duration = Duration::from_secs(600);
+
+pub(super) fn not_restarted(node: &NodeName) -> String {
+    format!("EC2 took the call, and {node} did not restart")
+}
+
+impl Deciding<'_> {
+    pub(super) fn reboot_step(&self, task: OpenTask<'_>) -> Decision {
+        let (called, accepted) = match self.status(task.run.announced) {
+            EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Refused { code, message, again })) => {
+                return match again {
+                    Again::Never => self.end_task(task, RunEnd::failed(code).with_output(vec![message.clone()])),
+                    Again::Soon | Again::WithCapacity | Again::AfterMending => self.retry_later(task, at, code),
+                };
+            }
+            EffectStatus::Finished(at, report) => {
+                (at, matches!(report, EffectReport::Call(CallOutcome::Accepted { .. })))
+            }
+            _ => (task.run.announced.seen, false),
+        };
+        let node = &task.hand.node;
+        let end = if self.has_restarted(task.hand) {
+            RunEnd::succeeded()
+        } else if self.now.since(called) < REBOOTS_WITHIN {
+            return self.task_waits(task, if accepted { "is under way" } else { "may be under way" });
+        } else if !accepted {
+            self.interrupted("it is unknown whether EC2 received the call, and no new process has answered")
+        } else if self.own_entry(node).is_some() {
+            RunEnd::failed(not_restarted(node))
+        } else {
+            // A large database starts more slowly. If the old process answers again, the node fails then.
+            RunEnd::succeeded()
+        };
+        self.end_task(task, end)
+    }
+}

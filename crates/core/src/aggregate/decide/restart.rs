@@ -1,0 +1,82 @@
+//! After a command that declares a restart, the node is out of service until that restart is seen, whatever the command's outcome.
+//!
+//! The node may serve meanwhile: `shutdown -r +1` returns at once. If its turn ended then, the next voter could be down at the same time.
+
+use super::Deciding;
+use crate::aggregate::codes::{RESTART_AWAITED, RESTART_NOT_SEEN};
+use crate::aggregate::fold::{PendingRestart, duration, ends_a_turn};
+use crate::aggregate::{
+    Decision, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind, RestartNotSeen, RestartSeen,
+};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::NodeName;
+use crate::domain::time::{Moment, lasting};
+use crate::update::event::{Event, TagRequested};
+use crate::update::state::{INSTANCE_TERMINATED, InHand, round_ms};
+
+/// Whether the event says that the node is back, or lets it go.
+fn releases_the_node(event: &Event) -> bool {
+    match event {
+        Event::NodeFailed(failed) => failed.code != INSTANCE_TERMINATED,
+        Event::NodeRejoined(_) | Event::CaughtUp(_) | Event::TagRequested(TagRequested { remove: true, .. }) => true,
+        _ => ends_a_turn(event) || event.ends_the_update(),
+    }
+}
+
+impl Deciding<'_> {
+    /// What happens instead of a proposal that releases the node, while its command may still be running or may still restart it.
+    pub(super) fn outstanding_restart(&self) -> Option<Decision> {
+        let Operation::Run(command) = &self.update.spec.operation else { return None };
+        let hand = self.state.in_hand.as_ref().filter(|_| self.proposed().iter().any(releases_the_node))?;
+        let mut exited = Moment::default();
+        if let Some(run) = self.update.task.run.as_ref().filter(|run| run.ended == Some(Outcome::Unknown)) {
+            match self.command_exited(&command.command, &hand.node, run) {
+                Ok(at) => exited = at,
+                Err(waits) => return Some(*waits),
+            }
+        }
+        let pending = self.update.task.restart.as_ref()?;
+        Some(self.await_restart(&command.command, hand, pending, exited.max(pending.since)))
+    }
+
+    /// The process that serves after that moment. One that is still starting may exit by itself to truncate its log, which is not the restart.
+    pub(super) fn serving_since(&self, node: &NodeName, moment: Moment) -> Option<RestartAwaited> {
+        let own = self.own_entry_since(node, moment)?;
+        let serves = matches!(own.state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
+        serves.then(|| RestartAwaited { node: node.clone(), process: own.process })
+    }
+
+    fn await_restart(&self, task: &str, hand: &InHand, pending: &PendingRestart, since: Moment) -> Decision {
+        let (node, own) = (&hand.node, self.own_entry(&hand.node));
+        let restarted = match (pending.declared.kind, pending.serving) {
+            (RestartKind::Process, _) => own.filter(|_| self.has_restarted(hand)),
+            (RestartKind::Machine, Some(before)) => own.filter(|own| own.process != before),
+            (RestartKind::Machine, None) => match self.serving_since(node, since) {
+                Some(serving) => return Decision::record(serving),
+                None => None,
+            },
+        };
+        if let Some(own) = restarted {
+            return Decision::record(RestartSeen { node: node.clone(), process: own.process });
+        }
+        let (waited, limit) = (self.now.since(since), duration(pending.declared.wait_seconds));
+        let what = if pending.declared.kind == RestartKind::Machine { "machine" } else { "process" };
+        if waited < limit {
+            let detail =
+                format!("{task} has ended; waiting up to {} for the {what} of {node} to restart", lasting(limit));
+            return self.delay(None, RESTART_AWAITED, detail);
+        }
+        // A cancelled update refuses `retry`, and touches no further node.
+        let is_overridden = self.is_overridden(GateName::Restart) || self.state.cancelled.is_some();
+        if pending.declared.on_timeout == OnRestartTimeout::Continue || is_overridden {
+            let waited_seconds = round_ms(waited.as_secs_f64());
+            return Decision::record(RestartNotSeen { node: node.clone(), task: task.to_owned(), waited_seconds });
+        }
+        let found = format!("the {what} of {node} has not restarted within {} after {task}", lasting(limit));
+        let remedy = format!(
+            "the update continues by itself once it restarts; if no restart is scheduled on it, continue without one: esdb-rollout retry {}",
+            self.observed.update
+        );
+        self.park(Some(GateName::Restart), RESTART_NOT_SEEN, found, remedy)
+    }
+}

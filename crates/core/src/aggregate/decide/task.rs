@@ -1,0 +1,170 @@
+//! What every task has in common, from `TaskStarted` to `TaskEnded`. `command.rs`, `reboot.rs` and `scavenge.rs` have the rest.
+
+use std::time::Duration;
+
+use super::Deciding;
+use super::intent::EffectStatus;
+use crate::aggregate::codes::INTERRUPTED;
+use crate::aggregate::fold::TaskRun;
+use crate::aggregate::{
+    CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
+};
+use crate::domain::instance::InstanceState;
+use crate::domain::time::Moment;
+use crate::update::event::{Evidence, NodeResult, TaskEnded};
+use crate::update::observed::InstanceSeen;
+use crate::update::react::{Next, is_put_off};
+use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
+
+/// Backoff before a task that was refused for now is announced again.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
+
+/// The current node's task, while it has not ended.
+#[derive(Clone, Copy)]
+pub(super) struct OpenTask<'a> {
+    pub name: &'a str,
+    pub hand: &'a InHand,
+    pub run: &'a TaskRun,
+}
+
+/// How a run ends: the fields of its `TaskEnded`.
+pub(super) struct RunEnd {
+    pub result: TaskResult,
+    code: Option<String>,
+    output: Vec<String>,
+}
+
+impl RunEnd {
+    fn new(outcome: Outcome, code: Option<String>) -> Self {
+        let result =
+            TaskResult { outcome, exit_code: None, scavenge_id: None, bytes_freed: None, restart_pending: None };
+        Self { result, code, output: Vec::new() }
+    }
+
+    pub fn succeeded() -> Self {
+        Self::new(Outcome::Succeeded, None)
+    }
+
+    pub fn failed(reason: impl Into<String>) -> Self {
+        Self::new(Outcome::Failed, Some(reason.into()))
+    }
+
+    /// It continues when the update does.
+    pub fn suspended() -> Self {
+        Self::new(Outcome::Suspended, Some(PUT_OFF.into()))
+    }
+
+    pub fn not_started() -> Self {
+        Self::new(Outcome::NotStarted, Some(NOT_BEGUN.into()))
+    }
+
+    /// It is not run again in this turn.
+    pub fn unknown(why: impl Into<String>) -> Self {
+        Self::new(Outcome::Unknown, Some(OUTCOME_UNKNOWN.into())).with_output(vec![why.into()])
+    }
+
+    pub fn with_output(self, output: Vec<String>) -> Self {
+        Self { output, ..self }
+    }
+}
+
+impl Deciding<'_> {
+    pub(super) fn open_task(&self) -> Option<OpenTask<'_>> {
+        let hand = self.state.in_hand.as_ref().filter(|hand| hand.has_a_task())?;
+        let run = self.update.task.run.as_ref().filter(|run| run.ended.is_none())?;
+        Some(OpenTask { name: self.update.spec.operation.task_name()?, hand, run })
+    }
+
+    /// The start of the task, unless the update has been paused or cancelled since it was announced.
+    pub(super) fn due_task(&self) -> Option<Execution> {
+        let OpenTask { hand, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
+        let node = &hand.node;
+        self.if_due(run.announced, node, || match &self.update.spec.operation {
+            Operation::Resize | Operation::Restart => None,
+            Operation::Reboot => Some(SideEffect::Reboot(hand.instance.clone())),
+            Operation::Run(command) => {
+                Some(SideEffect::RunTask(CommandJob { id: run.id, run: command.clone(), node: node.clone() }))
+            }
+            Operation::Scavenge(options) => Some(SideEffect::StartScavenge {
+                node: self.state.member(node)?.address.clone(),
+                options: *options,
+                sync_only: self.state.results.values().any(|done| done.result == NodeResult::Updated),
+            }),
+        })
+    }
+
+    /// The next step of the task, while the lifecycle waits for it.
+    pub(super) fn task_step(&self) -> Option<Decision> {
+        let task = self.open_task().filter(|_| matches!(self.proposal, Next::Wait(w) if w.code == TASK_RUNS))?;
+        match self.status(task.run.announced) {
+            EffectStatus::Unacknowledged | EffectStatus::Due(_) => {
+                return Some(self.task_waits(task, "has not started"));
+            }
+            // The audit objected, the update was paused, or the store was too slow.
+            EffectStatus::Expired => return Some(self.end_task(task, RunEnd::not_started())),
+            EffectStatus::Running | EffectStatus::Finished(..) | EffectStatus::Foreign => {}
+        }
+        Some(match (&self.update.spec.operation, self.stopped_instance(task.hand)) {
+            (Operation::Run(_), stopped) => self.command_step(task, stopped),
+            (_, Some(_)) => self.end_task(task, instance_was_stopped()),
+            (Operation::Reboot, None) => self.reboot_step(task),
+            (Operation::Scavenge(_), None) => self.scavenge_step(task),
+            (Operation::Resize | Operation::Restart, None) => return None,
+        })
+    }
+
+    /// The node's instance, if EC2 has said twice that it is stopping or stopped. Once the task has ended, the lifecycle starts it.
+    fn stopped_instance(&self, hand: &InHand) -> Option<&InstanceSeen> {
+        let seen = self.observed.instances.get(&hand.instance).filter(|seen| seen.times >= 2)?;
+        matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped).then_some(seen)
+    }
+
+    /// An ordinary wait for the task. It is recorded only to replace a delay that is over.
+    pub(super) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
+        let detail = format!("{} {how} on {}", task.name, task.hand.node);
+        let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != "storeAway");
+        Decision::Wait(self.waiting(None, TASK_RUNS, detail, replaces))
+    }
+
+    /// The call was refused for now: after a backoff the task is announced again, with every check.
+    pub(super) fn retry_later(&self, task: OpenTask<'_>, refused_at: Moment, why: &str) -> Decision {
+        if self.now.since(refused_at) < REFUSAL_BACKOFF {
+            return self.task_waits(task, &format!("was refused for now ({why}), and is retried"));
+        }
+        self.end_task(task, RunEnd::not_started().with_output(vec![why.to_owned()]))
+    }
+
+    /// The outcome is unknown. The task is run again with the same id, unless the update is cancelled.
+    pub(super) fn interrupted(&self, why: &str) -> RunEnd {
+        let code = if self.is_unwanted() { OUTCOME_UNKNOWN } else { INTERRUPTED };
+        RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
+    }
+
+    /// Whether another process answers than before the task. Silence is no restart.
+    pub(super) fn has_restarted(&self, hand: &InHand) -> bool {
+        self.own_entry(&hand.node).is_some_and(|own| Some(own.process) != hand.process_before)
+    }
+
+    pub(super) fn end_task(&self, task: OpenTask<'_>, end: RunEnd) -> Decision {
+        Decision::record(self.task_ended(task, end))
+    }
+
+    pub(super) fn task_ended(&self, task: OpenTask<'_>, end: RunEnd) -> NewEntry {
+        let line = |what| Evidence { what, by: task.name.to_owned(), age_seconds: 0.0 };
+        let ended = TaskEnded {
+            node: task.hand.node.clone(),
+            attempt: task.hand.attempt,
+            task: task.name.to_owned(),
+            run: task.run.id,
+            restarted: self.has_restarted(task.hand),
+            code: end.code,
+            observed: end.output.into_iter().map(line).collect(),
+        };
+        let result = TaskResult { scavenge_id: task.run.scavenge_id.clone(), ..end.result };
+        NewEntry::extended(ended, Extension::TaskEnded(result))
+    }
+}
+
+pub(super) fn instance_was_stopped() -> RunEnd {
+    RunEnd::unknown("the instance was stopped meanwhile")
+}

@@ -1,0 +1,160 @@
+//! What [`Update::decide`](super::Update::decide) tells the driver: one step, and what to keep observing.
+
+use std::fmt;
+
+use uuid::Uuid;
+
+use super::NewEntry;
+use crate::domain::capacity::{Reservation, WantedPlace};
+use crate::domain::ids::{Address, InstanceId, NodeName, Revision};
+use crate::domain::scavenge::Scavenge;
+use crate::domain::time::Moment;
+use crate::update::action::Action;
+use crate::update::event::Event;
+use crate::update::react::{Next, Verdict, Waiting};
+use crate::update::task::Run;
+
+/// The next step, and the background polls that are needed meanwhile.
+#[derive(Clone, Debug)]
+#[must_use = "a decision that is not carried out is lost"]
+#[non_exhaustive]
+pub struct Directive {
+    pub decision: Decision,
+    pub polls: Polls,
+}
+
+/// The next step of an update.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Decision {
+    /// Append these events, at exactly the revision that was folded.
+    Record(Vec<NewEntry>),
+    /// Make a call of the node lifecycle, after the audit.
+    Call(Action),
+    /// Execute the effect of an intent, once, after the audit.
+    Execute(Execution),
+    /// Read this, and decide again.
+    Observe(Query),
+    Wait(Waiting),
+    Done(Verdict),
+}
+
+impl Decision {
+    pub(super) fn record(entry: impl Into<NewEntry>) -> Self {
+        Self::Record(vec![entry.into()])
+    }
+
+    pub(super) fn record_event(event: impl Into<Event>) -> Self {
+        Self::record(event.into())
+    }
+}
+
+impl From<Next> for Decision {
+    fn from(next: Next) -> Self {
+        match next {
+            Next::Act(action) => Self::Call(action),
+            Next::Record(events) => Self::Record(events.into_iter().map(NewEntry::from).collect()),
+            Next::Wait(waiting) => Self::Wait(waiting),
+            Next::Done(verdict) => Self::Done(verdict),
+        }
+    }
+}
+
+/// An effect, and the intent that announces it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Execution {
+    pub intent: Revision,
+    /// No call is sent later.
+    pub deadline: Moment,
+    pub node: NodeName,
+    pub effect: SideEffect,
+}
+
+/// A side effect of a task, a hook or held capacity.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum SideEffect {
+    Reboot(InstanceId),
+    RunTask(CommandJob),
+    /// With `sync_only` the node scavenges no further than the nodes before it.
+    StartScavenge {
+        node: Address,
+        options: Scavenge,
+        sync_only: bool,
+    },
+    StopScavenge {
+        node: Address,
+        id: String,
+    },
+    RunHook(CommandJob),
+    Reserve(WantedPlace),
+    Release(Vec<Reservation>),
+}
+
+impl SideEffect {
+    /// Whether it starts the operation on a node, which may take the node out of service.
+    pub fn starts_the_task(&self) -> bool {
+        matches!(self, Self::Reboot(_) | Self::RunTask(_) | Self::StartScavenge { .. })
+    }
+}
+
+impl fmt::Display for SideEffect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Reboot(instance) => write!(f, "reboot {instance}"),
+            Self::RunTask(job) => write!(f, "run command `{}`", job.run.command),
+            Self::StartScavenge { node, .. } => write!(f, "start a scavenge on {node}"),
+            Self::StopScavenge { node, id } => write!(f, "stop scavenge {id} on {node}"),
+            Self::RunHook(job) => write!(f, "run hook `{}`", super::HookNames::display_name(&job.run.command)),
+            Self::Reserve(place) => write!(f, "reserve {} for {}", place.instance_type, place.instance),
+            Self::Release(reservations) => write!(f, "cancel capacity reservations ({})", reservations.len()),
+        }
+    }
+}
+
+/// One run of a configured command for a node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CommandJob {
+    /// Its `ESDB_ROLLOUT_RUN_ID`.
+    pub id: Uuid,
+    pub run: Run,
+    pub node: NodeName,
+}
+
+/// A read that the next decision needs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Query {
+    Freeze,
+    Reservations,
+    /// The scavenge that is running on a node, and the result of the one with this id.
+    Scavenge {
+        node: Address,
+        id: Option<String>,
+    },
+}
+
+/// What the driver observes in the background.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Polls {
+    /// Repeat the survey if it is older than this.
+    pub survey_older_than: Option<Moment>,
+    /// Poll `while_out`.
+    pub health: Option<CommandJob>,
+    /// Run the write probe.
+    pub probe: Option<ProbeRate>,
+    /// Whether to set `Signals::next_node_ready_at` to now.
+    pub next_node_is_ready: bool,
+}
+
+/// How often the probe writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProbeRate {
+    Normal,
+    /// The update is parked, possibly for days.
+    Reduced,
+}

@@ -1,0 +1,140 @@
+//! Executes the effects of tasks, hooks and held capacity, and reports what each has returned.
+
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+
+use super::Driver;
+use crate::aggregate::{CommandJob, CommandReport, EffectReport, Execution, Hook, Operation, SideEffect, WorkerSetup};
+use crate::commands::{AroundNode, Job, RunResult};
+use crate::domain::capacity::Reservation;
+use crate::domain::time::Moment;
+use crate::perform::{ec2, node_call};
+use crate::update::action::CallOutcome;
+
+/// The time limit of a hook that is no configured command, such as an address.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A command that runs in the background. It is not killed when this is dropped, just as it outlives a worker that crashes.
+pub(super) struct RunningCommand(JoinHandle<(Moment, RunResult)>);
+
+impl RunningCommand {
+    pub fn has_exited(&self) -> bool {
+        self.0.is_finished()
+    }
+
+    /// When it exited, and how. `Err`: the task that ran it has panicked.
+    pub async fn report(self) -> Result<(Moment, CommandReport), String> {
+        let (at, result) = self.0.await.map_err(|panic| panic.to_string())?;
+        let mut report = CommandReport::default();
+        (report.failure, report.output) = (result.failed, result.said);
+        (report.exit_code, report.no_restart_pending) = (result.exit_code, result.no_restart_pending);
+        Ok((at, report))
+    }
+}
+
+impl Driver {
+    /// What this worker's configuration says about the update.
+    pub(super) fn setup(&self) -> WorkerSetup {
+        let commands = &self.shared.commands;
+        let mut setup = WorkerSetup::default();
+        if let Operation::Run(run) = &self.aggregate.spec().operation {
+            setup.command = Some(commands.terms(&self.cluster, run).map(|terms| terms.recorded()));
+        }
+        for (hook, when) in [
+            (Hook::BeforeNode, AroundNode::BeforeNode),
+            (Hook::AfterNode, AroundNode::AfterNode),
+            (Hook::WhileOut, AroundNode::WhileOut),
+        ] {
+            let Some(run) = commands.around(&self.cluster, when) else { continue };
+            let limit = commands.terms(&self.cluster, &run).map_or(ADDRESS_TIMEOUT, |terms| terms.limit);
+            setup.hooks.insert(hook, (run, limit));
+        }
+        setup.max_reservations = commands.reserved_places(&self.cluster);
+        setup
+    }
+
+    /// Executes an effect that has passed the audit.
+    pub(super) async fn execute(&mut self, execution: Execution) {
+        let Execution { intent, deadline, node, effect, .. } = execution;
+        tracing::info!(action = %effect, %node, "calling");
+        self.signals.attempts.executing(intent);
+        if effect.starts_the_task() {
+            self.intent.note_call(self.now());
+        }
+        let (admin, fleet) = (self.handle.admin.clone(), self.handle.fleet.clone());
+        let not_executed = |why: &str| EffectReport::Call(CallOutcome::Unknown { message: why.to_owned() });
+        let report = match &effect {
+            SideEffect::RunTask(job) | SideEffect::RunHook(job) => match self.spawn_command(job) {
+                Some(running) => return self.commands.push((intent, running)),
+                None => not_executed("the plan does not know the node"),
+            },
+            SideEffect::Reboot(instance) => EffectReport::Call(ec2(fleet.reboot(instance)).await),
+            SideEffect::StartScavenge { node, options, sync_only } => {
+                let id = node_call(admin.start_scavenge(node, options, *sync_only)).await;
+                id.map_or_else(EffectReport::Call, EffectReport::Scavenge)
+            }
+            SideEffect::StopScavenge { node, id } => {
+                let refusal = node_call(admin.stop_scavenge(node, id)).await.err();
+                EffectReport::Call(refusal.unwrap_or(CallOutcome::Accepted { request_id: None }))
+            }
+            SideEffect::Reserve(place) => EffectReport::Call(ec2(fleet.reserve(place)).await),
+            SideEffect::Release(reservations) => EffectReport::Call(self.release(reservations, deadline).await),
+            _ => not_executed("this worker cannot execute it"),
+        };
+        if let EffectReport::Call(CallOutcome::Refused { message, .. } | CallOutcome::Unknown { message }) = &report {
+            tracing::warn!(action = %effect, message, "refused, or outcome unknown");
+        }
+        self.signals.attempts.finished(intent, self.now(), report);
+    }
+
+    /// Cancels reservations until the deadline. Gives the last outcome that was no success, if there is one.
+    async fn release(&mut self, reservations: &[Reservation], deadline: Moment) -> CallOutcome {
+        let mut worst = CallOutcome::Accepted { request_id: None };
+        for reservation in reservations {
+            if self.now() > deadline {
+                return CallOutcome::Unknown { message: "EC2 is slow".into() };
+            }
+            match ec2(self.handle.fleet.cancel_reservation(&reservation.id)).await {
+                CallOutcome::Accepted { .. } => self.signals.reservations.note_cancelled(reservation),
+                outcome => worst = outcome,
+            }
+        }
+        worst
+    }
+
+    /// `None`: the plan does not know the node.
+    pub(super) fn spawn_command(&self, job: &CommandJob) -> Option<RunningCommand> {
+        let member = self.aggregate.state().member(&job.node)?;
+        let job = Job {
+            id: job.id,
+            run: job.run.clone(),
+            update: self.update,
+            cluster: self.cluster.clone(),
+            node: member.node.clone(),
+            address: Some(member.address.clone()),
+            instance: member.instance.clone(),
+            role: self.aggregate.state().roles.get(&member.node).copied().unwrap_or(member.role),
+        };
+        let (commands, clock) = (self.shared.commands.clone(), self.worker.clock.clone());
+        Some(RunningCommand(tokio::spawn(async move {
+            let result = commands.run(job).await;
+            (clock.now(), result)
+        })))
+    }
+
+    /// Reports the commands that have exited.
+    pub(super) async fn collect_commands(&mut self) {
+        while let Some(exited) = self.commands.iter().position(|(_, running)| running.has_exited()) {
+            let (intent, running) = self.commands.remove(exited);
+            let (at, report) = match running.report().await {
+                Ok((at, report)) => (at, EffectReport::Command(report)),
+                Err(message) => {
+                    tracing::error!(message, "the task that ran a command has died");
+                    (self.now(), EffectReport::Call(CallOutcome::Unknown { message }))
+                }
+            };
+            self.signals.attempts.finished(intent, at, report);
+        }
+    }
+}

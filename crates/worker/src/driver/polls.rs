@@ -1,0 +1,97 @@
+//! The reads that a decision asks for: the freeze, reservations, a scavenge, the survey and the `while_out` hook.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::Driver;
+use super::execute::RunningCommand;
+use crate::aggregate::{CommandJob, CommandReport, Polls, Query, ScavengePoll};
+use crate::domain::ids::{Address, NodeName};
+use crate::domain::time::Moment;
+use crate::freeze::frozen;
+use crate::perform::told;
+use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
+use crate::update::react::left_to_do;
+
+const HEALTH_EVERY: Duration = Duration::from_secs(20);
+
+/// The polls of `while_out`.
+#[derive(Default)]
+pub(super) struct HealthPoller {
+    running: Option<(NodeName, RunningCommand)>,
+    started: Option<Moment>,
+}
+
+impl Driver {
+    /// Makes a read that the next decision needs.
+    pub(super) async fn query(&mut self, query: Query) {
+        let asked = self.now();
+        match query {
+            Query::Freeze => {
+                let wall = self.worker.clock.wall();
+                let freeze = frozen(&*self.worker.log, &self.cluster, wall).await.map_err(|error| error.to_string());
+                self.signals.freeze = Some(freeze.map(|freeze| freeze.map(|freeze| freeze.told(&self.cluster, wall))));
+            }
+            Query::Reservations => {
+                let listed = match timeout(EC2_CALL_TIMEOUT, self.handle.fleet.reserved(self.update)).await {
+                    Ok(listed) => listed.map_err(|error| error.to_string()),
+                    Err(_) => Err("it does not answer".into()),
+                };
+                self.signals.reservations.observe(asked, self.now(), listed);
+            }
+            Query::Scavenge { node, id } => self.poll_scavenge(&node, id.as_deref()).await,
+            other => tracing::error!(query = ?other, "this worker cannot make that read"),
+        }
+    }
+
+    async fn poll_scavenge(&mut self, node: &Address, id: Option<&str>) {
+        let (asked, admin) = (self.now(), &self.handle.admin);
+        let running = match timeout(NODE_CALL_TIMEOUT, admin.scavenge(node)).await {
+            Ok(running) => running.map_err(|error| error.to_string()),
+            Err(_) => Err("the node does not answer".into()),
+        };
+        let result = match id.filter(|id| running.as_ref().is_ok_and(|running| running.as_deref() != Some(id))) {
+            Some(ended) => told(node, admin.scavenged(node, ended)).await.flatten(),
+            None => None,
+        };
+        let poll = ScavengePoll::after(self.signals.scavenge.as_ref(), (asked, self.now()), running, result);
+        self.signals.scavenge = Some(poll);
+    }
+
+    /// Starts and stops the background polls.
+    pub(super) fn poll(&mut self, polls: &Polls) {
+        let (now, state) = (self.now(), self.aggregate.state());
+        if let (Some(outdated), Some(plan)) = (polls.survey_older_than, &state.plan)
+            && let Some(request) = left_to_do(state)
+        {
+            self.sights.survey_again(outdated, request, plan, now, &self.handle);
+        }
+        self.sights.set_cadence(state);
+        if polls.next_node_is_ready {
+            self.signals.next_node_ready_at = Some(now);
+        }
+        if let Some(job) = &polls.health {
+            self.poll_health(job, now);
+        }
+        self.run_probe(polls.probe);
+    }
+
+    fn poll_health(&mut self, job: &CommandJob, now: Moment) {
+        if self.health.running.is_none() && self.health.started.is_none_or(|at| now.since(at) >= HEALTH_EVERY) {
+            let running = self.spawn_command(job).map(|running| (job.node.clone(), running));
+            self.health = HealthPoller { running, started: Some(now) };
+        }
+    }
+
+    /// Reports the answer of `while_out`, if there is a new one.
+    pub(super) async fn collect_health(&mut self) {
+        let Some((node, running)) = self.health.running.take_if(|(_, running)| running.has_exited()) else { return };
+        let (at, report) = running.report().await.unwrap_or_else(|panic| {
+            let mut report = CommandReport::default();
+            report.failure = Some(panic);
+            (self.now(), report)
+        });
+        self.signals.health.observe(at, node, &report);
+    }
+}
