@@ -12,7 +12,9 @@ const DOC: &str = include_str!("../docs/troubleshooting.md");
 const CHECKS: &str = include_str!("../docs/checks.md");
 
 /// What tells of an update once it is planned: each code there needs an entry.
-const UPDATES: [&str; 5] = [
+const UPDATES: [&str; 7] = [
+    "crates/core/src/aggregate/codes.rs",
+    "crates/core/src/aggregate/decide",
     "crates/core/src/update/react",
     "crates/core/src/update/state",
     "crates/core/src/update/safety.rs",

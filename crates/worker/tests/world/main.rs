@@ -11,6 +11,7 @@ mod hostile;
 mod idle;
 mod limits;
 mod operation_plans;
+mod operations;
 mod pace;
 mod plan;
 mod probing;

@@ -48,6 +48,8 @@ async fn a_healthy_cluster_passes_and_each_node_says_what_it_cost() {
     assert_eq!((truth.check(), outline(&history).matches("UpdateParked").count()), (vec![1; 4], 0), "{shown}");
     let probed = probed(&history);
     assert_eq!(probed.len(), 4, "{shown}");
+    let read = esdb_rollout_worker::read_history(&*rig.log, rig.update, Default::default()).await.unwrap();
+    assert_eq!(read.update().probe_result().unwrap().unmeasured_seconds, 0.0, "{shown}");
     let mut all = ProbedWrites::default();
     probed.iter().for_each(|probed| _ = all.add(&probed.writes));
     assert!(all.acknowledged > 100 && all.longest_gap_seconds < 5.0, "{all:?}");

@@ -61,7 +61,7 @@ async fn after_three_noes_while_a_node_is_out_no_other_is_taken_before_a_yes_or_
         let history = rig.history().await;
         let (shown, outline) = (lines(&history), outline(&history));
         assert_eq!(["NodeSelected", "NodeUpdated"].map(|fact| outline.matches(fact).count()), [2, 2], "{shown}");
-        assert!(shown.contains("alarm says no, so that esdb-"), "{shown}");
+        assert!(shown.contains("while_out `alarm` fails, so esdb-"), "{shown}");
         if a_person_comes {
             retry(&rig, 2).await;
             rig.until("NodeSelected", 3).await;

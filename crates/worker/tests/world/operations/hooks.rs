@@ -1,0 +1,200 @@
+//! Hooks, and the gates that `retry` overrides.
+
+use esdb_rollout_core::aggregate::{GateName, Operation, Spec};
+use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::ports::Expected;
+use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested, RollbackRequested};
+use esdb_rollout_rig::{Rig, quick_world, world};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::{Shell, Stream, TIMEOUT, append, seconds, start};
+use crate::probing::retry;
+
+const PROXY: &[&str] = &["drain", "refill"];
+
+#[tokio::test(start_paused = true)]
+async fn resume_overrides_no_failing_hook_and_retry_does_for_one_node() {
+    let rig = Rig::new(quick_world(511));
+    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    shell.fail(&["drain"]);
+    start(&rig, &Spec::default()).await;
+    let _worker = shell.worker(&rig, 0, PROXY);
+    rig.until("UpdateParked", 1).await;
+    rig.append(PauseRequested::default().into(), 2).await;
+    rig.until("UpdatePaused", 1).await;
+    rig.append(ResumeRequested::default().into(), 3).await;
+    sleep(seconds(300)).await;
+    assert_eq!(truth.stops(), [0; 4], "{}", Stream::read(&rig).await);
+    retry(&rig, 4).await;
+    sleep(seconds(300)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((truth.check(), stream.verdict()), (vec![0, 0, 0, 1], "parked"), "{stream}");
+    assert_eq!(stream.warnings(), ["hookSkipped"], "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
+    let rig = Rig::new(quick_world(512));
+    let shell = Shell::new(&rig);
+    shell.fail(&["alarm"]);
+    start(&rig, &Spec::default()).await;
+    let _worker = shell.worker(&rig, 0, &["drain", "refill", "alarm"]);
+    rig.until("UpdateParked", 1).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((stream.0.update().parked_gate(), stream.count("HealthChanged")), (Some(GateName::WhileOut), 1));
+    retry(&rig, 2).await;
+    rig.until("InstanceStopRequested", 1).await;
+    assert_eq!(shell.drained(), ["esdb-4"], "{}", Stream::read(&rig).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
+    for (how, crashes) in ["cancel", "pause", "freeze"].into_iter().flat_map(|how| [(how, false), (how, true)]) {
+        let rig = Rig::new(quick_world(513));
+        let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+        start(&rig, &Spec::default()).await;
+        let mut _worker = shell.worker(&rig, 0, PROXY);
+        shell.until("drain", 1).await;
+        if crashes {
+            _worker = shell.worker(&rig, 1, PROXY);
+        }
+        match how {
+            "cancel" => rig.append(CancelRequested::default().into(), 2).await,
+            "pause" => rig.append(PauseRequested::default().into(), 2).await,
+            _ => {
+                let freeze = json!({ "until": "2030-01-01T00:00:00Z" });
+                append(&rig, "frozenCluster-prod", Expected::NoStream, "ClusterFrozen", freeze).await;
+            }
+        }
+        sleep(TIMEOUT + seconds(90)).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!((shell.drained(), shell.runs("refill").len()), (vec![], 1), "{how}\n{stream}");
+        assert_eq!((truth.check(), stream.count("HookEnded")), (vec![0; 4], 2), "{how}\n{stream}");
+        assert_eq!(stream.0.state().end.is_some(), how == "cancel", "{how}\n{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
+    for then in ["fix", "retry", "cancel"] {
+        let rig = Rig::new(quick_world(514));
+        let shell = Shell::new(&rig);
+        shell.fail(&["refill"]);
+        start(&rig, &Spec::default()).await;
+        let _worker = shell.worker(&rig, 0, PROXY);
+        rig.until("UpdateParked", 1).await;
+        sleep(seconds(300)).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!((shell.drained(), stream.count("UpdateParked")), (vec!["esdb-4".to_owned()], 1), "{stream}");
+        assert_eq!(stream.0.update().parked_gate(), Some(GateName::AfterNode));
+        let runs = shell.runs("refill");
+        assert!(runs.len() > 4 && runs.iter().all(|job| job.id == runs[0].id), "{stream}");
+        match then {
+            "fix" => shell.fail(&[]),
+            "cancel" => rig.append(CancelRequested::default().into(), 2).await,
+            _ => {
+                retry(&rig, 2).await;
+                rig.until("NodeSelected", 2).await;
+                shell.fail(&[]);
+            }
+        }
+        let stream = Stream::ended(&rig).await;
+        let left = usize::from(then != "fix");
+        assert_eq!((shell.drained().len(), stream.warnings().len()), (left, left), "{then}\n{stream}");
+        assert_eq!(stream.verdict(), if then == "cancel" { "cancelled" } else { "completed" }, "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_hook_before_it_a_failing_hook_after_a_node_is_a_warning() {
+    let rig = Rig::new(quick_world(515));
+    let shell = Shell::new(&rig);
+    shell.fail(&["refill"]);
+    start(&rig, &Spec::default()).await;
+    let _worker = shell.worker(&rig, 0, &["refill"]);
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["hookSkipped"; 4]), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_the_hooks_brings_the_node_back_and_leaves_the_rest_to_one_that_has_them() {
+    let rig = Rig::new(quick_world(516));
+    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    start(&rig, &Spec::default()).await;
+    let first = shell.worker(&rig, 0, PROXY);
+    rig.until("InstanceStopped", 1).await;
+    drop(first);
+    let second = shell.worker(&rig, 1, &[]);
+    sleep(seconds(900)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((truth.stops(), stream.count("NodeUpdated")), (vec![0, 0, 0, 1], 1), "{stream}");
+    assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+    second.terminate().await;
+    let _third = shell.worker(&rig, 2, PROXY);
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), shell.drained(), shell.runs("drain").len()), ("completed", vec![], 4), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hooks_of_a_rollback_have_ids_of_their_own() {
+    let rig = Rig::new(quick_world(517));
+    let shell = Shell::new(&rig);
+    start(&rig, &Spec::default()).await;
+    let _worker = shell.worker(&rig, 0, PROXY);
+    rig.until("NodeUpdated", 1).await;
+    rig.append(RollbackRequested::default().into(), 2).await;
+    let stream = Stream::ended(&rig).await;
+    for hook in PROXY {
+        let [forward, back] = &shell.runs(hook)[..] else { panic!("{stream}") };
+        assert!(forward.node == back.node && forward.id != back.id, "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_is_terminated_records_the_outcome_of_its_hook_first() {
+    let rig = Rig::new(quick_world(518));
+    let shell = Shell::new(&rig);
+    start(&rig, &Spec::default()).await;
+    let first = shell.worker(&rig, 0, PROXY);
+    shell.until("drain", 1).await;
+    first.terminate().await;
+    assert_eq!(Stream::read(&rig).await.count("HookEnded"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn capacity_is_released_while_the_hook_before_a_node_fails() {
+    let rig = Rig::new(quick_world(519));
+    let shell = Shell::new(&rig);
+    shell.fail(&["drain"]);
+    let mut spec = Spec::default();
+    spec.hold_capacity = true;
+    start(&rig, &spec).await;
+    let _worker = shell.worker(&rig, 0, PROXY);
+    rig.until("UpdateParked", 1).await;
+    for _ in 0..60 {
+        assert_eq!(rig.world.with(|w| w.reservations()), [], "{}", Stream::read(&rig).await);
+        sleep(seconds(5)).await;
+    }
+    shell.fail(&[]);
+    rig.until("InstanceStopRequested", 1).await;
+    assert!(rig.world.with(|w| w.reservations().len()) >= 2);
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 1), "{stream}");
+    assert_eq!(stream.count("CapacityReserved"), stream.count("CapacityRequested"), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_health_check_is_polled_during_a_scavenge() {
+    let rig = Rig::new(world(520));
+    let shell = Shell::new(&rig);
+    let mut throttled = Scavenge::default();
+    throttled.throttle_percent = Some(5);
+    start(&rig, &Spec::new(Operation::Scavenge(throttled))).await;
+    let _worker = shell.worker(&rig, 0, &["alarm"]);
+    rig.until("TaskStarted", 1).await;
+    shell.fail(&["alarm"]);
+    rig.until("UpdateParked", 1).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((stream.count("TaskStarted"), stream.count("HealthChanged")), (1, 2), "{stream}");
+}

@@ -1,0 +1,212 @@
+//! Commands, hooks, scavenges and the probe when an operator intervenes or the worker dies. Each test is judged by the simulated world.
+
+mod hooks;
+mod recovery;
+mod restarts;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout_core::aggregate::{Extension, History, Operation, Spec};
+use esdb_rollout_core::domain::ids::ClusterName;
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_core::update::event::Reason;
+use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::{Rig, lines, outline};
+use esdb_rollout_sim::world::SimWorld;
+use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, read_history};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+const LIMIT: Duration = Duration::from_secs(4 * 3600);
+
+/// How long every command and hook takes.
+const TAKES: Duration = Duration::from_secs(15);
+
+/// The time limit of each.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+const fn seconds(n: u64) -> Duration {
+    Duration::from_secs(n)
+}
+
+type Script = Box<dyn Fn(&SimWorld, usize) -> RunResult + Send + Sync>;
+
+/// The workers' machine. The command `patch` runs `script`, `drain` and `refill` change a proxy, and `alarm` only answers.
+struct Shell {
+    world: SimWorld,
+    terms: Terms,
+    script: Script,
+    failing: Mutex<BTreeSet<&'static str>>,
+    drained: Mutex<BTreeSet<String>>,
+    jobs: Mutex<Vec<Job>>,
+}
+
+impl Shell {
+    fn new(rig: &Rig) -> Arc<Self> {
+        Self::with(rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default())
+    }
+
+    fn with(
+        rig: &Rig,
+        terms: Terms,
+        script: impl Fn(&SimWorld, usize) -> RunResult + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let (failing, drained, jobs) = Default::default();
+        Arc::new(Self { world: rig.world.clone(), terms, script: Box::new(script), failing, drained, jobs })
+    }
+
+    fn fail(&self, commands: &[&'static str]) {
+        *self.failing.lock().unwrap() = commands.iter().copied().collect();
+    }
+
+    fn drained(&self) -> Vec<String> {
+        self.drained.lock().unwrap().iter().cloned().collect()
+    }
+
+    fn runs(&self, command: &str) -> Vec<Job> {
+        self.jobs.lock().unwrap().iter().filter(|job| job.run.command == command).cloned().collect()
+    }
+
+    /// Waits until a command has been started this often.
+    async fn until(&self, command: &str, times: usize) {
+        let started = async {
+            while self.runs(command).len() < times {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(seconds(3600), started).await.unwrap_or_else(|_| panic!("{command} does not run"));
+    }
+
+    /// Starts a worker whose configuration has these of the hooks `drain`, `refill` and `alarm`.
+    fn worker(self: &Arc<Self>, rig: &Rig, number: u128, hooks: &'static [&'static str]) -> Process {
+        let (stop, stopped) = watch::channel(Stop::No);
+        let commands = Arc::new(Configuration { shell: self.clone(), hooks });
+        Process(tokio::spawn(rig.worker(number).run_with(commands, StartPoint::CheckpointOrBeginning, stopped)), stop)
+    }
+}
+
+struct Configuration {
+    shell: Arc<Shell>,
+    hooks: &'static [&'static str],
+}
+
+#[async_trait]
+impl Commands for Configuration {
+    fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
+        Ok(if run.command == "patch" { self.shell.terms } else { Terms::new(TIMEOUT, false) })
+    }
+
+    fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
+        let name = match when {
+            AroundNode::BeforeNode => "drain",
+            AroundNode::AfterNode => "refill",
+            _ => "alarm",
+        };
+        self.hooks.contains(&name).then(|| Run::of(name))
+    }
+
+    async fn run(&self, job: Job) -> RunResult {
+        let (shell, command) = (&self.shell, job.run.command.as_str());
+        shell.jobs.lock().unwrap().push(job.clone());
+        sleep(if command == "alarm" { seconds(1) } else { TAKES }).await;
+        if shell.failing.lock().unwrap().contains(command) {
+            return RunResult::new(Some("exit code 1".into()), vec!["no".into()]).with_exit_code(Some(1));
+        }
+        match command {
+            "drain" => _ = shell.drained.lock().unwrap().insert(job.node.to_string()),
+            "refill" => _ = shell.drained.lock().unwrap().remove(job.node.as_str()),
+            "patch" => {
+                let n = shell.world.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance));
+                return (shell.script)(&shell.world, n.unwrap());
+            }
+            _ => {}
+        }
+        RunResult::default()
+    }
+}
+
+/// A worker. Dropping it is `kill -9`: the commands that it has started continue.
+struct Process(JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>);
+
+impl Process {
+    async fn terminate(mut self) {
+        self.1.send(Stop::AtSafePoint).unwrap();
+        (&mut self.0).await.unwrap().unwrap();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+fn patch() -> Spec {
+    Spec::new(Operation::Run(Run::of("patch")))
+}
+
+async fn start(rig: &Rig, spec: &Spec) {
+    let resizes = spec.operation == Operation::Resize;
+    let mut data = json!({ "cluster": "prod", "targetInstanceType": resizes.then_some("m6i.xlarge") });
+    spec.put(&mut data);
+    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+}
+
+async fn append(rig: &Rig, stream: &str, expected: Expected, event_type: &str, data: Value) {
+    let id = Uuid::new_v5(&Uuid::nil(), format!("{event_type}{data}").as_bytes());
+    let event = NewEvent { id, event_type: event_type.into(), data, metadata: json!({}) };
+    while rig.log.append(&stream.into(), expected, vec![event.clone()]).await.is_err() {
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// The update's stream at one moment.
+struct Stream(History);
+
+impl Stream {
+    async fn read(rig: &Rig) -> Self {
+        loop {
+            match read_history(&*rig.log, rig.update, Moment::default()).await {
+                Ok(history) => return Self(history),
+                Err(_) => sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+
+    async fn ended(rig: &Rig) -> Self {
+        rig.ended(LIMIT).await;
+        Self::read(rig).await
+    }
+
+    fn extensions(&self) -> impl Iterator<Item = &Extension> {
+        self.0.recorded().iter().filter_map(|recorded| self.0.extension(recorded.revision))
+    }
+
+    fn count(&self, event_type: &str) -> usize {
+        if Extension::TYPES.contains(&event_type) {
+            return self.extensions().filter(|extension| extension.type_name() == event_type).count();
+        }
+        outline(self.0.recorded()).lines().filter(|line| line.split(' ').next() == Some(event_type)).count()
+    }
+
+    fn verdict(&self) -> &'static str {
+        esdb_rollout_core::update::react::verdict_word(self.0.state())
+    }
+
+    fn warnings(&self) -> Vec<&'static str> {
+        self.0.update().warnings().iter().map(|warning| warning.code).collect()
+    }
+}
+
+impl std::fmt::Display for Stream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&lines(self.0.recorded()))
+    }
+}

@@ -1,0 +1,115 @@
+//! What the stream says of a task or a measurement whose worker died, and of an instance that is stopped during a task.
+
+use esdb_rollout_core::aggregate::{GateName, Operation, Outcome, ProbeSpec, Spec};
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested};
+use esdb_rollout_core::update::state::End;
+use esdb_rollout_rig::{Rig, quick_world, world};
+use esdb_rollout_worker::{RunResult, Terms};
+use tokio::time::sleep;
+
+use super::{Shell, Stream, patch, seconds, start};
+
+fn slow_scavenge() -> Spec {
+    let mut options = Scavenge::default();
+    options.throttle_percent = Some(1);
+    Spec::new(Operation::Scavenge(options))
+}
+
+fn outcome(stream: &Stream) -> Option<Outcome> {
+    stream.0.update().last_run(&"esdb-4".into()).map(|run| run.outcome)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_worker_stops_the_scavenge_of_a_cancelled_update() {
+    let rig = Rig::new(quick_world(531));
+    let shell = Shell::new(&rig);
+    start(&rig, &slow_scavenge()).await;
+    let first = shell.worker(&rig, 0, &[]);
+    rig.until("TaskStarted", 1).await;
+    sleep(seconds(30)).await;
+    first.terminate().await;
+    rig.append(CancelRequested::default().into(), 2).await;
+    let _second = shell.worker(&rig, 1, &[]);
+    let stream = Stream::ended(&rig).await;
+    assert!(rig.world.with(|w| w.facts().scavenges.is_empty()), "{stream}");
+    assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Suspended)), "{stream}");
+    assert_eq!(stream.count("TaskStopRequested"), 1, "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
+    let rig = Rig::new(quick_world(532));
+    let shell = Shell::new(&rig);
+    start(&rig, &patch()).await;
+    let first = shell.worker(&rig, 0, &[]);
+    shell.until("patch", 1).await;
+    drop(first);
+    rig.append(CancelRequested::default().into(), 2).await;
+    let _second = shell.worker(&rig, 1, &[]);
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((outcome(&stream), shell.runs("patch").len()), (Some(Outcome::Unknown), 1), "{stream}");
+    let Some(End::Cancelled(end)) = &stream.0.state().end else { panic!("{stream}") };
+    assert_eq!(end.nodes[0].left_in.as_deref(), Some("outcome of patch unknown"));
+    assert_eq!((stream.count("NodeUpdated"), stream.warnings()), (0, vec!["outcomeUnknown"]), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pauses() {
+    for (spec, crashes) in [(patch(), true), (patch(), false), (slow_scavenge(), false)] {
+        let rig = Rig::new(quick_world(533));
+        let shell = Shell::with(&rig, Terms::new(seconds(900), false), |_, _| RunResult::default());
+        start(&rig, &spec).await;
+        let mut _worker = shell.worker(&rig, 0, &[]);
+        rig.until("TaskStarted", 1).await;
+        sleep(seconds(2)).await;
+        let instance = rig.world.with(|w| w.instance_of(3).clone());
+        rig.fleet.stop(&instance).await.unwrap();
+        if crashes {
+            _worker = shell.worker(&rig, 1, &[]);
+        }
+        sleep(seconds(60)).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
+        assert_eq!((stream.count("ForeignChangeSeen"), outcome(&stream)), (1, Some(Outcome::Unknown)), "{stream}");
+        // The dead worker's command may still be running.
+        assert!(!crashes || stream.0.state().in_hand.is_some(), "{stream}");
+        rig.until("UpdatePaused", 1).await;
+        rig.append(ResumeRequested::default().into(), 2).await;
+        rig.until("NodeUpdated", 1).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!((stream.count("TaskStarted"), outcome(&stream)), (2, Some(Outcome::Succeeded)), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_reported() {
+    let rig = Rig::new(world(534));
+    let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
+    let mut spec = Spec::default();
+    spec.probe = Some(ProbeSpec::new(Some(seconds(2))));
+    start(&rig, &spec).await;
+    let first = shell.worker(&rig, 0, &[]);
+    rig.until("InstanceStopRequested", 1).await;
+    sleep(seconds(5)).await;
+    rig.world.with(|w| (0..3).for_each(|n| w.hang_volume(n)));
+    sleep(seconds(3)).await;
+    rig.world.with(|w| (0..3).for_each(|n| w.free_volume(n)));
+    sleep(seconds(5)).await;
+    drop(first);
+    let _second = shell.worker(&rig, 1, &[]);
+    rig.until("UpdateParked", 1).await;
+    rig.append(PauseRequested::default().into(), 2).await;
+    rig.until("UpdatePaused", 1).await;
+    rig.append(ResumeRequested::default().into(), 3).await;
+    sleep(seconds(120)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(
+        (truth.check(), stream.0.update().parked_gate()),
+        (vec![0, 0, 0, 1], Some(GateName::WriteGap)),
+        "{stream}"
+    );
+    let result = stream.0.update().probe_result().unwrap();
+    assert!(result.writes.longest_gap_seconds >= 2.8 && (5.0..40.0).contains(&result.unmeasured_seconds), "{result:?}");
+}

@@ -1,0 +1,153 @@
+//! The restart that a command declares.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use esdb_rollout_core::aggregate::{GateName, Outcome};
+use esdb_rollout_core::update::event::CancelRequested;
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_sim::model::Reachability;
+use esdb_rollout_sim::world::SimWorld;
+use esdb_rollout_worker::{RunResult, Terms};
+use tokio::time::sleep;
+
+use super::{Shell, Stream, TIMEOUT, patch, seconds, start};
+use crate::probing::retry;
+
+fn machine() -> Terms {
+    Terms::new(TIMEOUT, true).restarting_the_machine()
+}
+
+/// `shutdown -r +1`: the node goes down after 66 s, for 85 s. `pending` counts the nodes that are down, or about to be.
+fn schedule_reboot(world: &SimWorld, n: usize, pending: &Arc<AtomicUsize>) {
+    let (world, pending) = (world.clone(), pending.clone());
+    pending.fetch_add(1, Ordering::SeqCst);
+    tokio::spawn(async move {
+        sleep(seconds(66)).await;
+        world.with(|w| w.restart_from_inside(n, seconds(85)));
+        while world.with(|w| w.reachability(n)) != Reachability::Answers {
+            sleep(seconds(1)).await;
+        }
+        pending.fetch_sub(1, Ordering::SeqCst);
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
+    for (restarts_the_service, crashes) in [(false, false), (true, false), (true, true)] {
+        let rig = Rig::new(quick_world(501));
+        let (pending, overlaps) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let (counted, found) = (pending.clone(), overlaps.clone());
+        let shell = Shell::with(&rig, machine(), move |world, n| {
+            found.fetch_add(counted.load(Ordering::SeqCst), Ordering::SeqCst);
+            if restarts_the_service {
+                world.with(|w| w.restart_from_inside(n, seconds(3)));
+            }
+            schedule_reboot(world, n, &counted);
+            RunResult::default()
+        });
+        start(&rig, &patch()).await;
+        let mut _worker = shell.worker(&rig, 0, &[]);
+        if crashes {
+            rig.until("TaskEnded", 2).await;
+            sleep(seconds(20)).await;
+            _worker = shell.worker(&rig, 1, &[]);
+        }
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((overlaps.load(Ordering::SeqCst), pending.load(Ordering::SeqCst)), (0, 0), "{stream}");
+        assert_eq!((stream.verdict(), shell.runs("patch").len()), ("completed", 4), "{stream}");
+        assert_eq!((stream.count("RestartSeen"), stream.warnings()), (4, vec![]), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
+    for fails in [true, false] {
+        let rig = Rig::new(quick_world(502));
+        let pending = Arc::new(AtomicUsize::new(0));
+        let counted = pending.clone();
+        let shell = Shell::with(&rig, machine(), move |world, n| {
+            schedule_reboot(world, n, &counted);
+            RunResult::new(fails.then(|| "exit code 1".into()), vec![])
+        });
+        start(&rig, &patch()).await;
+        let _worker = shell.worker(&rig, 0, &[]);
+        shell.until("patch", 1).await;
+        if !fails {
+            rig.append(CancelRequested::default().into(), 2).await;
+        }
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((pending.load(Ordering::SeqCst), shell.runs("patch").len()), (0, 1), "{stream}");
+        assert_eq!(stream.verdict(), if fails { "failed" } else { "cancelled" }, "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_never_comes_is_a_warning_unless_the_command_says_that_none_is_pending() {
+    for (signals, warnings, took) in [(false, 4, 2400..2700), (true, 0, 0..300)] {
+        let rig = Rig::new(quick_world(503));
+        let result = if signals { RunResult::default().without_pending_restart() } else { RunResult::default() };
+        let shell = Shell::with(&rig, machine(), move |_, _| result.clone());
+        start(&rig, &patch()).await;
+        let _worker = shell.worker(&rig, 0, &[]);
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["restartNotSeen"; warnings]), "{stream}");
+        assert!(took.contains(&rig.clock.now().0.as_secs()), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_restart() {
+    let rig = Rig::new(quick_world(504));
+    let terms = machine().with_restart_wait(seconds(30)).parking_on_restart_timeout();
+    let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    rig.until("UpdateParked", 1).await;
+    sleep(seconds(900)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((stream.0.update().parked_gate(), shell.runs("patch").len()), (Some(GateName::Restart), 1), "{stream}");
+    retry(&rig, 2).await;
+    rig.until("UpdateParked", 2).await;
+    let instance = shell.runs("patch")[1].instance.clone();
+    rig.world.with(|w| w.reboot_instance(&instance)).unwrap();
+    rig.until("UpdateParked", 3).await;
+    rig.append(CancelRequested::default().into(), 3).await;
+    let stream = Stream::ended(&rig).await;
+    assert_eq!(
+        (stream.verdict(), stream.count("RestartSeen"), stream.warnings().len()),
+        ("cancelled", 1, 2),
+        "{stream}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
+    let rig = Rig::new(quick_world(505));
+    let shell = Shell::with(&rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default());
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    shell.until("patch", 1).await;
+    sleep(seconds(9)).await;
+    rig.world.with(|w| w.freeze(3));
+    sleep(seconds(12)).await;
+    rig.world.with(|w| w.unfreeze(3));
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 0), "{stream}");
+    assert_eq!(stream.0.update().last_run(&"esdb-4".into()).unwrap().outcome, Outcome::Succeeded);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stays_down_after_its_command_is_not_said_to_have_been_started_again() {
+    let rig = Rig::new(quick_world(506));
+    let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
+        world.with(|w| w.restart_from_inside(n, seconds(7200)));
+        RunResult::new(Some("exit code 1".into()), vec![])
+    });
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    rig.until("UpdateParked", 1).await;
+    let stream = Stream::read(&rig).await;
+    let parked = stream.0.state().parked.as_ref().unwrap();
+    assert!(parked.code == "nodeSilent" && !parked.found.contains("another start"), "{stream}");
+}
