@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{CommandTerms, Hook, ProbeInterval, Update};
+use super::{CommandTerms, Hook, ProbeInterval, ResolvedSpec, Update};
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::scavenge::Scavenged;
@@ -77,6 +77,8 @@ impl Signals {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct WorkerSetup {
+    /// The update's spec, as the plan and its checks need it.
+    pub spec: ResolvedSpec,
     /// The terms of the request's command, or why this worker cannot run it. `None`: the operation is no command.
     pub command: Option<Result<CommandTerms, Reason>>,
     /// Each configured hook, and its time limit.

@@ -10,6 +10,7 @@ use crate::commands::{AroundNode, Job, RunResult};
 use crate::domain::capacity::Reservation;
 use crate::domain::time::Moment;
 use crate::perform::{ec2, node_call};
+use crate::resolve::resolve_spec;
 use crate::update::action::CallOutcome;
 
 /// The time limit of a hook that is no configured command, such as an address.
@@ -38,6 +39,7 @@ impl Driver {
     pub(super) fn setup(&self) -> WorkerSetup {
         let commands = &self.shared.commands;
         let mut setup = WorkerSetup::default();
+        setup.spec = resolve_spec(self.aggregate.spec(), &self.cluster, &**commands);
         if let Operation::Run(run) = &self.aggregate.spec().operation {
             setup.command = Some(commands.terms(&self.cluster, run).map(|terms| terms.recorded()));
         }

@@ -27,6 +27,7 @@ use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::event::{Number, StepDelayed};
+use crate::update::limits::LASTING;
 use crate::update::observed::Observed;
 use crate::update::react::{Verdict, Waiting, serves_unheard};
 use crate::update::state::round_ms;
@@ -129,9 +130,7 @@ impl Driver {
             let is_needed = self.node_in_hand_is_down()
                 && !self.is_back_unrecorded()
                 && !serves_unheard(self.aggregate.state(), &self.sights.watch, self.now());
-            let store_takes_writes = self.shared.beats.borrow().failing_since.is_none();
-            let is_needed =
-                is_needed || store_takes_writes && self.aggregate.awaits_own_hook(&self.signals, self.now());
+            let is_needed = is_needed || self.can_record_own_hook();
             if *self.stop.borrow() == Stop::AtSafePoint && !(self.is_mine() && is_needed) {
                 if self.is_mine() && self.aggregate.state().end.is_none() {
                     tracing::info!("handed over at a safe point: no node is out of service");
@@ -297,6 +296,12 @@ impl Driver {
 
     fn node_in_hand_is_down(&self) -> bool {
         self.aggregate.node_is_out_of_service()
+    }
+
+    /// Whether this process is to record the outcome of a hook before it stops. It does not wait for a store that stays unavailable.
+    fn can_record_own_hook(&self) -> bool {
+        let (now, failing_since) = (self.now(), self.shared.beats.borrow().failing_since);
+        self.aggregate.awaits_own_hook(&self.signals, now) && failing_since.is_none_or(|at| now.since(at) < LASTING)
     }
 
     /// Whether the node in hand runs again, and the store takes nothing that says so: it may be another store by now.

@@ -119,7 +119,7 @@ impl Deciding<'_> {
         let fresh = self.inputs.survey.filter(|(at, _)| self.now.since(*at) <= SURVEY_MAX_AGE);
         let observed = Observed { survey: fresh.map(|(_, survey)| survey), ..self.observed.clone() };
         let unanswered_for = self.inputs.survey_unanswered_for;
-        let next = held_by_checks_for(self.state, &self.update.spec, &observed, unanswered_for, self.now)?;
+        let next = held_by_checks_for(self.state, &self.signals.setup.spec, &observed, unanswered_for, self.now)?;
         if let Next::Record(events) = &next
             && let [Event::UpdateParked(parked)] = &events[..]
         {

@@ -32,7 +32,7 @@ use crate::update::state::State;
 impl Update {
     /// Decides the next step. It depends only on the stream and on `inputs`, so a crash needs no code of its own.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let proposal = react_for(&self.state, &self.spec, &inputs.observed, now);
+        let proposal = react_for(&self.state, &inputs.signals.setup.spec, &inputs.observed, now);
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };

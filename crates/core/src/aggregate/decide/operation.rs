@@ -9,7 +9,7 @@ use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{AcceptedFields, Decision, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields};
 use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
-    UpdateRejected, UpdateSuperseded,
+    UpdateSuperseded,
 };
 use crate::update::react::{Next, unwanted_end};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
@@ -20,9 +20,6 @@ impl Deciding<'_> {
     pub(super) fn accept(&self) -> Decision {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdateAccepted(_))) {
             return self.proposal.clone().into();
-        }
-        if let Some(Err(reason)) = &self.signals.setup.command {
-            return Decision::record_event(UpdateRejected { reasons: vec![reason.clone()] });
         }
         let hooks = self.configured_hooks();
         let extension = |event: &Event| match event {

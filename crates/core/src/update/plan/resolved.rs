@@ -25,7 +25,7 @@ pub enum Disruption {
 }
 
 /// A spec, and the result of looking its command up in a configuration.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ResolvedSpec {
     spec: Spec,
     /// What the command restarts, or why it may not run. `None`: it was not looked up.

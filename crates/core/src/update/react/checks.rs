@@ -5,8 +5,7 @@ use std::time::Duration;
 use super::super::event::{Event, TagRequested, UpdateRequested};
 use super::super::limits::{LASTING, SURVEY_TIMEOUT};
 use super::super::observed::Observed;
-use super::super::plan;
-use super::super::spec::Spec;
+use super::super::plan::{self, ResolvedSpec};
 use super::super::state::{State, Step};
 use super::person::parked;
 use super::{Next, delayed, wait};
@@ -47,7 +46,7 @@ pub fn held_by_checks(state: &State, observed: &Observed<'_>, asked_for: Duratio
 /// The same, with the checks of this spec.
 pub(crate) fn held_by_checks_for(
     state: &State,
-    spec: &Spec,
+    spec: &ResolvedSpec,
     observed: &Observed<'_>,
     asked_for: Duration,
     now: Moment,
@@ -56,8 +55,7 @@ pub(crate) fn held_by_checks_for(
     let Some(survey) = observed.survey else {
         return Some(wait(state, "surveying", "the plan's checks are made again before a node is touched", vec![]));
     };
-    let (reasons, unanswered) =
-        plan::check_again_for(&spec.clone().into(), &request, survey, &state.waivers, observed, now);
+    let (reasons, unanswered) = plan::check_again_for(spec, &request, survey, &state.waivers, observed, now);
     let told_of = |code: &str| state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
     if let Some((first, check)) = reasons.iter().find_map(|r| Some((r, plan::find(&r.code)?))) {
         let others: Vec<&str> = reasons.iter().filter(|r| *r != first).map(|r| r.code.as_str()).collect();

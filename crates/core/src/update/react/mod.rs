@@ -28,8 +28,8 @@ use std::fmt;
 use super::action::Action;
 use super::event::*;
 use super::observed::Observed;
+use super::plan::ResolvedSpec;
 use super::safety::Scene;
-use super::spec::Spec;
 use super::state::{End, State, UNANSWERED_MAX, round_ms};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -103,12 +103,12 @@ pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
 }
 
 /// The spec as far as the released state knows it: a resize or a restart.
-fn released_spec(state: &State) -> Spec {
-    state.request.as_ref().map(|request| request.strategy.into()).unwrap_or_default()
+fn released_spec(state: &State) -> ResolvedSpec {
+    state.request.as_ref().map(ResolvedSpec::of_request).unwrap_or_default()
 }
 
 /// The next step of the node lifecycle. The plan follows `spec`.
-pub(crate) fn react_for(state: &State, spec: &Spec, observed: &Observed<'_>, now: Moment) -> Next {
+pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Next {
     let Some(holder) = &state.holder else {
         return wait(state, "notAssigned", "no worker holds the update", vec![]);
     };

@@ -4,7 +4,6 @@ use super::super::event::*;
 use super::super::limits::SURVEY_TIMEOUT;
 use super::super::observed::Observed;
 use super::super::plan::{self, Planning, ResolvedSpec};
-use super::super::spec::Spec;
 use super::super::state::State;
 use super::{Next, record, wait};
 use crate::domain::time::Moment;
@@ -33,7 +32,7 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     }
 }
 
-pub(super) fn before_plan(state: &State, spec: &Spec, observed: &Observed<'_>, now: Moment) -> Next {
+pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Next {
     let reject = |reasons: Vec<Reason>| record(UpdateRejected { reasons });
     let Some(request) = &state.request else {
         return reject(state.bad_request.clone().into_iter().collect());
@@ -41,7 +40,6 @@ pub(super) fn before_plan(state: &State, spec: &Spec, observed: &Observed<'_>, n
     if let Some(cancel) = &state.cancelled {
         return record(cancelled_before_plan(cancel));
     }
-    let spec = &ResolvedSpec::from(spec.clone());
     let reasons = spec.validate(request, &observed.policy.allowed_types);
     if !reasons.is_empty() {
         return reject(reasons);
