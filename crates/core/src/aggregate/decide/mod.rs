@@ -26,7 +26,7 @@ use crate::domain::time::Moment;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::react::{Next, Waiting, react_for, waiting};
+use crate::update::react::{Next, Waiting, answer, react_for, waiting};
 use crate::update::state::State;
 
 impl Update {
@@ -80,8 +80,13 @@ impl Deciding<'_> {
         if let Some(outcome) = self.unrecorded_outcome() {
             return Decision::record(outcome);
         }
-        if let Some(decision) = restart {
-            return decision;
+        match restart {
+            // The lifecycle answers no command while it has a node to bring back.
+            Some(waits @ Decision::Wait(_)) => {
+                return answer(self.state, &self.observed.update).map_or(waits, Decision::record_event);
+            }
+            Some(step) => return step,
+            None => {}
         }
         let needs_cleanups = self.selected_node().is_some() || self.ends_the_update();
         if records && !needs_cleanups {

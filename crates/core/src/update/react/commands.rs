@@ -12,7 +12,7 @@ pub fn answer_command(state: &State) -> Option<Event> {
 }
 
 /// The same, with the commands that help for the update `id`.
-pub(super) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
+pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
     state.unanswered.iter().find_map(|command| answer_to(command, state, id))
 }
 

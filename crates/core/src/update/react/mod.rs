@@ -40,6 +40,7 @@ use request::before_plan;
 
 pub(crate) use checks::held_by_checks_for;
 pub use checks::{held_by_checks, left_to_do, touches_a_node};
+pub(crate) use commands::answer;
 pub use commands::answer_command;
 pub(crate) use end::unwanted_end;
 pub use foreign::change_in_words;
@@ -132,7 +133,7 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     // A flood of commands does not keep a node from coming back.
     let flooded =
         state.unanswered.len() > UNANSWERED_MAX && state.in_hand.as_ref().is_some_and(|h| h.step.out_of_service());
-    if !flooded && let Some(answer) = commands::answer(state, &observed.update) {
+    if !flooded && let Some(answer) = answer(state, &observed.update) {
         return Next::Record(vec![answer]);
     }
     if state.end.is_some() {

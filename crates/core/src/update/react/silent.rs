@@ -73,7 +73,7 @@ impl Hand<'_> {
             });
         }
         // Its own machine was never stopped; the one that was runs again, and nothing else is done to it.
-        if self.is_elsewhere() && seen.instance.state == InstanceState::Running {
+        if self.is_elsewhere() && !self.hand.ran_on() && seen.instance.state == InstanceState::Running {
             return self.not_stopped(INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.hand.instance));
         }
         if let Some(next) = self.unheard().or_else(|| self.tls_failed(seen)) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use esdb_rollout_core::aggregate::{GateName, Outcome};
-use esdb_rollout_core::update::event::CancelRequested;
+use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::SimWorld;
@@ -84,10 +84,10 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_that_never_comes_is_a_warning_unless_the_command_says_that_none_is_pending() {
-    for (signals, warnings, took) in [(false, 4, 2400..2700), (true, 0, 0..300)] {
+    for (signals, warnings, took) in [(false, 4, 480..780), (true, 0, 0..300)] {
         let rig = Rig::new(quick_world(503));
         let result = if signals { RunResult::default().without_pending_restart() } else { RunResult::default() };
-        let shell = Shell::with(&rig, machine(), move |_, _| result.clone());
+        let shell = Shell::with(&rig, machine().with_restart_wait(seconds(120)), move |_, _| result.clone());
         start(&rig, &patch()).await;
         let _worker = shell.worker(&rig, 0, &[]);
         let stream = Stream::ended(&rig).await;
@@ -104,7 +104,9 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     start(&rig, &patch()).await;
     let _worker = shell.worker(&rig, 0, &[]);
     rig.until("UpdateParked", 1).await;
-    sleep(seconds(900)).await;
+    rig.append(ResumeRequested::default().into(), 4).await;
+    sleep(seconds(120)).await;
+    assert_eq!(Stream::read(&rig).await.count("CommandRefused"), 1, "commands are answered meanwhile");
     let stream = Stream::read(&rig).await;
     assert_eq!((stream.0.update().parked_gate(), shell.runs("patch").len()), (Some(GateName::Restart), 1), "{stream}");
     retry(&rig, 2).await;
