@@ -2,6 +2,8 @@
 //!
 //! Updates run in virtual time; then the clock goes on as everybody's, and the worker is asked over a socket.
 
+mod operations;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::net::SocketAddr;

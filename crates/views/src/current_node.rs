@@ -4,7 +4,7 @@ use jiff::Timestamp;
 
 use super::events;
 use crate::aggregate::codes::INSTANCE_STOPPED;
-use crate::aggregate::{Extension, History, Operation};
+use crate::aggregate::{Extension, History, Operation, Outcome};
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
 use crate::update::state::{Body, InHand, NODE_NOT_REACHED, Recorded, State, Step, TLS_FAILED};
@@ -34,7 +34,8 @@ impl Condition {
         let (hand, update) = (state.in_hand.as_ref()?, history.update());
         let tls_failed = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&hand.node));
         let tls_failed = tls_failed.is_some_and(|delay| delay.reason == TLS_FAILED);
-        let is_rebooted = update.spec().operation == Operation::Reboot;
+        let has_failed = !update.task_is_running() && update.last_run(&hand.node).is_some_and(|run| run.outcome == Outcome::Failed);
+        let is_rebooted = update.spec().operation == Operation::Reboot && !has_failed;
         Some(if !hand.step.out_of_service() {
             Self::Up
         } else if tls_failed || state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED) {

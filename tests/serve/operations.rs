@@ -1,0 +1,415 @@
+//! What `status`, notifications, the API, the metrics and the report say about each operation, with a real worker on the simulated cluster.
+
+use std::net::IpAddr;
+use std::sync::Mutex;
+
+use esdb_rollout::cli::heard::told;
+use esdb_rollout::config::notify::Occasion;
+use esdb_rollout::domain::cluster::{ReplicaSubscription, View};
+use esdb_rollout::domain::ids::Address;
+use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
+use esdb_rollout::ports::{ClusterAdmin, NewEvent, NodeError};
+use esdb_rollout::sim::model::{Fault, WorldConfig};
+use esdb_rollout::sim::world::SimWorld;
+use esdb_rollout::update::event::{CancelRequested, Reason};
+use esdb_rollout::update::task::Run;
+use esdb_rollout::views::trouble::Account;
+use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::*;
+
+/// The node that goes first, and its index in the world.
+const FIRST: (&str, usize) = ("esdb-4", 3);
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// `crash` takes its node down and fails two minutes later. `patch` declares a restart that never comes. `refuse` fails. All others succeed.
+struct Scripts {
+    world: SimWorld,
+    before_node: Option<&'static str>,
+}
+
+#[async_trait]
+impl Commands for Scripts {
+    fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
+        let terms = Terms::new(Duration::from_secs(600), false);
+        let restarts = terms.restarting_the_machine().with_restart_wait(Duration::from_secs(90));
+        Ok(if run.command == "patch" { restarts } else { terms })
+    }
+
+    fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
+        match when {
+            AroundNode::BeforeNode => self.before_node.map(Run::of),
+            AroundNode::AfterNode => self.before_node.map(|_| Run::of("undrain")),
+            _ => None,
+        }
+    }
+
+    async fn run(&self, job: Job) -> RunResult {
+        let output = ["unpacking", "stopping the server", "the disk is full"].map(String::from).to_vec();
+        match job.run.command.as_str() {
+            "crash" => {
+                self.world.with(|w| w.restart_from_inside(FIRST.1, 10 * HOUR));
+                sleep(Duration::from_secs(120)).await;
+                RunResult::new(Some("exit code 3".into()), output)
+            }
+            "refuse" => RunResult::new(Some("exit code 1".into()), vec![]),
+            _ => {
+                sleep(Duration::from_secs(20)).await;
+                RunResult::default()
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct Inbox(Mutex<Vec<Message>>);
+
+#[async_trait]
+impl Receiver for Inbox {
+    async fn take(&self, message: &Message) -> Result<String, NotTaken> {
+        self.0.lock().unwrap().push(message.clone());
+        Ok("ok".to_owned())
+    }
+}
+
+/// One update, with a worker that serves the page and sends notifications.
+struct Running {
+    rig: Rig,
+    served: Served,
+    inbox: Arc<Inbox>,
+    tasks: JoinSet<()>,
+    _signals: (watch::Sender<Stop>, watch::Sender<bool>),
+}
+
+impl Running {
+    async fn start(rig: Rig, mut data: Value, before_node: Option<&'static str>) -> Self {
+        data["cluster"] = json!("prod");
+        let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
+            sleep(Duration::from_millis(100)).await;
+        }
+        let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
+        let inbox = Arc::new(Inbox::default());
+        let (on, receiver) = (Occasion::ALL.into(), inbox.clone());
+        let notifier = Notifier {
+            writer: worker.writer.clone(),
+            clusters: vec!["prod".into()],
+            log: rig.log.clone(),
+            clock: rig.clock.clone(),
+            addressees: vec![Addressee { name: "inbox".into(), clusters: BTreeSet::new(), on, receiver }],
+            heartbeat: None,
+        };
+        let ((stop, stopped), (end, ending)) = (watch::channel(Stop::No), watch::channel(false));
+        let scripts = Arc::new(Scripts { world: rig.world.clone(), before_node });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(notifier.run(ending));
+        tasks.spawn(async { worker.run_with(scripts, StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
+        Self { rig, served, inbox, tasks, _signals: (stop, end) }
+    }
+
+    /// What `status` prints, once its waiting code, or its verdict after the end, is this one.
+    async fn status_at(&self, code: &str) -> Account {
+        let mut last = String::new();
+        for _ in 0..1200 {
+            if let Ok(read) = told(&*self.rig.log, &*self.rig.clock, &config(), self.rig.update).await {
+                let status = read.account(&*self.rig.clock);
+                if status.progress.waiting.as_ref().map_or(status.progress.verdict, |why| &why.code) == code {
+                    return status;
+                }
+                last = status.to_string();
+            }
+            sleep(Duration::from_secs(2)).await;
+        }
+        panic!("the update does not reach {code}:\n{last}");
+    }
+
+    async fn message(&self, moment: &str) -> Message {
+        for _ in 0..HOUR.as_secs() {
+            if let Some(message) = self.inbox.0.lock().unwrap().iter().find(|message| message.moment == moment) {
+                return message.clone();
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        panic!("no `{moment}` notification is sent");
+    }
+
+    /// Stops the worker, and switches to real time for HTTP. Returns the cluster as the page gets it, checked against the API's document.
+    async fn open_page(&mut self) -> Value {
+        self.tasks.shutdown().await;
+        tokio::time::resume();
+        let is_read = |found: &Value| found["clusters"][0]["update"].is_object() && found["clusters"][0]["nodes"][0].is_object();
+        self.served.until("/api/clusters", is_read).await;
+        let (document, mut wrong) = (Document::read(), Vec::new());
+        for path in ["/api/clusters", "/api/updates"] {
+            let schema = &document.0["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"];
+            document.check(schema, &self.served.json(path).await, path, &mut wrong);
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+        self.served.json("/api/clusters").await["clusters"][0].take()
+    }
+
+    async fn text(&self, path: &str) -> String {
+        self.served.get(&path.replace("ID", &self.rig.update.to_string())).await.text().await.unwrap()
+    }
+
+    /// The events of the page, one line each.
+    async fn events(&self) -> String {
+        let events = self.served.json(&format!("/api/updates/{}/history", self.rig.update)).await;
+        let line = |event: &Value| {
+            assert!(event["data"].is_object(), "{event}");
+            let text = |key: &str| event[key].as_str().unwrap_or("-").to_owned();
+            format!("{} {} {}\n", text("type"), text("node"), text("what"))
+        };
+        events.as_array().unwrap().iter().map(line).collect()
+    }
+}
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "`{part}` is missing from:\n{text}");
+    }
+}
+
+#[track_caller]
+fn assert_lacks(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(!text.contains(part), "`{part}` is in:\n{text}");
+    }
+}
+
+fn command(name: &str) -> Value {
+    json!({ "strategy": "Command", "run": { "command": name, "arguments": { "version": "24.10" } } })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_first() {
+    let mut running = Running::start(Rig::new(quick_world(501)), command("crash"), None).await;
+    let during = running.status_at("nodeSilent").await;
+    assert_eq!(during.progress.not_running, [FIRST.0.into()], "{during}");
+    assert_contains(&during.to_string(), &["esdb-4 does not answer during command `crash`"]);
+
+    let failure = "command `crash` on esdb-4 failed: exit code 3\n";
+    let alert = running.message("needsPerson").await;
+    assert!(alert.text.starts_with(&format!("{failure}| unpacking\n")), "{}", alert.text);
+    assert_contains(&alert.subject, &["esdb-4 is DOWN", "the command `crash version=24.10`"]);
+    assert_eq!(json!(alert)["operation"]["arguments"]["version"], "24.10");
+    let status = running.status_at("nodeSilent").await.to_string();
+    let first = format!("{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nesdb-4 is DOWN, for ");
+    assert!(status.starts_with(&first), "{status}");
+    assert_contains(&status, &["command `crash version=24.10` on prod: parked"]);
+    assert_lacks(&status, &["another start", "booting", "restart of"]);
+
+    let cluster = running.open_page().await;
+    let update = &cluster["update"];
+    assert_eq!((&update["strategy"], &update["operation"]["command"]), (&json!("Command"), &json!("crash")));
+    assert_eq!(update["taskFailure"]["output"][2], "the disk is full");
+    assert_eq!(update["commands"], json!(["retry", "pause", "cancel"]), "a command cannot be rolled back");
+    assert_eq!(running.served.json("/api/updates").await["updates"][0]["strategy"], "Command");
+    assert_contains(&running.text("/api/updates/ID/report").await, &["stopping the server\nthe disk is full</pre>"]);
+}
+
+/// The worker is gone before it can record that: the page and the metrics poll the nodes themselves.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
+    for dies in [false, true] {
+        let scavenge = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
+        let mut running = Running::start(Rig::new(quick_world(502)), scavenge, None).await;
+        let status = running.status_at("taskRuns").await;
+        assert_contains(&status.to_string(), &["scavenge (throttle 1%) of prod", "running scavenge on esdb-4"]);
+        if dies {
+            running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
+        }
+        let cluster = running.open_page().await;
+        let down = if dies { json!([FIRST.0]) } else { json!([]) };
+        assert_eq!(cluster["update"]["notRunning"], down, "{cluster}");
+        assert_eq!(cluster["outOfService"][0]["node"], down[0], "{cluster}");
+        let metrics = running.text("/metrics").await;
+        let count = format!("esdb_rollout_nodes_out_of_service{{cluster=\"prod\"}} {}\n", u8::from(dies));
+        assert_contains(&metrics, &[&count, "update_operation{cluster=\"prod\",operation=\"scavenge\"} 1\n"]);
+        assert_eq!(metrics.contains("start_timestamp_seconds{cluster=\"prod\",node=\"esdb-4\"}"), dies, "{metrics}");
+        tokio::time::pause();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_down_while_it_reboots() {
+    let mut running = Running::start(Rig::new(quick_world(503)), json!({ "strategy": "Ec2InstanceReboot" }), None).await;
+    running.rig.until("TaskStarted", 1).await;
+    let cluster = running.open_page().await;
+    assert_eq!(cluster["update"]["notRunning"], json!([FIRST.0]), "{cluster}");
+    assert!(cluster["outOfService"][0]["since"].is_string(), "{cluster}");
+    assert_contains(&running.events().await, &["UpdateRequested - Ec2InstanceReboot of prod", "UpdateAccepted - reboot, "]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_never_comes_is_awaited_and_then_a_warning_everywhere() {
+    let mut request = command("patch");
+    request["nodes"] = json!([FIRST.0]);
+    let mut running = Running::start(Rig::new(quick_world(504)), request, Some("drain")).await;
+    assert_contains(&running.status_at("hookRuns").await.to_string(), &["running before_node `drain` for esdb-4"]);
+    let waits = running.status_at("restartAwaited").await;
+    assert!(waits.progress.not_running.is_empty(), "{waits}");
+    assert_contains(&waits.to_string(), &["awaiting restart", "waiting for the machine of esdb-4 to restart"]);
+
+    let warning = "esdb-4 did not restart within";
+    let status = running.status_at("completed").await;
+    assert!(status.to_string().lines().last().unwrap().starts_with(&format!("WARNING: restartNotSeen: {warning}")), "{status}");
+    assert_eq!(json!(status)["warnings"][0]["node"], FIRST.0);
+    let ended = running.message("ended").await;
+    assert!(ended.subject.ends_with("is completed, with 1 warning") && ended.text.contains(warning), "{ended:?}");
+
+    assert_eq!(running.open_page().await["update"]["warnings"][0]["code"], "restartNotSeen");
+    assert_contains(&running.text("/api/updates/ID/report").await, &["completed, with 1 warning", warning]);
+    assert_contains(&running.text("/metrics").await, &["esdb_rollout_update_warnings{cluster=\"prod\"} 1\n"]);
+    let events = running.events().await;
+    assert_contains(
+        &events,
+        &[
+            "UpdateRequested - command `patch version=24.10` on prod, nodes esdb-4\n",
+            "; hooks: before_node `drain`, after_node `undrain`\n",
+            "HookEnded esdb-4 before_node `drain` succeeded\n",
+            "TaskEnded esdb-4 patch succeeded, waiting up to 1m30s for the machine to restart\n",
+            "RestartAwaited esdb-4 still serving",
+            "RestartNotSeen esdb-4 WARNING: no restart within 1m3",
+            "HookStarted esdb-4 after_node `undrain`\n",
+        ],
+    );
+    assert_lacks(&events, &["newer", "Ec2InstanceRestart"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts_as_touched() {
+    for cancels in [false, true] {
+        let resize = json!({ "targetInstanceType": "m6i.xlarge" });
+        let mut running = Running::start(Rig::new(quick_world(505)), resize, Some("refuse")).await;
+        let trouble = running.status_at("hookFailed").await.trouble.expect("it is parked");
+        assert_eq!((trouble.title.as_str(), trouble.node), ("the before_node hook fails", Some(FIRST.0.into())));
+        if cancels {
+            running.rig.append(CancelRequested::default().into(), 2).await;
+            running.status_at("cancelled").await;
+            running.open_page().await;
+            let report = running.text("/api/updates/ID/report").await;
+            assert_contains(&report, &["1 prepared by before_node, not changed, 3 not touched"]);
+        } else {
+            let update = running.open_page().await["update"].take();
+            assert_eq!(update["retrySkips"], "before_node");
+            assert_contains(update["does"]["retry"].as_str().unwrap(), &["Skips before_node", "esdb-4"]);
+        }
+        tokio::time::pause();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
+    let mut running = Running::start(Rig::new(quick_world(506)), command("tune"), None).await;
+    running.rig.until("NodeUpdated", 1).await;
+    running.rig.append(RollbackRequested::default().into(), 2).await;
+    let status = running.status_at("cancelled").await;
+    let says = "was undone, since the command `tune` cannot be rolled back: esdb-4 stays changed";
+    let ended = running.message("ended").await;
+    assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
+    for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
+        assert_contains(&text, &[says]);
+        assert_lacks(&text, &["rolled back to", "was rolled back", "Rolled back"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
+    let faults = vec![Fault::OthersVolumesHang { for_: Duration::from_secs(20) }];
+    let rig = Rig::new(WorldConfig { faults, ..quick_world(402) });
+    let mut running = Running::start(rig, json!({ "strategy": "Ec2InstanceRestartWithProbe" }), None).await;
+    // No probe runs until another worker has taken over.
+    running.rig.until("InstanceStopped", 1).await;
+    running.tasks.shutdown().await;
+    let (successor, _stop) = running.rig.spawn(1);
+    let status = running.status_at("completed").await.progress;
+    successor.abort();
+    let longest = status.writes.as_ref().expect("writes were probed").longest_gap_seconds;
+    assert!(longest > 10.0 && status.unmeasured_seconds > Some(10.0), "{status}");
+    running.open_page().await;
+    let (report, longest) = (running.text("/api/updates/ID/report").await, esdb_rollout::domain::writes::at_most(longest));
+    assert_contains(&report, &["Longest write wait", &format!("<p>{longest}, "), "NOT MEASURED"]);
+    assert_lacks(&report, &["<p>No writes", "may have stood still", "does not say whether an application noticed"]);
+}
+
+/// The nodes, of which one has a certificate that the worker does not accept.
+struct Distrusting {
+    nodes: Arc<dyn ClusterAdmin>,
+    distrusted: Mutex<Option<Address>>,
+}
+
+#[async_trait]
+impl ClusterAdmin for Distrusting {
+    async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
+        let view = self.nodes.gossip(node).await?;
+        if self.distrusted.lock().unwrap().as_ref() == Some(node) {
+            return Err(NodeError::Tls { node: node.clone(), found: "invalid peer certificate: UnknownIssuer".into() });
+        }
+        Ok(view)
+    }
+    async fn live(&self, node: &Address) -> Result<bool, NodeError> {
+        self.nodes.live(node).await
+    }
+    async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
+        self.nodes.cluster_size(node).await
+    }
+    async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
+        self.nodes.replication(node).await
+    }
+    async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
+        self.nodes.scavenge(node).await
+    }
+    async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError> {
+        self.nodes.set_priority(node, priority).await
+    }
+    async fn resign(&self, node: &Address) -> Result<(), NodeError> {
+        self.nodes.resign(node).await
+    }
+    async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
+        self.nodes.resolve(host).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_down() {
+    let mut rig = Rig::new(quick_world(507));
+    let admin = Arc::new(Distrusting { nodes: rig.admin.clone(), distrusted: Mutex::default() });
+    rig.admin = admin.clone();
+    let mut running = Running::start(rig, json!({ "targetInstanceType": "m6i.xlarge" }), None).await;
+    running.rig.until("InstanceStopped", 1).await;
+    *admin.distrusted.lock().unwrap() = Some(running.rig.world.with(|w| w.address(FIRST.1).clone()));
+    let status = running.status_at("tlsFailed").await;
+    let alert = running.message("needsPerson").await;
+    assert!(status.progress.not_running.is_empty() && alert.down.is_empty(), "{status}");
+    for text in [status.to_string(), alert.subject + &alert.text] {
+        assert_contains(&text, &["TLS with", "UnknownIssuer", "ca_file"]);
+        assert_lacks(&text, &["DOWN", "booting"]);
+    }
+    let cluster = running.open_page().await;
+    assert_contains(cluster["nodes"][FIRST.1]["tlsError"].as_str().unwrap_or_default(), &["UnknownIssuer"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_nodes_that_do_not_answer_are_recorded_as_a_field_and_drawn_from_it() {
+    let resize = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [FIRST.0, "esdb-2"], "gates": ["afterFirst"] });
+    let mut running = Running::start(Rig::new(quick_world(508)), resize, None).await;
+    running.status_at("approvalAwaited").await;
+    running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
+    let other = running.rig.world.with(|w| [0, 2].into_iter().find(|n| w.leader() != Some(*n)).unwrap());
+    running.rig.world.with(|w| w.restart_from_inside(other, HOUR));
+    let answers = esdb_rollout::update::state::fold(&running.rig.history().await).awaited.unwrap().revision;
+    let grant = serde_json::from_value(json!({ "type": "ApprovalGranted", "data": { "answers": answers } })).unwrap();
+    sleep(Duration::from_secs(30)).await;
+    running.rig.append(grant, 2).await;
+    sleep(Duration::from_secs(120)).await;
+    running.open_page().await;
+    let events = running.served.json(&format!("/api/updates/{}/history", running.rig.update)).await;
+    let delay = events.as_array().unwrap().iter().rfind(|event| event["type"] == "StepDelayed").expect("a delay");
+    assert_eq!(delay["data"]["unresponsive"], json!([format!("esdb-{}", other + 1), FIRST.0]), "{delay}");
+    assert_contains(&running.text("/api/updates/ID/timeline").await, &["<rect class=\"silent\""]);
+}
