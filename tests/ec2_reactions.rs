@@ -227,7 +227,7 @@ fn named() -> Vec<Row> {
             "quota",
             "failed VcpuLimitExceeded",
             4,
-            &["NodeRolledBack", "did not start as m6i.xlarge (VcpuLimitExceeded: You have requested more vCPU"],
+            &["NodeRolledBack", "failed: VcpuLimitExceeded: EC2 says \"You have requested more vCPU"],
         ),
         n("kms", "parked instanceWillNotStart", 7, &["Client.InternalError", "type=\"m6i.large\""])
             .then(Person::Mends, "failed Client.InternalError"),
@@ -370,7 +370,7 @@ async fn ten_tries_of_a_call_and_no_more() {
     }
 }
 
-const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d does not start as m6i.large: the account has to accept the terms of the image's product (OptInRequired: In order to use this AWS Marketplace";
+const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d does not start as m6i.large: the account has to accept the terms of the image's product (OptInRequired); EC2 says \"In order to use this AWS Marketplace";
 
 #[tokio::test(start_paused = true)]
 async fn what_does_not_pass_goes_back_or_calls_a_person() {

@@ -160,7 +160,8 @@ fn without_sentences(mut folded: Progress, history: &[Recorded]) -> Progress {
             failed.observed.iter().map(|e| &e.what).filter(|what| what.starts_with(&format!("{}: ", failed.code)))
         {
             for text in folded.waiting.iter_mut().map(|why| &mut why.detail).chain(&mut folded.remedy) {
-                *text = text.replace(&format!("; EC2 says {said}"), "").replace(&format!("EC2 says {said}; "), "");
+                let quote = format!("EC2 says \"{}\"", &said[failed.code.len() + 2..]);
+                *text = text.replace(&format!("; {quote}"), "").replace(&format!("{quote}; "), "");
                 *text = text.replace(said, &failed.code);
             }
         }

@@ -87,7 +87,8 @@ struct Running {
 impl Running {
     async fn start(rig: Rig, mut data: Value, before_node: Option<&'static str>) -> Self {
         data["cluster"] = json!("prod");
-        let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        let event =
+            NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
         while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
             sleep(Duration::from_millis(100)).await;
         }
@@ -140,7 +141,8 @@ impl Running {
     async fn open_page(&mut self) -> Value {
         self.tasks.shutdown().await;
         tokio::time::resume();
-        let is_read = |found: &Value| found["clusters"][0]["update"].is_object() && found["clusters"][0]["nodes"][0].is_object();
+        let is_read =
+            |found: &Value| found["clusters"][0]["update"].is_object() && found["clusters"][0]["nodes"][0].is_object();
         self.served.until("/api/clusters", is_read).await;
         let (document, mut wrong) = (Document::read(), Vec::new());
         for path in ["/api/clusters", "/api/updates"] {
@@ -237,12 +239,16 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_is_down_while_it_reboots() {
-    let mut running = Running::start(Rig::new(quick_world(503)), json!({ "strategy": "Ec2InstanceReboot" }), None).await;
+    let mut running =
+        Running::start(Rig::new(quick_world(503)), json!({ "strategy": "Ec2InstanceReboot" }), None).await;
     running.rig.until("TaskStarted", 1).await;
     let cluster = running.open_page().await;
     assert_eq!(cluster["update"]["notRunning"], json!([FIRST.0]), "{cluster}");
     assert!(cluster["outOfService"][0]["since"].is_string(), "{cluster}");
-    assert_contains(&running.events().await, &["UpdateRequested - Ec2InstanceReboot of prod", "UpdateAccepted - reboot, "]);
+    assert_contains(
+        &running.events().await,
+        &["UpdateRequested - Ec2InstanceReboot of prod", "UpdateAccepted - reboot, "],
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,7 +263,10 @@ async fn a_restart_that_never_comes_is_awaited_and_then_a_warning_everywhere() {
 
     let warning = "esdb-4 did not restart within";
     let status = running.status_at("completed").await;
-    assert!(status.to_string().lines().last().unwrap().starts_with(&format!("WARNING: restartNotSeen: {warning}")), "{status}");
+    assert!(
+        status.to_string().lines().last().unwrap().starts_with(&format!("WARNING: restartNotSeen: {warning}")),
+        "{status}"
+    );
     assert_eq!(json!(status)["warnings"][0]["node"], FIRST.0);
     let ended = running.message("ended").await;
     assert!(ended.subject.ends_with("is completed, with 1 warning") && ended.text.contains(warning), "{ended:?}");
@@ -332,7 +341,8 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     let longest = status.writes.as_ref().expect("writes were probed").longest_gap_seconds;
     assert!(longest > 10.0 && status.unmeasured_seconds > Some(10.0), "{status}");
     running.open_page().await;
-    let (report, longest) = (running.text("/api/updates/ID/report").await, esdb_rollout::domain::writes::at_most(longest));
+    let (report, longest) =
+        (running.text("/api/updates/ID/report").await, esdb_rollout::domain::writes::at_most(longest));
     assert_contains(&report, &["Longest write wait", &format!("<p>{longest}, "), "NOT MEASURED"]);
     assert_lacks(&report, &["<p>No writes", "may have stood still", "does not say whether an application noticed"]);
 }

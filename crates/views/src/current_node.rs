@@ -34,7 +34,8 @@ impl Condition {
         let (hand, update) = (state.in_hand.as_ref()?, history.update());
         let tls_failed = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&hand.node));
         let tls_failed = tls_failed.is_some_and(|delay| delay.reason == TLS_FAILED);
-        let has_failed = !update.task_is_running() && update.last_run(&hand.node).is_some_and(|run| run.outcome == Outcome::Failed);
+        let has_failed =
+            !update.task_is_running() && update.last_run(&hand.node).is_some_and(|run| run.outcome == Outcome::Failed);
         let is_rebooted = update.spec().operation == Operation::Reboot && !has_failed;
         Some(if !hand.step.out_of_service() {
             Self::Up

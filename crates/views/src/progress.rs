@@ -175,12 +175,12 @@ impl Progress {
         progress.waiting = called_for(state, history).or(progress.waiting);
         let Some((code, message)) = why_not_started(history.recorded()) else { return progress };
         if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
-            *remedy = format!("EC2 says {message}; {remedy}");
+            *remedy = format!("EC2 says \"{message}\"; {remedy}");
         }
         let is_not_started =
             state.in_hand.as_ref().is_some_and(|h| !h.failed_starts.is_empty() && h.step < Step::Started);
         if let Some(waiting) = progress.waiting.as_mut().filter(|why| is_not_started && !why.detail.contains(message)) {
-            waiting.detail.push_str(&format!("; EC2 says {message}"));
+            waiting.detail.push_str(&format!("; EC2 says \"{message}\""));
         }
         progress
     }
@@ -366,13 +366,13 @@ impl NodeProgress {
     }
 }
 
-/// The code of the last start that failed, and the same with EC2's own sentence: a fold holds codes alone.
+/// The code of the last start that failed, and EC2's own sentence: a fold holds codes alone.
 fn why_not_started(history: &[Recorded]) -> Option<(&str, &str)> {
     let last = events(history).rev().find_map(|(_, event)| {
         let Event::InstanceStartFailed(e) = event else { return None };
         Some((e.code.as_str(), in_ec2s_words(&e.code, &e.observed)))
     });
-    last.filter(|(code, said)| code != said)
+    last.and_then(|(code, said)| Some((code, said.strip_prefix(code)?.strip_prefix(": ")?)))
 }
 
 fn types(from: &InstanceType, to: &InstanceType) -> String {

@@ -51,8 +51,8 @@ impl Why {
             self.detail.push_str("; the rollback was asked for");
             self.remedy = match self.remedy {
                 Some(remedy) if lacks_added_fields(history) => without_rollback_advice(&remedy),
-                // While the update stays parked, the worker records the remedy again if the rollback changes it.
-                remedy => remedy.filter(|_| state.parked.is_some()),
+                // A gate's remedy still holds. Any other is outdated: the worker parks again if an operator is still needed.
+                remedy => remedy.filter(|_| history.update().parked_gate().is_some()),
             };
         }
         self
@@ -328,6 +328,7 @@ fn going_back(state: &State) -> Option<Why> {
 mod tests {
     use super::super::stories::{self, Story};
     use super::*;
+    use crate::aggregate::{Entry, Extension, Spec};
     use crate::update::event::*;
     use crate::update::state::fold;
 
@@ -472,6 +473,20 @@ mod tests {
         let told =
             "nodeSilent: esdb-2 has not answered for 5 minutes; the rollback was asked for; look at the node's log";
         assert_eq!(of(&story).line(), told);
+    }
+
+    #[test]
+    fn a_remedy_from_before_the_rollback_is_outdated_whatever_its_words() {
+        let mut story = Story::planned();
+        story.select("esdb-2", Role::Follower).change("esdb-2");
+        let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered".to_owned());
+        story.say(UpdateParked { code, found, remedy: "undo the update".into() }).say(RollbackRequested::default());
+        let mut entries: Vec<Entry> = story.history.iter().cloned().map(Entry::from_recorded).collect();
+        let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
+        entries[2].extension = Some(Extension::Accepted(accepted));
+        let history: History = entries.into_iter().collect();
+        let why = why_in(stories::UPDATE, history.state(), &history, story.now()).unwrap();
+        assert_eq!(why.line(), "nodeSilent: esdb-2 has not answered; the rollback was asked for");
     }
 
     #[test]

@@ -26,6 +26,8 @@ impl Driver {
         if sent < self.reading.append_from {
             return After::Rest(self.reading.append_from.since(sent));
         }
+        let complete = |fact| self.aggregate.with_unresponsive_nodes(fact, &self.sights.watch);
+        let facts: Vec<NewEntry> = facts.into_iter().map(complete).collect();
         let wall = self.worker.clock.wall();
         let last = self.aggregate.state().last;
         let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {

@@ -15,6 +15,7 @@ mod reboot;
 mod restart;
 mod scavenge;
 mod task;
+mod unresponsive;
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ impl Update {
             probe: deciding.probe_rate(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
         };
-        Directive { decision: deciding.decide(gates), polls }
+        Directive { decision: deciding.reporting_a_node_that_is_down(deciding.decide(gates)), polls }
     }
 }
 

@@ -40,6 +40,8 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         ("TaskStarted", define::<CommandTerms>(g)),
         ("TaskEnded", define::<TaskResult>(g)),
         ("UpdateParked", define::<ParkedFields>(g)),
+        ("StepDelayed", define::<UnresponsiveNodes>(g)),
+        ("UpdateParked", define::<UnresponsiveNodes>(g)),
         ("WritesProbed", define::<ProbeInterval>(g)),
     ];
     let types = [
@@ -55,13 +57,14 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<CapacityReserved>(g),
     ];
     let mut all = Value::Object(generator.take_definitions(true));
-    for (event, added) in fields {
+    for (event, added) in &fields {
         // Older workers do not write them, so none is required.
-        let added = all.as_object_mut().and_then(|all| all.remove(&added)).expect("a definition");
+        let added = all[added].clone();
         for (name, schema) in super::fields(&added).expect("fields") {
-            all[event]["properties"][name] = schema.clone();
+            all[*event]["properties"][name] = schema.clone();
         }
     }
+    all.as_object_mut().expect("an object").retain(|name, _| fields.iter().all(|(_, added)| added != name));
     all["Event"]["oneOf"].as_array_mut().expect("variants").extend(types.map(|name| {
         let properties =
             json!({ "type": { "const": name, "type": "string" }, "data": { "$ref": format!("#/$defs/{name}") } });

@@ -12,10 +12,12 @@ pub(super) fn park(code: &str, found: String, remedy: &str) -> Next {
     record(UpdateParked { code: code.into(), found, remedy: remedy.into() })
 }
 
-/// Calls a person, once, and waits for what they do.
+/// Calls a person, once, and waits for what they do. A rollback outdates the remedy, so it is recorded again then.
 pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &str) -> Next {
     match &state.parked {
-        Some(p) if p.code == code => wait(state, code, found, vec![]),
+        Some(p) if p.code == code && state.parked_at.is_none_or(|at| state.rollback_at < Some(at)) => {
+            wait(state, code, found, vec![])
+        }
         Some(_) | None => park(code, found, remedy),
     }
 }

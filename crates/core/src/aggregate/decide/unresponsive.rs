@@ -1,0 +1,46 @@
+//! Puts nodes that do not answer into the stream, so that readers need neither their own polls nor the text of a delay.
+
+use super::Deciding;
+use crate::aggregate::{Decision, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
+use crate::domain::ids::NodeName;
+use crate::domain::watch::ClusterWatch;
+use crate::update::event::Event;
+use crate::update::limits::SILENT_FOR;
+use crate::update::state::{Step, TASK_RUNS};
+
+impl Deciding<'_> {
+    /// A node may serve during and after its command, so an ordinary wait does not say that it is down. This records that as a delay.
+    pub(super) fn reporting_a_node_that_is_down(&self, decision: Decision) -> Decision {
+        let (Decision::Wait(waiting), Some(hand), Operation::Run(run)) =
+            (&decision, &self.state.in_hand, &self.update.spec.operation)
+        else {
+            return decision;
+        };
+        let is_ordinary = match hand.step {
+            Step::Rebooting => waiting.code == TASK_RUNS,
+            Step::Started => !waiting.delay && !hand.marks.contains_key(&Step::Starting) && self.state.parked.is_none(),
+            _ => false,
+        };
+        if !is_ordinary || self.observed.watch.silent_for(&hand.node, self.now) <= SILENT_FOR {
+            return decision;
+        }
+        let when = if hand.has_a_task() { "during" } else { "after" };
+        self.delay(None, "nodeSilent", format!("{} does not answer {when} {}", hand.node, run.command))
+    }
+}
+
+impl Update {
+    /// Adds to a delay, or to a park at no gate, the nodes beside the current one whose last poll failed.
+    pub fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
+        let NewEntry::Released(event, None) = entry else { return entry };
+        let extension = match *event {
+            Event::StepDelayed(_) => Extension::DelayedWithout,
+            Event::UpdateParked(_) => Extension::ParkedWithout,
+            _ => return NewEntry::Released(event, None),
+        };
+        let current = self.state.in_hand.as_ref().map(|hand| &hand.node);
+        let silent = watch.nodes().filter(|(node, track)| track.silent_since.is_some() && Some(*node) != current);
+        let unresponsive: Vec<NodeName> = silent.map(|(node, _)| node.clone()).collect();
+        NewEntry::Released(event, (!unresponsive.is_empty()).then(|| extension(UnresponsiveNodes { unresponsive })))
+    }
+}
