@@ -338,7 +338,7 @@ fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<B
     }
     // In the file that re-exports it, a name needs no path.
     for (_, name) in released_names(file, source) {
-        let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']);
+        let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']) && !code[..*at].ends_with("fn ");
         let is_used =
             |at: &usize| code[at + name.len()..].starts_with('(') || code[at + name.len()..].starts_with("::");
         uses.extend(says(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));

@@ -7,6 +7,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::aggregate::Spec;
+pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
 use crate::cli::failure::Failure;
 use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
 use crate::cli::validation::KnownCommands;
@@ -76,38 +77,12 @@ pub struct PlanArgs {
     pub output: Output,
 }
 
-/// Options of `plan` that are newer than [`PlanArgs`].
+/// How much of a plan is shown.
 #[derive(Args, Debug, Default)]
 pub struct AddedArgs {
     /// Show every check, those that passed as well
     #[arg(long)]
     pub verbose: bool,
-}
-
-/// Shows the plan of what would be asked for. The cluster was made of the wish's own name.
-pub async fn run(
-    args: &PlanArgs,
-    wish: Wish,
-    cluster: &ClusterHandle,
-    log: &dyn EventLog,
-    clock: Arc<dyn Clock>,
-) -> Result<Exit, Failure> {
-    run_among(args, &AddedArgs::default(), &[], wish, (cluster, &Neighbours::new()), log, clock).await
-}
-
-/// The same, with the other clusters that are configured. `typed`: the command line, of which the one that starts the update is made.
-pub async fn run_among(
-    args: &PlanArgs,
-    added: &AddedArgs,
-    typed: &[String],
-    wish: Wish,
-    (cluster, neighbours): (&ClusterHandle, &Neighbours),
-    log: &dyn EventLog,
-    clock: Arc<dyn Clock>,
-) -> Result<Exit, Failure> {
-    let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
-    let shown = PlanContext { verbose: added.verbose, typed, spec, commands };
-    show(args, shown, wish, (cluster, neighbours), log, clock).await
 }
 
 /// The object that is printed.

@@ -6,6 +6,7 @@
 mod access;
 mod board;
 mod calls;
+mod compat;
 mod does;
 mod events;
 mod frozen;
@@ -33,6 +34,7 @@ use clap::Args;
 use tokio::net::TcpListener;
 
 pub use access::Access;
+pub use compat::beside;
 
 use self::board::{Board, Summary, WholeUpdate};
 use self::calls::CallMetrics;
@@ -87,14 +89,9 @@ pub struct Sights {
     pub clock: Arc<dyn Clock>,
 }
 
-/// Lets a worker be looked at. Gives the worker to run, whose calls are counted.
+/// Lets a worker be looked at. Gives the worker to run, whose calls are counted. Requests are validated against `commands`.
 ///
 /// An address that is not to be had now is tried again: a node may be down, and the worker that brings it back does not wait for this.
-pub fn beside(worker: Worker, config: &Config, listen: SocketAddr, access: Access) -> Worker {
-    beside_with(worker, config, KnownCommands::default(), listen, access)
-}
-
-/// The same, with the commands against which requests are validated.
 pub(crate) fn beside_with(
     worker: Worker,
     config: &Config,

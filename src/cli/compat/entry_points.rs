@@ -8,8 +8,10 @@ use super::{Cli, today::Today};
 use crate::cli::command::{self, AgainArgs, RollbackArgs};
 use crate::cli::failure::Failure;
 use crate::cli::named::{self, ShortId};
+use crate::cli::plan::{self, AddedArgs, PlanArgs, PlanContext};
 use crate::cli::request::{RequestArgs, Wish};
 use crate::cli::start::{self, StartArgs, TaskArgs};
+use crate::cli::validation::KnownCommands;
 use crate::cli::worker::{self, WorkerArgs};
 #[cfg(feature = "store")]
 use crate::cli::{notify, rehearse};
@@ -20,7 +22,7 @@ use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::runner::Configured;
-use crate::worker::{Commands, Worker};
+use crate::worker::{ClusterHandle, Commands, Neighbours, Worker};
 
 /// Does what a released command line says.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -71,6 +73,32 @@ pub async fn run_start_with(
 ) -> Result<Exit, Failure> {
     let settings = Settings { config: config.clone(), ..Settings::default() };
     start::execute(args, &added, &settings, log, clock).await
+}
+
+/// Shows the plan of what would be asked for. The cluster was made of the wish's own name.
+pub async fn run_plan(
+    args: &PlanArgs,
+    wish: Wish,
+    cluster: &ClusterHandle,
+    log: &dyn EventLog,
+    clock: Arc<dyn Clock>,
+) -> Result<Exit, Failure> {
+    run_plan_among(args, &AddedArgs::default(), &[], wish, (cluster, &Neighbours::new()), log, clock).await
+}
+
+/// The same, with the other clusters that are configured. `typed`: the command line, of which the one that starts the update is made.
+pub async fn run_plan_among(
+    args: &PlanArgs,
+    added: &AddedArgs,
+    typed: &[String],
+    wish: Wish,
+    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    log: &dyn EventLog,
+    clock: Arc<dyn Clock>,
+) -> Result<Exit, Failure> {
+    let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
+    let shown = PlanContext { verbose: added.verbose, typed, spec, commands };
+    plan::show(args, shown, wish, (cluster, neighbours), log, clock).await
 }
 
 /// Brings back what an update has done; of one that has ended, by a new one.

@@ -17,7 +17,7 @@ use crate::domain::scavenge::Scavenge;
 /// The field of a request that names the update which it undoes.
 const ROLLBACK_OF: &str = "rollbackOf";
 
-/// How long the scavenge of one node may take by default.
+/// How long the scavenge of one node may take by default: a night, and the next day as well.
 pub(crate) const SCAVENGE_TIMEOUT: Duration = Duration::from_secs(36 * 3600);
 
 /// What is done to each node.

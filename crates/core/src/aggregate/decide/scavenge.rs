@@ -14,6 +14,7 @@ use crate::domain::time::{Moment, lasting};
 use crate::update::action::CallOutcome;
 use crate::update::limits::{DELAY_CALLS_AFTER, SILENT_FOR, TAKE_OVER_QUIET};
 use crate::update::react::is_put_off;
+use crate::update::spec::SCAVENGE_TIMEOUT;
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
@@ -24,9 +25,6 @@ const RESULT_WITHIN: Duration = Duration::from_secs(120);
 const STOPS_WITHIN: Duration = Duration::from_secs(120);
 
 const STOP_ATTEMPTS_MAX: u32 = 5;
-
-/// A scavenge may take a night, and the next day as well.
-const TIME_LIMIT: Duration = Duration::from_secs(36 * 3600);
 
 /// Refusals that no retry cures: a missing permission, or a disabled admin endpoint.
 const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
@@ -136,7 +134,7 @@ impl Deciding<'_> {
     }
 
     fn time_limit(&self) -> Duration {
-        self.state.request.as_ref().and_then(|request| request.node_timeout_seconds).map_or(TIME_LIMIT, duration)
+        self.state.request.as_ref().and_then(|request| request.node_timeout_seconds).map_or(SCAVENGE_TIMEOUT, duration)
     }
 
     /// The step that stops a running scavenge. `None`: it is to continue.

@@ -1,0 +1,15 @@
+//! Released functions that the program no longer uses.
+
+use std::net::SocketAddr;
+
+use super::{Access, beside_with};
+use crate::cli::validation::KnownCommands;
+use crate::config::Config;
+use crate::worker::Worker;
+
+/// Serves the page, the API and metrics beside a worker. Returns the worker to run, whose calls are counted.
+///
+/// An address that cannot be bound now is retried in the background.
+pub fn beside(worker: Worker, config: &Config, listen: SocketAddr, access: Access) -> Worker {
+    beside_with(worker, config, KnownCommands::default(), listen, access)
+}
