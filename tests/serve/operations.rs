@@ -141,8 +141,11 @@ impl Running {
     async fn open_page(&mut self) -> Value {
         self.tasks.shutdown().await;
         tokio::time::resume();
-        let is_read =
-            |found: &Value| found["clusters"][0]["update"].is_object() && found["clusters"][0]["nodes"][0].is_object();
+        // The first poll asks only the seed.
+        let is_read = |found: &Value| {
+            let cluster = &found["clusters"][0];
+            cluster["update"].is_object() && [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true)
+        };
         self.served.until("/api/clusters", is_read).await;
         let (document, mut wrong) = (Document::read(), Vec::new());
         for path in ["/api/clusters", "/api/updates"] {
