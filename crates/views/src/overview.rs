@@ -291,7 +291,7 @@ mod tests {
     use super::super::stories::{self, Story, phases};
     use super::*;
     use crate::update::event::*;
-    use crate::update::state::fold;
+    use crate::update::state::{Body, fold};
 
     fn of(story: &Story) -> Progress {
         Progress::of(stories::UPDATE, &fold(&story.history), &story.history, story.now())
