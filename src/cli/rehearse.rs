@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Args, ValueEnum};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::{History, Operation, Spec};
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::Failure;
 use crate::cli::operation::{TaskArgs, gap, named_operation, strategy_parser};
@@ -29,7 +29,8 @@ use crate::update::event::{OnFailure, OnSilentNode};
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::strategy::Strategy;
 use crate::views::timeline::Line;
-use crate::views::{self, columns, plain};
+use crate::views::trouble::{Account, Heard};
+use crate::views::{columns, plain};
 
 /// Options of `rehearse`.
 #[derive(Args, Debug)]
@@ -242,7 +243,7 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
     };
     let beside = Beside { hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
     let mut display = RehearsalDisplay::new(args.output, beside.asides.clone());
-    let mut shown = |progress: RehearsalProgress<'_>| display.show(progress, &options);
+    let mut shown = |progress: RehearsalProgress<'_>, history: &History| display.show(progress, history, &options);
     let report = crate::rehearsal::rehearse(&options, &spec, &beside, &mut shown).await;
     display.finish();
     let report = report.map_err(failure)?;
@@ -295,7 +296,7 @@ impl RehearsalDisplay {
         Self { lines: output == Output::Table, shown: 0, asides, live, broken: None }
     }
 
-    fn show(&mut self, progress: RehearsalProgress<'_>, options: &Options) {
+    fn show(&mut self, progress: RehearsalProgress<'_>, history: &History, options: &Options) {
         match progress {
             RehearsalProgress::Ready(stage) => {
                 self.say(&opening(stage, options));
@@ -307,11 +308,11 @@ impl RehearsalDisplay {
             RehearsalProgress::Looked(look) => {
                 for recorded in look.history.iter().skip(self.shown) {
                     self.asides_until(recorded.at);
-                    self.line(&Line::of(recorded).to_string());
+                    self.line(&Line::in_history(recorded, history).to_string());
                 }
                 self.shown = look.history.len();
                 if let Some(live) = &mut self.live {
-                    live.show_nodes(&look);
+                    live.show_nodes(&look, history);
                 }
             }
             RehearsalProgress::WorkerKilled => self.say("the worker was killed, and another one was started"),
@@ -363,8 +364,8 @@ impl RehearsalDisplay {
 }
 
 impl Live {
-    fn show_nodes(&mut self, look: &Look<'_>) {
-        let progress = views::progress::Progress::of(look.update, look.state, look.history, look.at);
+    fn show_nodes(&mut self, look: &Look<'_>, history: &History) {
+        let progress = Account::in_history(look.update, history, &Heard::default(), look.at).progress;
         self.whole.set_message(progress.headline());
         let gap = look.writes.longest_gap.as_millis();
         self.writes.set_message(format!("{} writes acknowledged, longest gap {gap} ms", look.writes.acknowledged));

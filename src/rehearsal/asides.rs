@@ -1,4 +1,4 @@
-//! What happens beside a rehearsed update, and is no event of it: what is run around its nodes, and a freeze.
+//! What happens beside a rehearsed update, and is no event of it: what the hooks do to the simulated proxy, and a freeze.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

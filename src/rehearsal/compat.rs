@@ -23,5 +23,5 @@ pub async fn run_with(
     beside: &Beside,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
-    rehearse(options, &Spec::of(options.strategy, beside.task.clone()), beside, progress).await
+    rehearse(options, &Spec::of(options.strategy, beside.task.clone()), beside, &mut |event, _| progress(event)).await
 }

@@ -35,7 +35,7 @@ pub use stage::{
 };
 pub use waits::Waits;
 
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::{History, Operation, Spec};
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, Revision, StreamName, UpdateId, WorkerName};
@@ -50,7 +50,7 @@ use crate::update::observed::Policy;
 use crate::update::state::{Body, Recorded, State, WRITE_GAP};
 use crate::update::strategy::{Strategy, wanted_types};
 use crate::update::task::Task;
-use crate::worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_all, read_update};
+use crate::worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_all, read_entries};
 use commands::{Proxy, Rehearsed};
 use freezing::Freezing;
 use report::Measured;
@@ -198,7 +198,8 @@ pub enum RehearsalError {
     Probe(#[from] ProbeError),
 }
 
-/// Rehearses an update with this spec, which takes the place of `options.strategy` and `beside.task`.
+/// Rehearses an update with this spec, which takes the place of `options.strategy` and `beside.task`. `progress` also gets the update's
+/// history, with the added events that a [`Look`] cannot hold.
 ///
 /// # Errors
 /// Whatever keeps it from coming to a report; an update that fails is a report.
@@ -206,7 +207,7 @@ pub(crate) async fn rehearse(
     options: &Options,
     spec: &Spec,
     beside: &Beside,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &History) + Send),
 ) -> Result<Report, RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
     let result = on_stage(options, spec, beside, &stage, progress).await;
@@ -219,7 +220,7 @@ async fn on_stage(
     spec: &Spec,
     beside: &Beside,
     stage: &Stage,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &History) + Send),
 ) -> Result<Report, RehearsalError> {
     let seed = options.wishes.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
@@ -242,7 +243,8 @@ async fn on_stage(
     let commands = Arc::new(Rehearsed { world: stage.world.clone(), proxy });
     let mut worker = Working::start(options, stage, writer(1), &clock, &commands).await?;
     worker.is_ready(&log, &clock).await;
-    progress(RehearsalProgress::Ready(stage));
+    let mut history = History::default();
+    progress(RehearsalProgress::Ready(stage), &history);
 
     let patience = patience(&stage.world.with(|w| w.config().faults.clone()));
     let elections_before = stage.world.with(|w| w.elections());
@@ -250,41 +252,29 @@ async fn on_stage(
     let began = clock.now();
     request(options, spec, &log, update).await?;
 
-    let mut history: Vec<Recorded> = Vec::new();
-    let mut state = State::default();
     let mut waits_since = None;
     let mut killed = false;
     let mut freezing = beside.freeze.map(|lasts| Freezing::new(lasts, options.time_limit));
     let timed_out = loop {
-        let next = state.last_revision().map_or(Revision(0), Revision::next);
-        match read_update(&log, update, next, clock.now()).await {
-            Ok(new) => {
-                for recorded in new {
-                    state.evolve(&recorded);
-                    history.push(recorded);
-                }
-            }
+        match read_entries(&log, update, history.next_revision(), clock.now()).await {
+            Ok(entries) => history.extend(entries),
             // An election: the next look tells.
             Err(error @ ReadError::Unavailable { .. }) => tracing::debug!(%error, "the update cannot be read now"),
             Err(source @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
                 return Err(RehearsalError::Read { what: "the update", source });
             }
         }
-        progress(RehearsalProgress::Looked(Look {
-            update,
-            history: &history,
-            state: &state,
-            writes: probe.seen(),
-            at: clock.wall(),
-        }));
+        let (recorded, state) = (history.recorded(), history.state());
+        let look = Look { update, history: recorded, state, writes: probe.seen(), at: clock.wall() };
+        progress(RehearsalProgress::Looked(look), &history);
         if let Some(freezing) = &mut freezing {
-            freezing.go_on((&history, &state), &log, &*clock, &beside.asides).await;
+            freezing.go_on((recorded, state), &log, &*clock, &beside.asides).await;
         }
         let now = clock.now();
         // What a person alone decides does not pass with the fault.
         let is_decided = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
         let patience = if is_decided { NOBODY_CAME } else { patience };
-        match Exit::of(&state) {
+        match Exit::of(state) {
             None => waits_since = None,
             Some(Exit::Waiting) if now.since(*waits_since.get_or_insert(now)) < patience => {}
             Some(_) => break false,
@@ -298,11 +288,11 @@ async fn on_stage(
         if worker.task.is_finished() {
             return Err(worker.ended().await);
         }
-        if options.kill_worker && !killed && has_stopped_an_instance(&history) {
+        if options.kill_worker && !killed && has_stopped_an_instance(recorded) {
             killed = true;
             worker.kill().await;
             worker = Working::start(options, stage, writer(2), &clock, &commands).await?;
-            progress(RehearsalProgress::WorkerKilled);
+            progress(RehearsalProgress::WorkerKilled, &history);
         }
         sleep(LOOK_EVERY).await;
     };
@@ -324,7 +314,7 @@ async fn on_stage(
         writes: Writes::compare(seen, &stored),
         timed_out,
     };
-    Ok(Report::new(&history, &state, measured, remarks))
+    Ok(Report::new(history.recorded(), history.state(), measured, remarks))
 }
 
 /// Why a probe that ended by itself did so.
