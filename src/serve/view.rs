@@ -136,7 +136,8 @@ pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &
         let history = &whole.followed.history;
         let Some(hand) = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()) else { return Vec::new() };
         let mut since = down_since(history, &hand.node);
-        if Condition::of(state, history) == Some(Condition::InTask) {
+        let condition = Condition::of(state, history);
+        if condition == Some(Condition::InTask) || condition == Some(Condition::Up) && hand.ran_on() {
             let polled = current_node(state, nodes).filter(|node| !node.state.is_some_and(is_in_service));
             let Some(polled) = polled else { return Vec::new() };
             since = since.max(polled.unresponsive_since.or(Some(clock.wall())));

@@ -240,6 +240,15 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
     }
 }
 
+/// Otherwise the alert for a node that is down too long would fire at the end of every long task.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_served_throughout_its_command_is_never_out_of_service() {
+    let mut running = Running::start(Rig::new(quick_world(509)), command("tune"), None).await;
+    running.rig.until("NodeRejoined", 1).await;
+    let cluster = running.open_page().await;
+    assert_eq!((&cluster["outOfService"], &cluster["update"]["notRunning"]), (&json!([]), &json!([])), "{cluster}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_is_down_while_it_reboots() {
     let mut running =

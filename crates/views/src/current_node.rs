@@ -99,11 +99,12 @@ pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timesta
     stop.or_else(task).map(|(recorded, _)| recorded.at)
 }
 
-/// Since when a node has been down by this update. A node that served during its task counts from when the worker found it down.
+/// Since when a node has been out of service by this update. A node may serve throughout a command or a scavenge, so it then counts from when the
+/// worker found it down, else from the end of the task.
 pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
-    let state = history.state();
-    let may_have_served = state.in_hand.as_ref().is_some_and(|hand| hand.node == *node && is_in_task(hand))
-        && history.update().spec().operation != Operation::Reboot;
-    let found_down = recorded_down(state, history).filter(|_| may_have_served);
+    let (state, operation) = (history.state(), &history.update().spec().operation);
+    let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;
+    let hand = state.in_hand.as_ref().filter(|hand| may_have_served && hand.node == *node);
+    let found_down = hand.and_then(|hand| recorded_down(state, history).or(hand.marks.get(&Step::Started).copied()));
     found_down.or_else(|| out_since(history.recorded(), node))
 }
