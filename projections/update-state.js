@@ -543,7 +543,7 @@
             h.rebooted = true;
             go(h, REBOOTING, true, at);
         },
-        InstanceRebooted: function (s, h, b, at) { legal(h.step === REBOOTING); go(h, STARTED, false, at); },
+        InstanceRebooted: function (s, h, b, at) { legal(h.step === REBOOTING); h.notRestarted = false; go(h, STARTED, false, at); },
         TaskStarted: function (s, h, b, at) {
             legal((h.step < STOPPING || (h.step === REBOOTING && h.ticket === null)) && b.instance === h.instance);
             go(h, REBOOTING, true, at);
@@ -555,6 +555,7 @@
             if (b.code === "notBegun" || b.code === "putOff" || b.code === "interrupted") { go(h, SELECTED, false, at); return; }
             h.rebooted = true;
             h.ticket = s.revision;
+            h.notRestarted = !b.restarted;
             go(h, STARTED, false, at);
         },
         TagRequested: function (s, h, b, at) {

@@ -2,6 +2,7 @@
 //! same answer as the fold, and streams that nobody should have written.
 #![cfg(feature = "projections")]
 
+mod operations;
 mod play;
 
 use std::collections::BTreeSet;
@@ -13,7 +14,8 @@ use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::sim::model::Record;
 use esdb_rollout::sim::projections::{Catalog, CatalogError, EMIT_REFUSED, Run, Script};
 use esdb_rollout::update::event::Event;
-use esdb_rollout::update::state::{Body, Recorded, fold};
+use esdb_rollout::update::react::verdict_word;
+use esdb_rollout::update::state::{Body, Recorded, Step, fold};
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::projected::Projected;
 use esdb_rollout_core::aggregate::{Entry, Extension, History, Spec};
@@ -169,21 +171,41 @@ fn without_sentences(mut folded: Progress, history: &[Recorded]) -> Progress {
     folded
 }
 
-/// Plays the histories; with `ESDB_ROLLOUT_REFRESH_HISTORIES` it writes them down.
+/// Moves a played history to the stream of these tests; with `ESDB_ROLLOUT_REFRESH_HISTORIES` it is written down.
+fn kept(name: &str, mut played: Vec<Record>) -> Vec<Record> {
+    for record in &mut played {
+        record.stream = STREAM.to_owned();
+    }
+    if std::env::var_os("ESDB_ROLLOUT_REFRESH_HISTORIES").is_some() {
+        let line = |r: &Record| {
+            let json = |b: &[u8]| serde_json::from_slice::<Value>(b).unwrap();
+            json!({ "type": r.event_type, "data": json(&r.data), "metadata": json(&r.metadata) }).to_string() + "\n"
+        };
+        std::fs::write(file(&format!("{name}.jsonl")), played.iter().map(line).collect::<String>()).unwrap();
+    }
+    played
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_added_type_is_followed_as_todays_worker_writes_it() {
+    let (mut types, mut phases, mut warnings) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for name in operations::OPERATIONS {
+        let played = kept(name, operations::play(name).await);
+        phases.extend(followed(name, &played));
+        types.extend(played.iter().map(|record| record.event_type.clone()));
+        let state = state_after(&played);
+        assert_eq!(state["status"], "completed", "{name}");
+        warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
+    }
+    assert!(Extension::TYPES.iter().all(|added| types.contains(*added)), "{types:?}");
+    assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
+    assert_eq!(warnings, ["hookSkipped", "restartNotSeen"]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn histories_played_now_are_vouched_for_from_the_first_event_to_the_last() {
     for name in HISTORIES {
-        let mut played = play::play(name).await;
-        for record in &mut played {
-            record.stream = STREAM.to_owned();
-        }
-        if std::env::var_os("ESDB_ROLLOUT_REFRESH_HISTORIES").is_some() {
-            let line = |r: &Record| {
-                let json = |b: &[u8]| serde_json::from_slice::<Value>(b).unwrap();
-                json!({ "type": r.event_type, "data": json(&r.data), "metadata": json(&r.metadata) }).to_string() + "\n"
-            };
-            std::fs::write(file(&format!("{name}.jsonl")), played.iter().map(line).collect::<String>()).unwrap();
-        }
+        let played = kept(name, play::play(name).await);
         // A long one is looked at after every third event.
         for end in (1..=played.len()).rev().step_by(played.len() / 60 + 1) {
             let (projected, folded) = both(&played[..end]).unwrap_or_else(|| {
@@ -224,8 +246,14 @@ fn followed(name: &str, records: &[Record]) -> BTreeSet<String> {
     for (at, record) in records.iter().enumerate() {
         run.process(record).unwrap();
         let state = run.state(STREAM).unwrap();
-        let (projected, folded) = compared(&state, &records[..=at]).unwrap_or_else(|| panic!("{name} {at}: {state}"));
-        assert_eq!(projected, folded, "{name} {at}");
+        let folded = fold(&records[..=at].iter().map(event).collect::<Vec<_>>());
+        assert_eq!((&state["odd"], &state["status"]), (&Value::Null, &json!(verdict_word(&folded))), "{name} {at}");
+        assert_eq!(state["inHand"]["step"], json!(folded.in_hand.as_ref().map(|hand| hand.step as u8)), "{name} {at}");
+        match compared(&state, &records[..=at]) {
+            Some((projected, folded)) => assert_eq!(projected, folded, "{name} {at}"),
+            // `Projected` leaves a node that is down in its task to the fold.
+            None => assert!(folded.in_hand.is_some_and(|hand| matches!(hand.step, Step::Started | Step::Rebooting))),
+        }
         phases.extend(state["inHand"]["phase"].as_str().map(str::to_owned));
     }
     phases
@@ -269,7 +297,7 @@ fn added_types_and_fields_are_followed_where_the_reader_can_read_them() {
             run.process(&records[at]).unwrap();
             tried += 1;
             let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) else {
-                assert_ne!(data, example, "{}", run.state(STREAM).unwrap());
+                assert!(data != example || run.state(STREAM).unwrap()["odd"].is_null(), "{name}: {data}");
                 continue;
             };
             let read = entry(&records[at]);

@@ -62,7 +62,7 @@ pub(crate) fn is_in_task(hand: &InHand) -> bool {
 }
 
 /// Whether a wait or park with this code says that the current node is down.
-fn says_down(code: &str) -> bool {
+pub(crate) fn says_down(code: &str) -> bool {
     [NODE_SILENT, INSTANCE_STOPPED].contains(&code)
 }
 

@@ -7,6 +7,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::Span;
+use super::current_node::{is_in_task, says_down};
 use super::progress::Progress;
 use crate::aggregate::Spec;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
@@ -14,7 +15,7 @@ use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::plan::Waiver;
 use crate::update::state::{
-    AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, InHand, Recorded, State, Step,
+    AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, InHand, NOT_RESTARTED, Recorded, State, Step,
 };
 
 /// The form of the state that this program reads.
@@ -64,7 +65,7 @@ fn part<T>(object: &Value, name: &str, read: impl Fn(&Value) -> Option<T>) -> Op
 }
 
 impl Projected {
-    /// Reads a state; none if it is of another form, or of a stream for which the projection does not vouch.
+    /// Reads a state; none if it is of another form, of a stream for which the projection does not vouch, or lacks what only the events say.
     pub fn read(stored: &Value) -> Option<Projected> {
         let revision = get(stored, "revision")?;
         let (paused, rollback): (Option<UpdatePaused>, Option<RollbackRequested>) =
@@ -124,6 +125,9 @@ impl Projected {
             // What for stands in its history alone.
             return None;
         }
+        if is_down_since_unknown(&state) {
+            return None;
+        }
         Some(Projected { revision, spec, state, spans: get(stored, "spans")? })
     }
 
@@ -158,6 +162,18 @@ impl Projected {
     }
 }
 
+/// Whether the current node is down other than by its stop. Only the events say since when.
+fn is_down_since_unknown(state: &State) -> bool {
+    let Some(hand) = &state.in_hand else { return false };
+    let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));
+    let is_recorded_down = codes.any(|code| says_down(code));
+    if is_in_task(hand) {
+        is_recorded_down || !(hand.has_a_task() || hand.ran_on())
+    } else {
+        is_recorded_down && hand.step == Step::Rejoined
+    }
+}
+
 fn end(stored: &Value) -> Option<End> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "an end is one of five")]
     match serde_json::from_value::<Event>(stored.clone()).ok()? {
@@ -186,6 +202,7 @@ fn in_hand(state: &State, stored: &Value) -> Option<InHand> {
     Some(InHand {
         step: *STEPS.get(get::<usize>(stored, "step")?)?,
         ticket: get(stored, "ticket")?,
+        reboot_refused: (stored["notRestarted"] == true).then(|| NOT_RESTARTED.to_owned()),
         marks,
         ..InHand::new(member, member.old_type.clone(), get(stored, "rollingBack")?, role, &selected)
     })

@@ -1,0 +1,96 @@
+//! Histories of the other operations and options, played by today's worker. Together they contain every added event type.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::domain::ids::ClusterName;
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::sim::model::Record;
+use esdb_rollout::sim::world::SimWorld;
+use esdb_rollout::update::event::{PauseRequested, Reason, ResumeRequested, RetryRequested};
+use esdb_rollout::update::state::fold;
+use esdb_rollout::update::task::Run;
+use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
+use esdb_rollout_rig::{Rig, quick_world};
+use serde_json::json;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+pub const OPERATIONS: [&str; 3] = ["command-with-hooks", "scavenge-with-probe", "restart-with-capacity"];
+
+/// `patch` reboots the first node after it has ended, and no other. `undrain` fails for that node, and `alarm` once.
+struct Scripts {
+    world: SimWorld,
+    has_hooks: bool,
+    polls: AtomicU32,
+}
+
+#[async_trait]
+impl Commands for Scripts {
+    fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
+        let terms = Terms::new(Duration::from_secs(60), false).with_restart_wait(Duration::from_secs(40));
+        Ok(if run.command == "patch" { terms.restarting_the_machine() } else { terms })
+    }
+
+    fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
+        let hook = match when {
+            AroundNode::BeforeNode => "drain",
+            AroundNode::AfterNode => "undrain",
+            _ => "alarm",
+        };
+        self.has_hooks.then(|| Run::of(hook))
+    }
+
+    async fn run(&self, job: Job) -> RunResult {
+        sleep(Duration::from_secs(2)).await;
+        let fails = match (job.run.command.as_str(), job.node.as_str()) {
+            ("patch", "esdb-4") => {
+                let world = self.world.clone();
+                tokio::spawn(async move {
+                    sleep(Duration::from_secs(20)).await;
+                    world.with(|w| w.reboot_instance(&job.instance)).unwrap();
+                });
+                false
+            }
+            ("undrain", node) => node == "esdb-4",
+            ("alarm", _) => self.polls.fetch_add(1, Ordering::SeqCst) == 1,
+            _ => false,
+        };
+        RunResult::new(fails.then(|| "exit code 3".into()), vec![]).with_exit_code(Some(if fails { 3 } else { 0 }))
+    }
+}
+
+/// Plays the history of this name on two nodes, and returns its stream.
+pub async fn play(name: &str) -> Vec<Record> {
+    let mut data = match name {
+        "command-with-hooks" => json!({ "strategy": "Command", "run": { "command": "patch" } }),
+        "scavenge-with-probe" => json!({ "strategy": "ScavengeWithProbe", "scavenge": { "throttlePercent": 25 } }),
+        _ => json!({ "strategy": "Ec2InstanceRestartWithCapacity" }),
+    };
+    (data["cluster"], data["nodes"]) = (json!("prod"), json!(["esdb-4", "esdb-1"]));
+    let rig = Rig::new(quick_world(11));
+    let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
+    let scripts = Scripts { world: rig.world.clone(), has_hooks: name == "command-with-hooks", polls: 0.into() };
+    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
+    let worker = tokio::spawn(rig.worker(0).run_with(Arc::new(scripts), StartPoint::CheckpointOrBeginning, stopped));
+    if name == "command-with-hooks" {
+        rig.until("UpdateParked", 1).await;
+        let answers = fold(&rig.history().await).parked_at.unwrap();
+        let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
+        rig.append(retry.into(), 2).await;
+    }
+    if name == "scavenge-with-probe" {
+        rig.until("TaskStarted", 1).await;
+        sleep(Duration::from_secs(10)).await;
+        rig.append(PauseRequested::default().into(), 2).await;
+        rig.until("TaskEnded", 1).await;
+        rig.append(ResumeRequested::default().into(), 3).await;
+    }
+    rig.ended(Duration::from_secs(3600)).await;
+    worker.abort();
+    let stream = rig.update.stream().to_string();
+    rig.world.with(|w| w.committed()).into_iter().filter(|record| record.stream == stream).collect()
+}
