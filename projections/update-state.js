@@ -202,7 +202,7 @@
         NodeUpdated: node({ type: str, seconds: seconds }), NodeRolledBack: node({ type: str, seconds: seconds, code: str, remedy: str }),
         NodeFailed: node({ code: str, remedy: str, leftIn: str }),
         StepDelayed: obj({
-            node: opt(str), step: str, reason: str, detail: str, numbers: def(list(obj({ name: str, value: num })))
+            node: opt(str), step: str, reason: str, detail: str, numbers: def(list(obj({ name: str, value: num }))), unresponsive: def(list(str))
         }),
         WritesProbed: both(obj({
             by: str, measuredFrom: def(time), measuredUntil: def(time), limitSeconds: opt(num), writes: obj({
@@ -211,7 +211,7 @@
         }), function (v) { return has(v, "measuredFrom") === has(v, "measuredUntil"); }),
         ApprovalAwaited: obj({ gate: gate, node: opt(str), detail: str }), UpdatePaused: obj(plain), UpdateResumed: obj(plain),
         UpdateParked: obj({
-            code: str, found: str, remedy: str,
+            code: str, found: str, remedy: str, unresponsive: def(list(str)),
             gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart"))
         }),
         UpdateCompleted: end({}), UpdateFailed: end({ code: str, remedy: str }),
