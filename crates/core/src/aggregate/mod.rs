@@ -45,18 +45,21 @@ impl Update {
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
-        self.state.evolve(recorded);
+        let counts = self.state.try_evolve(recorded);
         if let Some(spec) = spec {
             self.spec = spec.clone();
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
-        self.task.evolve(folded);
-        self.hooks.evolve(folded);
+        // These are released and recorded even where the history is illegal.
         self.capacity.evolve(folded);
         self.probe.evolve(folded);
-        self.overrides.evolve(folded, &self.state);
-        self.note_warning(folded);
+        if counts {
+            self.task.evolve(folded);
+            self.hooks.evolve(folded);
+            self.overrides.evolve(folded, &self.state);
+            self.note_warning(folded);
+        }
     }
 
     /// The operation and its options.

@@ -43,9 +43,10 @@ impl Deciding<'_> {
                     Ok(at) => return Ok(at),
                     Err(until) => {
                         let until = until.strftime("%H:%M:%S");
+                        let again = run.ended.is_none() && !self.is_unwanted();
+                        let again = if again { "; it is then run again with the same id" } else { "" };
                         let detail = format!(
-                            "a worker that is gone may have started {name} on {node}, and it may run until {until} UTC; unless the update is \
-                             cancelled, it is then run again with the same id"
+                            "a worker that is gone may have started {name} on {node}, and it may run until {until} UTC{again}"
                         );
                         self.delay(None, TASK_RUNS, detail)
                     }

@@ -8,9 +8,14 @@ use crate::domain::time::Moment;
 impl State {
     /// Takes the next event. A fact that is illegal here is not applied; the state says so from then on.
     pub fn evolve(&mut self, recorded: &Recorded) {
+        self.try_evolve(recorded);
+    }
+
+    /// The same. Says whether the event counts: it is legal here, and not ignored after an illegal one.
+    pub(crate) fn try_evolve(&mut self, recorded: &Recorded) -> bool {
         let expected = self.last.map_or(Revision(0), |(r, _)| r.next());
         if recorded.revision < expected {
-            return;
+            return false;
         }
         let first = self.last.is_none();
         self.last = Some((recorded.revision, recorded.id));
@@ -22,28 +27,26 @@ impl State {
         if first {
             self.requested_at = Some(recorded.at);
             self.evolve_first(&recorded.body);
-            return;
+            return true;
         }
         match &recorded.body {
-            Body::Newer { type_name } if ADDED_TYPES.contains(&type_name.as_str()) => {}
+            Body::Newer { type_name } if ADDED_TYPES.contains(&type_name.as_str()) => return true,
             Body::Newer { type_name } => self.break_at(recorded, format!("{type_name} was written by a newer worker")),
             Body::Unreadable { type_name, problem } => {
                 self.hold(recorded, type_name, Err(problem.clone()));
             }
-            Body::Event(event) => {
-                if self.broken.is_some() && !self.counts_although_broken(event) {
-                    return;
-                }
-                if let Err(why) = self.apply(recorded, event) {
-                    self.break_at(recorded, why);
-                }
+            Body::Event(event) if self.broken.is_none() || self.counts_although_broken(event) => {
+                let applied = self.apply(recorded, event).map_err(|why| self.break_at(recorded, why));
                 // One that was skipped had no turn.
                 if let Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_) = **event {
                     self.turn_ended = Some(recorded.seen);
                 }
                 self.keep_time(recorded.seen);
+                return applied.is_ok();
             }
+            Body::Event(_) => {}
         }
+        false
     }
 
     fn evolve_first(&mut self, body: &Body) {

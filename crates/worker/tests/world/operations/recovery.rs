@@ -3,13 +3,15 @@
 use esdb_rollout_core::aggregate::{GateName, Operation, Outcome, ProbeSpec, Spec};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_rig::{Rig, quick_world, world};
 use esdb_rollout_worker::{RunResult, Terms};
+use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Shell, Stream, patch, seconds, start};
+use super::{Shell, Stream, append, patch, seconds, start};
 
 fn slow_scavenge() -> Spec {
     let mut options = Scavenge::default();
@@ -112,4 +114,20 @@ async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_report
     );
     let result = stream.0.update().probe_result().unwrap();
     assert!(result.writes.longest_gap_seconds >= 2.8 && (5.0..40.0).contains(&result.unmeasured_seconds), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_illegal_event_during_a_task_does_not_keep_the_task_from_ending() {
+    let rig = Rig::new(quick_world(535));
+    let shell = Shell::new(&rig);
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    shell.until("patch", 1).await;
+    let selected = json!({ "node": "esdb-1", "attempt": 1, "role": "Follower", "because": "appended by hand" });
+    let last = Stream::read(&rig).await.0.state().last_revision();
+    append(&rig, rig.update.stream().as_str(), Expected::after(last), "NodeSelected", selected).await;
+    rig.until("UpdateParked", 1).await;
+    rig.append(CancelRequested::default().into(), 2).await;
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Succeeded)), "{stream}");
 }
