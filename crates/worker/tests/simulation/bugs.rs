@@ -11,12 +11,15 @@ use esdb_rollout_core::ports::*;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_sim::world::World;
+use esdb_rollout_worker::RunResult;
 use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use crate::judge::{AFTER_NODE, BEFORE_NODE, FREEZES};
+use crate::maintenance::{Hook, Hooks, Script};
 use crate::ports::Wired;
-use crate::scenario::{Act, Command, STRANGER, Scenario};
+use crate::scenario::{Act, Command, Cue, STRANGER, Scenario};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -88,6 +91,28 @@ pub enum Bug {
     CountsReservations,
     /// What is reserved is not cancelled, and not looked for afterwards.
     ForgetsTheReservation,
+    /// A restart of the service passes for the reboot that a command has scheduled.
+    AcceptsAServiceRestartForAReboot,
+    /// A command that failed passes for one that succeeded.
+    IgnoresAnExitCode,
+    /// A hook is run before its intent is recorded.
+    RunsAHookUnrecorded,
+    /// `before_node` is not run, and passes for done.
+    SkipsBeforeNode,
+    /// The same of `after_node`.
+    SkipsAfterNode,
+    /// A failed health check passes for a good one.
+    IgnoresTheHealthCheck,
+    /// A freeze is not looked at.
+    IgnoresTheFreeze,
+    /// The limit of the write gap is not looked at.
+    IgnoresTheWriteGap,
+    /// A scavenge that runs passes for one that has ended.
+    LosesTheScavenge,
+    /// A command passes for ended as soon as it has started.
+    DoesNotWaitForTheCommand,
+    /// Every run has a new id.
+    ChangesTheRunId,
 }
 
 /// Nothing goes wrong but the bug, and the request asks for more.
@@ -99,6 +124,12 @@ fn asked(seed: u64, more: serde_json::Value) -> Scenario {
     s.steered = true;
     s.heal_at = Duration::from_secs(120);
     s
+}
+
+/// Nothing goes wrong but the bug, and the request is for a command.
+fn commanded(seed: u64, script: Script) -> Scenario {
+    let request = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+    Scenario { request, script, ..asked(seed, json!({})) }
 }
 
 impl Bug {
@@ -138,6 +169,17 @@ impl Bug {
         (Bug::OverlooksARestart, "restart"),
         (Bug::CountsReservations, "capacity"),
         (Bug::ForgetsTheReservation, "reserved"),
+        (Bug::AcceptsAServiceRestartForAReboot, "pending"),
+        (Bug::IgnoresAnExitCode, "outcome"),
+        (Bug::RunsAHookUnrecorded, "recorded"),
+        (Bug::SkipsBeforeNode, "drain"),
+        (Bug::SkipsAfterNode, "drain"),
+        (Bug::IgnoresTheHealthCheck, "health"),
+        (Bug::IgnoresTheFreeze, "freeze"),
+        (Bug::IgnoresTheWriteGap, "write gap"),
+        (Bug::LosesTheScavenge, "cleanup"),
+        (Bug::DoesNotWaitForTheCommand, "overlap"),
+        (Bug::ChangesTheRunId, "run id"),
     ];
 
     /// What a seed plays to find this bug: what it draws, except where a rare thing is needed.
@@ -184,6 +226,13 @@ impl Bug {
                 s
             }
             Bug::ForgetsTheTag | Bug::TakesAFaultForARefusal | Bug::StopsAStranger => Scenario::calm(seed),
+            Bug::SkipsQuorumCheck => {
+                // A voter is lost during the first node's turn.
+                let mut s = asked(seed, json!({ "dwellSeconds": 20 }));
+                let lost = if seed.is_multiple_of(2) { Act::Exit } else { Act::Freeze };
+                s.acts = vec![(Duration::from_secs(18), lost(seed as usize % 3))];
+                s
+            }
             Bug::OverlooksALaggingVoter => {
                 // Before the next node it lags for longer than the judge allows.
                 let mut s = asked(seed, json!({ "dwellSeconds": 20 }));
@@ -231,6 +280,39 @@ impl Bug {
             Bug::CountsReservations | Bug::ForgetsTheReservation => {
                 asked(seed, json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacity" }))
             }
+            Bug::AcceptsAServiceRestartForAReboot => commanded(seed, Script::PATCH),
+            Bug::IgnoresAnExitCode => commanded(seed, Script { fails: 100, ..Script::UPGRADE }),
+            Bug::DoesNotWaitForTheCommand => commanded(seed, Script { takes: (50_000, 60_000), ..Script::INSPECT }),
+            Bug::ChangesTheRunId => {
+                let mut s = commanded(seed, Script::INSPECT);
+                s.cued = vec![(Cue::SecondNode, Duration::from_secs(2), Act::CrashWorker(0))];
+                s
+            }
+            Bug::RunsAHookUnrecorded | Bug::SkipsBeforeNode | Bug::SkipsAfterNode => {
+                Scenario { hooks: Hooks::ALL, ..asked(seed, json!({})) }
+            }
+            Bug::IgnoresTheHealthCheck => {
+                let while_out = Some(Hook { takes: (0, 100), fails: 100 });
+                Scenario { hooks: Hooks { while_out, ..Hooks::default() }, ..asked(seed, json!({})) }
+            }
+            Bug::IgnoresTheFreeze => {
+                let mut s = asked(seed, json!({}));
+                s.acts = vec![(Duration::from_secs(5), Act::FreezeCluster(Duration::from_secs(600)))];
+                s
+            }
+            Bug::IgnoresTheWriteGap => {
+                let probe = json!({ "strategy": "Ec2InstanceRestartWithProbe", "probe": { "maxWriteGapSeconds": 1 } });
+                let mut s = asked(seed, probe);
+                s.request.as_object_mut().expect("a request").remove("targetInstanceType");
+                s.world.faults.push(Fault::OthersVolumesHang { for_: Duration::from_secs(20) });
+                s
+            }
+            Bug::LosesTheScavenge => {
+                let mut s = asked(seed, json!({}));
+                s.request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
+                s.acts = vec![(Duration::from_secs(20), Act::Command(Command::Cancel))];
+                s
+            }
             Bug::DoesNotWaitForTheApproval => asked(seed, json!({ "gates": ["beforeLeader"] })),
             Bug::BeginsOutsideTheWindow => {
                 let mut s =
@@ -263,7 +345,6 @@ impl Bug {
                 s
             }
             Bug::SkipsLeaderCheck
-            | Bug::SkipsQuorumCheck
             | Bug::AppendsAfterActing
             | Bug::RandomIds
             | Bug::SdkRepeatsTheStop
@@ -287,6 +368,7 @@ impl Bug {
             Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
             Bug::DoesNotHold => leave_out("onFailure"),
             Bug::DoesNotRest => leave_out("dwellSeconds"),
+            Bug::IgnoresTheWriteGap => leave_out("probe"),
             Bug::ForgetsTheRollback if kind == "RollbackRequested" => event.event_type = "CancelRequested".into(),
             _ => {}
         }
@@ -294,10 +376,28 @@ impl Bug {
 
     /// The last event of a stream, as the product would take it. What it reads of its own heartbeats it appends after.
     pub fn reads_last(self, wired: &Wired, stream: &StreamName, event: &mut StoredEvent) {
+        if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
+            event.event_type = "ClusterThawed".into();
+        }
         let own = format!("updateWorker-w{}", wired.life.incarnation.0.as_u128() >> 16);
         if self == Bug::NeverTakesOver && stream.as_str().starts_with("updateWorker-") && stream.as_str() != own {
             event.revision = Revision(wired.stage.cluster.with(|w| w.now()).as_millis() as u64);
         }
+    }
+
+    /// Whether an intent of this type is appended only after its call.
+    fn delays(self, kind: &str) -> bool {
+        if self == Bug::RunsAHookUnrecorded { kind == "HookStarted" } else { kind.ends_with("StopRequested") }
+    }
+
+    /// Whether this hook is never run.
+    pub fn skips(self, hook: &str) -> bool {
+        matches!((self, hook), (Bug::SkipsBeforeNode, BEFORE_NODE) | (Bug::SkipsAfterNode, AFTER_NODE))
+    }
+
+    /// How a run ended, as the product would take it.
+    pub fn result(self, result: RunResult) -> RunResult {
+        if matches!(self, Bug::IgnoresAnExitCode | Bug::IgnoresTheHealthCheck) { RunResult::default() } else { result }
     }
 
     pub async fn append(
@@ -308,7 +408,7 @@ impl Bug {
         mut v: Vec<NewEvent>,
     ) -> Result<Appended, AppendError> {
         match self {
-            Bug::AppendsAfterActing if v.len() == 1 && v[0].event_type.ends_with("StopRequested") => {
+            Bug::AppendsAfterActing | Bug::RunsAHookUnrecorded if v.len() == 1 && self.delays(&v[0].event_type) => {
                 let (wired, stream) = (wired.clone(), s.clone());
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(1)).await;
@@ -508,30 +608,7 @@ impl Bug {
                 views.insert(node.clone(), view.clone());
                 Ok(view)
             }
-            Bug::AppendsAfterActing
-            | Bug::RandomIds
-            | Bug::IdsWithoutIncarnation
-            | Bug::SdkRepeatsTheStop
-            | Bug::IgnoresTheWindow
-            | Bug::StopsAStranger
-            | Bug::ForgetsTheEnd
-            | Bug::DoesNotRest
-            | Bug::DoesNotWaitForTheApproval
-            | Bug::BeginsOutsideTheWindow
-            | Bug::ActsWhilePaused
-            | Bug::DoesNotHold
-            | Bug::ForgetsTheRollback
-            | Bug::TakesAFaultForARefusal
-            | Bug::LeavesItStopped
-            | Bug::NeverTakesOver
-            | Bug::TellsAtEveryLook
-            | Bug::StopsItsOwnMachine
-            | Bug::ReleasesEarly
-            | Bug::OverlooksAnothersTag
-            | Bug::OverlooksARestart
-            | Bug::ForgetsTheTag
-            | Bug::CountsReservations
-            | Bug::ForgetsTheReservation => answer,
+            _ => answer,
         }
     }
 

@@ -1,45 +1,170 @@
-//! The command that a request may name: `upgrade` restarts the process of a node. It lives on when its worker dies.
+//! The command that a request may name, and the hooks. A run continues when its worker dies, and so does a restart that it has scheduled.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
+use esdb_rollout_core::ports::EventLog;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::task::Run;
-use esdb_rollout_worker::{Commands, Job, RunResult, Terms, unknown_command};
+use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 use tokio::time::sleep;
 
-use super::ports::Wired;
+use crate::bugs::Bug;
+use crate::judge::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
+use crate::maintenance::{COMMAND_LIMIT, Declared, HOOK_LIMIT, Hook, RESTART_WAIT};
+use crate::ports::{Stage, Wired};
+use crate::scenario::Wrong;
 
 const UPGRADE: &str = "upgrade";
-const LIMIT: Duration = Duration::from_secs(60);
 
 #[async_trait]
 impl Commands for Wired {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
-        if run.command == UPGRADE { Ok(Terms::new(LIMIT, true)) } else { Err(unknown_command(run, &[UPGRADE])) }
+        if self.hook(&run.command).is_some() {
+            return Ok(Terms::new(HOOK_LIMIT, false));
+        }
+        if run.command != UPGRADE {
+            return Err(unknown_command(run, &[UPGRADE]));
+        }
+        let script = self.stage.script;
+        let mut terms = Terms::new(COMMAND_LIMIT, script.declared != Declared::Nothing).with_restart_wait(RESTART_WAIT);
+        if script.declared == Declared::Machine && self.stage.bug != Some(Bug::AcceptsAServiceRestartForAReboot) {
+            terms = terms.restarting_the_machine();
+        }
+        Ok(if script.parks { terms.parking_on_restart_timeout() } else { terms })
+    }
+
+    fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
+        let name = match when {
+            AroundNode::BeforeNode => BEFORE_NODE,
+            AroundNode::AfterNode => AFTER_NODE,
+            AroundNode::WhileOut => WHILE_OUT,
+            _ => return None,
+        };
+        self.hook(name).map(|_| Run::of(name))
+    }
+
+    fn client(&self, _: &ClusterName) -> Option<Arc<dyn EventLog>> {
+        Some(self.client.clone())
     }
 
     async fn run(&self, job: Job) -> RunResult {
-        self.may_die("before a command").await;
-        let (me, call) = (self.life.incarnation, Call::RebootInstance { instance: job.instance.clone() });
-        // It may take the node out of service, so the rules are those of a stop.
-        self.stage.look(|judge, world| judge.call(world, me, &call));
-        let takes = self.draw(|r| r.millis(0, LIMIT.as_millis() as u64));
+        let n = self.stage.cluster.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance));
+        let n = n.expect("a node of the cluster");
+        let result = match self.hook(&job.run.command) {
+            Some((WHILE_OUT, hook)) => self.poll(hook).await,
+            Some((name, hook)) => self.run_hook(name, hook, n, &job).await,
+            None => self.run_command(n, &job).await,
+        };
+        let result = self.stage.bug.map_or(result.clone(), |bug| bug.result(result));
+        self.back(result).await
+    }
+}
+
+fn exits(succeeds: bool) -> RunResult {
+    let failed = (!succeeds).then(|| "exit code 1".to_owned());
+    RunResult::new(failed, vec![]).with_exit_code(Some(i32::from(!succeeds)))
+}
+
+impl Wired {
+    /// The hook of this worker's configuration whose command has this name.
+    fn hook(&self, command: &str) -> Option<(&'static str, Hook)> {
+        let hooks = self.hooks;
+        let all = [(BEFORE_NODE, hooks.before_node), (AFTER_NODE, hooks.after_node), (WHILE_OUT, hooks.while_out)];
+        all.into_iter().find(|(name, _)| *name == command).and_then(|(name, hook)| Some((name, hook?)))
+    }
+
+    /// How long a run takes, and whether it succeeds.
+    fn draw_run(&self, (least, most): (u64, u64), fails: u32) -> (Duration, bool) {
+        let is_faulty = self.stage.faulty.load(Ordering::SeqCst);
+        self.draw(|r| (r.millis(least, most), !(is_faulty && r.percent(fails))))
+    }
+
+    /// A health check changes nothing, so it is no place for a planned crash.
+    async fn poll(&self, hook: Hook) -> RunResult {
+        self.may_die("before a health check").await;
+        let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
+        sleep(takes).await;
+        let me = self.life.incarnation;
+        self.stage.look(|judge, world| judge.polled(world.now(), me, succeeds));
+        exits(succeeds)
+    }
+
+    async fn run_hook(&self, name: &'static str, hook: Hook, n: usize, job: &Job) -> RunResult {
+        if self.stage.bug.is_some_and(|bug| bug.skips(name)) {
+            return exits(true);
+        }
+        let planned = self.leaves(&format!("{name} of {}", job.node)).await;
+        let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
+        let me = self.life.incarnation;
+        let run = self.stage.look(|judge, world| judge.hook_begins(world.now(), me, name, n, job.id));
         let stage = self.stage.clone();
         let runs = tokio::spawn(async move {
-            let now = stage.cluster.with(|w| w.now());
-            stage.judge(|judge| judge.command_begins(now, &job.node));
             sleep(takes).await;
-            stage.cluster.with(|w| {
-                let node = (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance);
-                w.kill(node.expect("a node of the cluster"));
-            });
-            stage.judge(|judge| judge.command_ends(&job.node));
+            stage.look(|judge, world| judge.run_ends(world.now(), run, succeeds));
         });
-        self.may_die("while a command runs").await;
+        self.crash_point(Wrong::CrashDuring, planned).await;
         runs.await.expect("it does not panic");
-        self.back(RunResult::default()).await
+        self.crash_point(Wrong::CrashAfter, planned).await;
+        exits(succeeds)
     }
+
+    async fn run_command(&self, n: usize, job: &Job) -> RunResult {
+        let planned = self.leaves(&format!("{UPGRADE} on {}", job.node)).await;
+        let (me, script) = (self.life.incarnation, self.stage.script);
+        let id = if self.stage.bug == Some(Bug::ChangesTheRunId) { self.draw(|r| r.uuid()) } else { job.id };
+        let run = self.stage.look(|judge, world| {
+            // It may take the node out of service, so the rules are those of a stop.
+            judge.call(world, me, &Call::RebootInstance { instance: job.instance.clone() });
+            judge.command_begins(world.now(), n, id)
+        });
+        let (takes, succeeds) = self.draw_run(script.takes, script.fails);
+        let (until_restart, delay) = self.draw(|r| {
+            // Half of the scripts return right after they have restarted the service.
+            let at = if r.percent(50) { takes } else { r.millis(0, takes.as_millis() as u64) };
+            (at, script.restarts_after.map(|(least, most)| r.millis(least, most)))
+        });
+        let stage = self.stage.clone();
+        let runs = tokio::spawn(async move {
+            sleep(until_restart).await;
+            if script.restarts_service {
+                stage.look(|judge, world| {
+                    world.kill(n);
+                    judge.restarted_by_us(world, n);
+                });
+            }
+            sleep(takes - until_restart).await;
+            stage.look(|judge, world| judge.run_ends(world.now(), run, succeeds));
+            if let Some(delay) = delay {
+                schedule_restart(stage, n, run, delay);
+            }
+        });
+        if self.stage.bug == Some(Bug::DoesNotWaitForTheCommand) {
+            return exits(true);
+        }
+        self.crash_point(Wrong::CrashDuring, planned).await;
+        runs.await.expect("it does not panic");
+        self.crash_point(Wrong::CrashAfter, planned).await;
+        let restarts = delay.is_some() || script.restarts_service && script.declared == Declared::Service;
+        if script.signals && !restarts { exits(succeeds).without_pending_restart() } else { exits(succeeds) }
+    }
+}
+
+/// As `shutdown -r` does: a later run replaces the schedule, and a stop of the instance drops it.
+fn schedule_restart(stage: Arc<Stage>, n: usize, run: usize, delay: Duration) {
+    let script = stage.script;
+    stage.judge(|judge| judge.restart_scheduled(n, run, script.declared == Declared::Machine));
+    tokio::spawn(async move {
+        sleep(delay).await;
+        stage.look(|judge, world| {
+            if judge.restart_is_scheduled(n, run) {
+                world.restart_from_inside(n, script.outage);
+                judge.scheduled_restart_happens(world, n);
+            }
+        });
+    });
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::on_all_processors;
+use crate::parallel::on_all_processors;
 use crate::play::{Played, play};
 use crate::scenario::{Planned, Scenario, Site, Wrong};
 

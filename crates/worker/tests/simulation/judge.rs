@@ -1,12 +1,17 @@
 //! The judge: what must hold (S1–S10 of the rules), judged by the world's own truth — what was really called, what a quorum of the store has
 //! really acknowledged, who really serves — and by raw JSON. It shares no code with what decides or audits in the product.
 
+mod gates;
+mod hooks;
+mod restarts;
+mod runs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::cluster::NodeState;
-use esdb_rollout_core::domain::ids::{Incarnation, NodeName, ProcessId};
+use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::model::{Reachability, Record};
@@ -14,6 +19,12 @@ use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
+
+pub use gates::FREEZES;
+pub use hooks::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
+
+/// The wall clock as a run begins: 2026-01-01T00:00:00Z.
+pub const START: jiff::Timestamp = jiff::Timestamp::constant(1_767_225_600, 0);
 
 /// What was true of a node for longer than this could be known: an answer is believed for 4 s, may have taken 3 s, and is asked for every
 /// half second.
@@ -84,6 +95,7 @@ pub struct Entry {
     pub id: Uuid,
     pub kind: String,
     pub data: Value,
+    pub metadata: Value,
     pub incarnation: Option<Uuid>,
     /// When it was seen to stand.
     pub at: Duration,
@@ -238,8 +250,18 @@ pub enum Asked {
 #[derive(Debug)]
 pub struct Judge {
     voters: usize,
-    /// The node on which a command works.
-    commands: Option<NodeName>,
+    runs: Vec<runs::Run>,
+    restarts: Vec<restarts::Restarts>,
+    polls: Vec<hooks::Poll>,
+    /// Nodes whose `after_node` is recorded as skipped since they were last drained.
+    skipped: BTreeSet<usize>,
+    /// When the cluster was frozen, and until when, or thawed.
+    freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
+    /// When the cluster took each write of a probe, and how much of its log was searched for them.
+    probe_writes: Vec<Duration>,
+    probed_to: usize,
+    /// The tag of each reservation that EC2 has made.
+    reserved: BTreeSet<String>,
     /// For how long a thing may be true of a node, or of what it holds, before it must be known.
     knowable: Duration,
     level_knowable: Duration,
@@ -296,7 +318,14 @@ impl Judge {
         let count = world.node_count();
         Judge {
             voters: world.config().voters,
-            commands: None,
+            runs: Vec::new(),
+            restarts: vec![Default::default(); count],
+            polls: Vec::new(),
+            skipped: BTreeSet::new(),
+            freezes: Vec::new(),
+            probe_writes: Vec::new(),
+            probed_to: 0,
+            reserved: BTreeSet::new(),
             knowable: KNOWABLE,
             level_knowable: LEVEL_KNOWABLE,
             nodes: vec![Truth::default(); count],
@@ -349,17 +378,6 @@ impl Judge {
     pub fn breach(&mut self, rule: &'static str, at: Duration, what: String) {
         self.note(at, format_args!("!!! {rule}: {what}"));
         self.breaches.push(Breach { rule, at, what });
-    }
-
-    /// A command begins to work on a node.
-    pub fn command_begins(&mut self, now: Duration, node: &NodeName) {
-        if let Some(other) = self.commands.replace(node.clone()) {
-            self.breach("command", now, format!("one begins on {node}, and one still runs on {other}"));
-        }
-    }
-
-    pub fn command_ends(&mut self, node: &NodeName) {
-        _ = self.commands.take_if(|runs| runs == node);
     }
 
     pub fn person_changed_type(&mut self, n: usize) {
@@ -488,8 +506,7 @@ impl Judge {
     fn wall(&self, at: Duration) -> Option<jiff::Timestamp> {
         let jumps = self.calendar.iter().skip(1).any(|(step, _)| at.abs_diff(*step) < Duration::from_secs(1));
         let (_, off) = self.calendar.iter().rev().find(|(since, _)| *since <= at)?;
-        let began: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
-        (!jumps).then(|| began + jiff::SignedDuration::from_secs(*off) + at)
+        (!jumps).then(|| START + jiff::SignedDuration::from_secs(*off) + at)
     }
 
     pub fn is_ours(&self, n: usize) -> bool {
@@ -538,11 +555,17 @@ impl Judge {
 
     /// Looks at everything.
     pub fn look(&mut self, cluster: &World, store: &World) {
-        for reservation in cluster.reservations().into_iter().filter(|r| r.is_free) {
-            let kind = (reservation.instance_type.0, reservation.zone.unwrap_or_default());
-            self.free_at.insert(kind, cluster.now());
+        for reservation in cluster.reservations() {
+            self.reserved.insert(reservation.tag);
+            if reservation.is_free {
+                let kind = (reservation.instance_type.0, reservation.zone.unwrap_or_default());
+                self.free_at.insert(kind, cluster.now());
+            }
         }
         self.look_at_nodes(cluster);
+        self.look_at_processes(cluster);
+        self.look_at_scavenges(cluster);
+        self.look_at_probe_writes(cluster);
         self.keep_levels();
         self.read(cluster, store);
     }
@@ -689,11 +712,16 @@ impl Judge {
             return;
         }
         let now = cluster.now();
-        let ours = |stream: &str| stream.starts_with("clusterUpdate-") || stream.starts_with("updatedCluster-");
+        let ours =
+            |stream: &str| ["clusterUpdate-", "updatedCluster-", FREEZES].iter().any(|of| stream.starts_with(of));
         let fresh: Vec<Record> = store.committed_from(self.read_to).filter(|r| ours(&r.stream)).cloned().collect();
         self.read_to = len;
         for record in fresh {
             let data: Value = serde_json::from_slice(&record.data).unwrap_or(Value::Null);
+            if record.stream == FREEZES {
+                self.freeze_changes(now, &record.event_type, &data);
+                continue;
+            }
             let meta: Value = serde_json::from_slice(&record.metadata).unwrap_or(Value::Null);
             let incarnation = meta.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse().ok());
             if incarnation.is_some_and(|i| record.id != derived_id(&record, i)) {
@@ -708,7 +736,7 @@ impl Judge {
                 continue;
             };
             let (revision, id, kind) = (record.revision, record.id, record.event_type);
-            self.fact(cluster, update, Entry { revision, id, kind, data, incarnation, at: now });
+            self.fact(cluster, update, Entry { revision, id, kind, data, metadata: meta, incarnation, at: now });
         }
     }
 
@@ -747,7 +775,7 @@ impl Judge {
         if !node.is_empty() {
             shown += &format!(" {node}");
         }
-        for key in ["type", "reason", "code", "gate", "what", "found"] {
+        for key in ["type", "hook", "outcome", "reason", "code", "gate", "what", "found"] {
             if let Some(value) = entry.data.get(key).and_then(Value::as_str) {
                 shown += &format!(" {key}={value}");
             }
@@ -790,6 +818,10 @@ impl Judge {
             self.breach(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
         }
         self.judge_truth(w, update, &entry);
+        self.judge_runs(w, update, &entry);
+        self.judge_pending(&entry);
+        self.judge_hooks(update, &entry);
+        self.judge_gates(&entry);
     }
 
     /// Facts against the world.
@@ -977,6 +1009,10 @@ impl Judge {
         };
         let call = stop.as_ref().unwrap_or(call);
         self.judge_warrant(now, &history, n, me, kinds, call);
+        // A node that does not come back is stopped once more, whatever the hooks say.
+        if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
+            self.judge_drained(now, n);
+        }
         self.judge_service(w, n, me, call);
         if is_task {
             // It runs on: whoever stops it now is somebody else.
@@ -988,7 +1024,7 @@ impl Judge {
 
     /// Where capacity is held, a place was free a moment ago for the way back of a node that is stopped while it serves.
     fn judge_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
-        let holds = history.first().is_some_and(|request| request.text("strategy").ends_with("WithCapacity"));
+        let holds = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
         let turn = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
         let is_back = turn.into_iter().any(|e| e.kind == "InstanceStarted");
         let (Call::StopInstance { instance }, true, false) = (call, holds, is_back) else { return };
@@ -1355,8 +1391,7 @@ impl Judge {
             if w.elections() > 1 {
                 self.breach("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));
             }
-            let runs_on = |e: &Entry| ["Ec2InstanceReboot", "Scavenge", "Command"].contains(&e.text("strategy"));
-            let stops = u32::from(!history.first().is_some_and(runs_on));
+            let stops = u32::from(!["Ec2InstanceReboot", "Scavenge", "Command"].contains(&operation(&history)));
             if self.nodes.iter().any(|n| n.stops != stops) {
                 let what = format!("nothing went wrong, and instances were stopped {:?} times", self.stops());
                 self.breach("S8", now, what);
@@ -1373,6 +1408,12 @@ fn derived_id(record: &Record, incarnation: Uuid) -> Uuid {
         let _ = write!(name, "{byte:02x}");
     }
     Uuid::new_v5(&namespace, name.as_bytes())
+}
+
+/// The strategy of an update's request, without its options.
+pub fn operation(history: &[Entry]) -> &str {
+    let strategy = history.first().map(|request| request.text("strategy")).filter(|name| !name.is_empty());
+    strategy.and_then(|name| name.split("With").next()).unwrap_or("Ec2InstanceTypeUpdate")
 }
 
 fn holder_of(history: &[Entry]) -> Option<Uuid> {
@@ -1491,7 +1532,7 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
             .rev()
             .take_while(|e| e.kind != "NodeSelected")
             .any(|e| matches!(e.kind.as_str(), "InstanceStopped" | "TaskStarted"));
-        if cancelled && !again {
+        if cancelled && (!again || entry.kind == "TaskStarted") {
             broken.push(("L3", "cancelled".into()));
         }
     }

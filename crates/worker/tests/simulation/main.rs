@@ -7,12 +7,15 @@ mod bugs;
 mod commands;
 mod exhaustive;
 mod judge;
+mod maintenance;
+mod parallel;
 mod people;
 mod play;
 mod policy;
 mod ports;
 mod rare;
 mod scenario;
+mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +23,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use bugs::Bug;
+use parallel::on_all_processors;
 use play::{Played, play};
 use scenario::{Act, Planned, Scenario, Side, Site, Wrong};
 use tracing_subscriber::fmt::format::Writer;
@@ -37,22 +41,13 @@ fn from_environment(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, it is {text:?}")))
 }
 
-/// The last lines of a trace, with what was drawn.
-fn excerpt(played: &Played) -> String {
-    let lines: Vec<&str> = played.trace.lines().collect();
-    let broken = lines.iter().position(|l| l.contains("!!!")).unwrap_or(lines.len());
-    let from = broken.saturating_sub(40).max(1);
-    let to = (broken + 3).min(lines.len());
-    format!("{}\n   …\n{}", lines.first().unwrap_or(&""), lines[from.min(to)..to].join("\n"))
-}
-
 fn again(seed: u64) -> String {
     format!("Again, with the whole trace:\n    ESDB_ROLLOUT_SEED={seed} cargo simulate -- one_seed --nocapture\n")
 }
 
 fn report(seed: u64, played: &Played) -> String {
     let rules: Vec<String> = played.breaches.iter().take(3).map(|b| format!("{}: {}", b.rule, b.what)).collect();
-    format!("seed {seed} broke {}\n{}\n{}", rules.join("; "), excerpt(played), again(seed))
+    format!("seed {seed} broke {}\n{}\n{}", rules.join("; "), played.excerpt(), again(seed))
 }
 
 /// Plays seeds on as many threads as there are processors.
@@ -63,25 +58,6 @@ fn play_all(first: u64, count: u64, each: impl Fn(u64, Played) + Sync) {
             std::panic::resume_unwind(panic)
         });
         each(seed, played);
-    });
-}
-
-/// Does something for each number, on as many threads as there are processors.
-fn on_all_processors(first: u64, count: u64, each: impl Fn(u64) + Sync) {
-    let next = AtomicU64::new(first);
-    let threads = std::thread::available_parallelism().map_or(1, |n| n.get());
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                loop {
-                    let number = next.fetch_add(1, Ordering::SeqCst);
-                    if number >= first + count {
-                        return;
-                    }
-                    each(number);
-                }
-            });
-        }
     });
 }
 
@@ -191,7 +167,7 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
 #[test]
 fn a_calendar_that_is_set_back_does_not_hold_up_the_task_of_a_dead_worker() {
     let mut s = Scenario::calm(5);
-    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Scavenge" });
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
     s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(-7200))];
     s.heal_at = Duration::from_secs(60);
     s.ends_within = Duration::from_secs(1800);
@@ -268,15 +244,13 @@ fn every_seeded_bug_is_caught_by_the_rule_that_forbids_it() {
     const SEEDS: u64 = 60;
     let mut missed = Vec::new();
     for (bug, rule) in Bug::ALL {
-        // People who stop a voter pause the update now, so that few seeds come as far as the bug.
-        let seeds = if *bug == Bug::SkipsQuorumCheck { 20 * SEEDS } else { SEEDS };
-        let caught = (1..=seeds).find_map(|seed| {
+        let caught = (1..=SEEDS).find_map(|seed| {
             let played = play(&bug.scenario(seed), Some(*bug));
             played.breaches.into_iter().find(|b| b.rule == *rule).map(|b| (seed, b))
         });
         match caught {
             Some((seed, breach)) => println!("{:<24} {rule:<10} seed {seed:<3} {}", format!("{bug:?}"), breach.what),
-            None => missed.push(format!("{bug:?} was not caught by {rule} in {seeds} seeds")),
+            None => missed.push(format!("{bug:?} was not caught by {rule} in {SEEDS} seeds")),
         }
     }
     assert!(missed.is_empty(), "{}", missed.join("\n"));

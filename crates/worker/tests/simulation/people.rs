@@ -220,6 +220,11 @@ pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
             ("CancelRequested", json!({ "by": "ann" }))
         });
     }
+    // These gates open for nobody but a person.
+    let parked = newest(&["UpdateParked", "RetryRequested", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
+    if let Some(parked) = parked.filter(|e| ["writeGap", "restart"].contains(&e.text("gate"))) {
+        return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
+    }
     // Going back waits at no gate but that of the data.
     let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !goes_back(history));
     let awaited = awaited.filter(|a| !paused && !granted(a))?;

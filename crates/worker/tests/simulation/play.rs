@@ -1,12 +1,12 @@
 //! Plays one scenario from its beginning to its end, in virtual time, and says what the judge found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::Writer;
-use esdb_rollout_core::domain::ids::{ClusterName, UpdateId, WorkerName};
+use esdb_rollout_core::domain::ids::{ClusterName, StreamName, UpdateId, WorkerName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
@@ -22,10 +22,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use crate::bugs::Bug;
-use crate::judge::{Breach, Judge, SEEDS, who};
+use crate::judge::{Breach, FREEZES, Judge, SEEDS, START, who};
+use crate::maintenance::Hooks;
 use crate::people::{self, Answering};
 use crate::ports::{Calendar, Life, Stage, Wired};
-use crate::scenario::{Act, Command, STRANGER, Scenario, Side};
+use crate::scenario::{Act, Command, Cue, STRANGER, Scenario, Side};
+use crate::status::StatusCheck;
 
 /// How often the judge looks, between the calls.
 const LOOK: Duration = Duration::from_millis(100);
@@ -46,6 +48,17 @@ pub struct Played {
     pub counted: [usize; 2],
     /// How often each instance was stopped.
     pub stops: Vec<u32>,
+}
+
+impl Played {
+    /// The last lines of the trace before a rule was broken, with what was drawn.
+    pub fn excerpt(&self) -> String {
+        let lines: Vec<&str> = self.trace.lines().collect();
+        let broken = lines.iter().position(|l| l.contains("!!!")).unwrap_or(lines.len());
+        let from = broken.saturating_sub(40).max(1);
+        let to = (broken + 3).min(lines.len());
+        format!("{}\n   …\n{}\n", lines.first().unwrap_or(&""), lines[from.min(to)..to].join("\n"))
+    }
 }
 
 /// Plays a scenario on a runtime of its own.
@@ -87,6 +100,10 @@ struct Play {
     under_way: Arc<()>,
     answering: Answering,
     healed: bool,
+    /// Acts whose cue has come, and when each is due.
+    due: Vec<(Instant, Act)>,
+    crashed: bool,
+    was_frozen: bool,
 }
 
 impl Play {
@@ -124,6 +141,7 @@ impl Play {
             calendar: Mutex::new(0),
             bug,
             planned: scenario.planned,
+            script: scenario.script,
             counted: Default::default(),
         });
         let began = Instant::now();
@@ -144,6 +162,9 @@ impl Play {
             under_way: Arc::default(),
             answering: Answering::default(),
             healed: false,
+            due: Vec::new(),
+            crashed: false,
+            was_frozen: false,
             scenario,
         }
     }
@@ -162,6 +183,7 @@ impl Play {
         let mut all_at = quorum_at + if calm { Duration::ZERO } else { REST_HEALS_AFTER };
         let mut quorum_healed = false;
         let mut tick = self.began;
+        let mut status = StatusCheck::default();
         loop {
             while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
                 // Nothing more is disturbed once all is well, which may be early: where everything had ended for a while.
@@ -171,6 +193,9 @@ impl Play {
                 next += 1;
             }
             self.tend_workers();
+            if !self.healed {
+                self.follow_cues(tick).await;
+            }
             if !quorum_healed && tick >= quorum_at {
                 quorum_healed = true;
                 self.heal(true);
@@ -178,11 +203,17 @@ impl Play {
             if !self.healed && tick >= all_at {
                 self.healed = true;
                 self.heal(false);
+                if self.was_frozen {
+                    self.act(Act::ThawCluster).await;
+                }
             }
             self.count_hands();
             // A command that arrives from here on is seen at the next look.
             let said_all = Arc::strong_count(&self.under_way) == 1;
             self.stage.look(|_, _| ());
+            if self.scenario.checks_status && self.whole_second(tick) {
+                self.stage.look(|j, w| status.compare(j, w, self.update));
+            }
             self.answer().await;
             if said_all && self.ended() {
                 if self.healed {
@@ -225,6 +256,29 @@ impl Play {
             counted,
             stops: j.stops(),
         })
+    }
+
+    /// Does what has waited for its cue.
+    async fn follow_cues(&mut self, tick: Instant) {
+        for (cue, delay, act) in std::mem::take(&mut self.scenario.cued) {
+            let has_come = match cue {
+                Cue::Crash => self.crashed,
+                Cue::SecondNode => self.stage.judge(|j| {
+                    let history = j.histories.get(&self.update).into_iter().flatten();
+                    let begun = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));
+                    begun.map(|e| e.text("node")).collect::<BTreeSet<_>>().len() >= 2
+                }),
+            };
+            if has_come {
+                self.due.push((tick + delay, act));
+            } else {
+                self.scenario.cued.push((cue, delay, act));
+            }
+        }
+        while let Some(at) = self.due.iter().position(|(due, _)| *due <= tick) {
+            let (_, act) = self.due.remove(at);
+            self.act(act).await;
+        }
     }
 
     /// Tells the judge whether a worker reaches the store and EC2, and whether whoever holds the update lives. One that does not reach EC2 leaves it
@@ -273,6 +327,8 @@ impl Play {
             let gone = self.workers[i].running.as_ref().is_some_and(gone);
             if gone && let Some(running) = self.workers[i].running.take() {
                 running.task.abort();
+                running.life.end();
+                self.crashed = true;
                 let most = self.scenario.respawn.as_millis() as u64;
                 let away = if self.healed { Duration::from_secs(2) } else { self.random.millis(100, most.max(101)) };
                 self.workers[i].comes_up = now + away;
@@ -300,6 +356,8 @@ impl Play {
             log: self.store.event_log(),
             admin: self.cluster.cluster_admin(),
             fleet: self.cluster.fleet(),
+            client: self.cluster.event_log(),
+            hooks: if self.scenario.hooks.missing_on == Some(i) { Hooks::default() } else { self.scenario.hooks },
             runs_on: node.map(|n| self.stage.cluster.with(|w| w.instance_of(n).clone())),
             described: Arc::default(),
             reserved: Arc::default(),
@@ -320,14 +378,13 @@ impl Play {
             admin: wired.clone(),
             fleet: wired.clone(),
         };
-        let start: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
         let worker = Worker {
             writer: Writer { worker: WorkerName::from(format!("w{}", i + 1).as_str()), incarnation: life.incarnation },
             clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
             log: wired.clone(),
             clock: Arc::new(Calendar {
                 stage: self.stage.clone(),
-                inner: SystemClock::start_at(start + self.began.elapsed()),
+                inner: SystemClock::start_at(START + self.began.elapsed()),
             }),
             limits: Limits::default(),
         };
@@ -338,6 +395,10 @@ impl Play {
 
     /// Appends a command, as somebody who tries until it stands.
     async fn command(&mut self, kind: &str, data: serde_json::Value, update: Uuid) {
+        self.append(UpdateId(update).stream(), kind, data);
+    }
+
+    fn append(&mut self, stream: StreamName, kind: &str, data: serde_json::Value) {
         self.commands += 1;
         let event = NewEvent {
             id: Uuid::from_u128(0xc0_0000 + u128::from(self.commands)),
@@ -346,7 +407,6 @@ impl Play {
             metadata: serde_json::Value::Null,
         };
         let log = self.store.event_log();
-        let stream = UpdateId(update).stream();
         let under_way = self.under_way.clone();
         tokio::spawn(async move {
             for _ in 0..2000 {
@@ -435,12 +495,20 @@ impl Play {
             Act::CrashWorker(i) => {
                 if let Some(r) = running(i) {
                     r.task.abort();
+                    r.life.end();
                 }
             }
             Act::PauseWorker(i, for_) => running(i).into_iter().for_each(|r| r.life.pause(for_)),
             Act::SilenceFeed(i, for_) => running(i).into_iter().for_each(|r| r.life.silence(for_)),
             Act::CutOff(i, side, for_) => running(i).into_iter().for_each(|r| r.life.cut_off(side, for_)),
             Act::ClockSteps(by) => self.stage.step_calendar(|calendar| *calendar += by),
+            Act::FreezeCluster(for_) => {
+                self.was_frozen = true;
+                let off = jiff::SignedDuration::from_secs(*self.stage.calendar.lock().unwrap());
+                let until = START + self.began.elapsed() + off + for_;
+                self.append(FREEZES.into(), "ClusterFrozen", json!({ "until": until, "by": "ann" }));
+            }
+            Act::ThawCluster => self.append(FREEZES.into(), "ClusterThawed", json!({ "by": "ann" })),
             Act::Command(command) => {
                 let update = self.update;
                 let (kind, data, to) = match command {

@@ -91,8 +91,9 @@ pub fn judge(
     let node = entry.text("node");
     let since_selected = || history.iter().rev().take_while(|e| e.kind != "NodeSelected");
     let begins = match entry.kind.as_str() {
-        "NodeSelected" | "PriorityLoweringRequested" | "ResignationRequested" => true,
-        "InstanceStopRequested" | "TaskStarted" => {
+        "NodeSelected" | "PriorityLoweringRequested" | "ResignationRequested" | "TaskStarted" => true,
+        "HookStarted" => entry.text("hook") == "beforeNode",
+        "InstanceStopRequested" => {
             !since_selected().any(|e| matches!(e.kind.as_str(), "InstanceStopped" | "TaskStarted"))
         }
         _ => false,

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::bugs::Bug;
 use crate::judge::{Asked, Judge, who};
+use crate::maintenance::{Hooks, Script};
 use crate::scenario::{EC2_CODES, Planned, Side, Site, UNANSWERED, Wire, Wrong};
 
 /// What a client of the store gives one call.
@@ -32,6 +33,9 @@ const CALL_BUDGET: Duration = Duration::from_secs(5);
 
 /// An append that arrives late does so within this.
 const APPENDS_LATE: Duration = Duration::from_secs(12);
+
+/// A call whose sender dies meanwhile arrives after this.
+const IN_FLIGHT: Duration = Duration::from_secs(4);
 
 /// What one seed's workers share.
 pub struct Stage {
@@ -48,6 +52,7 @@ pub struct Stage {
     pub calendar: Mutex<i64>,
     pub bug: Option<Bug>,
     pub planned: Option<Planned>,
+    pub script: Script,
     /// Appends and calls so far, of those that [`Planned`] counts.
     pub counted: [AtomicUsize; 2],
 }
@@ -79,7 +84,7 @@ impl Stage {
     }
 
     /// What goes wrong with this one, which is counted.
-    fn plan(&self, site: Site) -> Option<Wrong> {
+    pub fn plan(&self, site: Site) -> Option<Wrong> {
         let at = self.counted[site as usize].fetch_add(1, Ordering::SeqCst);
         let wrong = self.planned.filter(|p| p.site == site && p.at == at)?.wrong;
         self.note(format_args!("{wrong:?}"));
@@ -138,6 +143,11 @@ impl Life {
         self.dead.load(Ordering::SeqCst)
     }
 
+    /// From now on nothing leaves this process, whichever of its tasks still run.
+    pub fn end(&self) {
+        self.dead.store(true, Ordering::SeqCst);
+    }
+
     pub fn pause(&self, for_: Duration) {
         lasts(&self.paused_until, for_);
     }
@@ -183,6 +193,10 @@ pub struct Wired {
     pub log: Arc<dyn EventLog>,
     pub admin: Arc<dyn ClusterAdmin>,
     pub fleet: Arc<dyn Fleet>,
+    /// A client of the cluster, for the write probe.
+    pub client: Arc<dyn EventLog>,
+    /// The hooks of this worker's configuration.
+    pub hooks: Hooks,
     /// The instance that the worker runs on, if it is one of the cluster's.
     pub runs_on: Option<InstanceId>,
     /// Descriptions of late, for answers that are stale.
@@ -207,6 +221,9 @@ impl Wired {
 
     /// The worker dies here, now and then.
     pub async fn may_die(&self, where_: &str) {
+        if self.life.is_dead() {
+            std::future::pending::<()>().await;
+        }
         let permille = u64::from(self.stage.wire.crash_permille);
         if permille > 0 && self.stage.faulty.load(Ordering::SeqCst) && self.draw(|r| r.below(1000) < permille) {
             self.die(where_).await;
@@ -215,7 +232,7 @@ impl Wired {
 
     pub async fn die(&self, where_: &str) {
         self.stage.note(format_args!("{} dies {where_}", who(self.life.incarnation)));
-        self.life.dead.store(true, Ordering::SeqCst);
+        self.life.end();
         self.life.died.notify_one();
         std::future::pending::<()>().await;
     }
@@ -237,6 +254,11 @@ impl Wired {
                 () = self.life.healed.notified() => {}
             }
         }
+    }
+
+    fn index_of(&self, node: &Address) -> usize {
+        let found = self.stage.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
+        found.expect("a node of the cluster")
     }
 
     fn of_update(stream: &StreamName) -> Option<uuid::Uuid> {
@@ -385,6 +407,11 @@ impl Wired {
         }
         let fault = match planned {
             None | Some(Wrong::CrashBefore | Wrong::CrashAfter) => faults(self),
+            Some(Wrong::CrashDuring) => {
+                self.stage.note(format_args!("{} dies meanwhile", who(me)));
+                self.life.end();
+                CallFault::Late(IN_FLIGHT)
+            }
             Some(
                 wrong @ (Wrong::Soon
                 | Wrong::Capacity
@@ -457,15 +484,19 @@ impl Wired {
             Call::Untag { .. } => "DeleteTags",
             Call::SetPriority { .. } | Call::Resign { .. } => "none of EC2's",
         };
-        let again = call.clone();
+        let (again, stage) = (call.clone(), self.stage.clone());
         let effect = move || {
-            let (fleet, call) = (fleet.clone(), again.clone());
+            let (fleet, call, stage) = (fleet.clone(), again.clone(), stage.clone());
             async move {
                 match call {
                     Call::StopInstance { instance } => fleet.stop(&instance).await,
                     Call::ModifyType { instance, to } => fleet.modify_type(&instance, &to).await,
                     Call::StartInstance { instance } => fleet.start(&instance).await,
-                    Call::RebootInstance { instance } => fleet.reboot(&instance).await,
+                    Call::RebootInstance { instance } => {
+                        let done = fleet.reboot(&instance).await?;
+                        stage.look(|judge, world| judge.rebooted(world, &instance));
+                        Ok(done)
+                    }
                     Call::Tag { instance, value } => fleet.tag(&instance, &value).await,
                     Call::Untag { instance, value } => fleet.untag(&instance, &value).await,
                     Call::SetPriority { .. } | Call::Resign { .. } => Ok(Done { request_id: None }),
@@ -522,14 +553,35 @@ impl Wired {
         answer
     }
 
-    /// A call about reservations: no rule of the others' asks for its intent.
+    /// The worker may die before something leaves it that is no [`Call`]. Gives the crash that is planned for later.
+    pub async fn leaves(&self, what: &str) -> Option<Wrong> {
+        self.may_die(&format!("before: {what}")).await;
+        let planned = self.stage.plan(Site::Call);
+        if planned == Some(Wrong::CrashBefore) {
+            self.die(&format!("before: {what}")).await;
+        }
+        self.stage.note(format_args!("{} calls: {what}", who(self.life.incarnation)));
+        planned
+    }
+
+    /// The worker dies here if that crash is the planned one, and now and then by chance.
+    pub async fn crash_point(&self, here: Wrong, planned: Option<Wrong>) {
+        let where_ = if here == Wrong::CrashDuring { "meanwhile" } else { "after that" };
+        if planned == Some(here) {
+            self.die(where_).await;
+        }
+        self.may_die(where_).await;
+    }
+
+    /// A call about reservations.
     async fn capacity_call<F: Future<Output = Result<Done, FleetError>> + Send + 'static>(
         &self,
         what: String,
+        judged: impl FnOnce(&mut Judge, Duration),
         effect: impl FnOnce() -> F,
     ) -> Result<Done, FleetError> {
-        self.may_die(&format!("before: {what}")).await;
-        self.stage.note(format_args!("{} calls: {what}", who(self.life.incarnation)));
+        let planned = self.leaves(&what).await;
+        self.stage.look(|judge, world| judged(judge, world.now()));
         let fails = |code: &str| {
             let (call, message, request_id) = ("a call".into(), "as the catalogue says".into(), None);
             Err(FleetError { call, class: classify(code), code: code.into(), message, request_id })
@@ -543,6 +595,7 @@ impl Wired {
             return self.back(fails(code)).await;
         }
         let late = self.chance(|w| w.ec2_late).then(|| self.draw(|r| r.millis(1, 9900)));
+        let late = if planned == Some(Wrong::CrashDuring) { Some(IN_FLIGHT) } else { late };
         let (effect, stage) = (effect(), self.stage.clone());
         let done = tokio::spawn(async move {
             if let Some(late) = late {
@@ -552,10 +605,11 @@ impl Wired {
             effect.await
         });
         if late.is_some() {
+            self.crash_point(Wrong::CrashDuring, planned).await;
             return std::future::pending().await;
         }
         let answer = done.await.expect("a call does not panic");
-        self.may_die("after that").await;
+        self.crash_point(Wrong::CrashAfter, planned).await;
         let is_lost = self.chance(|w| w.ec2_answer_lost);
         let lost = || fails(self.draw(|r| r.pick(UNANSWERED)).expect("there are codes"));
         self.back(if is_lost { lost() } else { answer }).await
@@ -826,26 +880,41 @@ impl ClusterAdmin for Wired {
     }
 
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
-        self.asks(n, self.admin.scavenge(n)).await
+        let runs = self.asks(n, self.admin.scavenge(n)).await?;
+        Ok(runs.filter(|_| self.stage.bug != Some(Bug::LosesTheScavenge)))
     }
 
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
-        let instance = self.stage.cluster.with(|w| {
-            let found = (0..w.node_count()).find(|m| w.address(*m) == n);
-            found.map(|m| w.instance_of(m).clone())
-        });
-        let (admin, node, how) = (self.admin.clone(), n.clone(), *how);
+        let index = self.index_of(n);
+        let instance = self.stage.cluster.with(|w| w.instance_of(index).clone());
+        let (admin, node, how, stage) = (self.admin.clone(), n.clone(), *how, self.stage.clone());
         // The rules are those of a reboot that a request asks for.
-        let call = Call::RebootInstance { instance: instance.expect("a node of the cluster") };
-        self.tells(n, call, move || {
-            let (admin, node) = (admin.clone(), node.clone());
-            async move { admin.start_scavenge(&node, &how, sync_only).await }
+        self.tells(n, Call::RebootInstance { instance }, move || {
+            let (admin, node, stage) = (admin.clone(), node.clone(), stage.clone());
+            async move {
+                let id = admin.start_scavenge(&node, &how, sync_only).await?;
+                stage.look(|judge, world| judge.scavenge_begins(world, index, &id));
+                Ok(id)
+            }
         })
         .await
     }
 
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
-        self.asks(n, self.admin.stop_scavenge(n, id)).await
+        let planned = self.leaves(&format!("stop the scavenge of {n}")).await;
+        let (me, index) = (self.life.incarnation, self.index_of(n));
+        self.stage.look(|judge, world| judge.stops_scavenge(world.now(), me, index));
+        if planned == Some(Wrong::CrashDuring) {
+            let (admin, node, id) = (self.admin.clone(), n.clone(), id.to_owned());
+            tokio::spawn(async move {
+                sleep(IN_FLIGHT).await;
+                admin.stop_scavenge(&node, &id).await
+            });
+        }
+        self.crash_point(Wrong::CrashDuring, planned).await;
+        let answer = self.asks(n, self.admin.stop_scavenge(n, id)).await;
+        self.crash_point(Wrong::CrashAfter, planned).await;
+        answer
     }
 
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
@@ -998,7 +1067,13 @@ impl Fleet for Wired {
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         let (fleet, place) = (self.fleet.clone(), place.clone());
         let what = format!("reserve a place for {} as {}", place.instance, place.instance_type);
-        self.capacity_call(what, || async move { fleet.reserve(&place).await }).await
+        let (me, tag, stage) = (self.life.incarnation, place.tag.clone(), self.stage.clone());
+        let effect = || async move {
+            let answer = fleet.reserve(&place).await;
+            stage.look(|_, _| ());
+            answer
+        };
+        self.capacity_call(what, |judge, now| judge.reserves(now, me, &tag), effect).await
     }
 
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
@@ -1030,7 +1105,13 @@ impl Fleet for Wired {
             return Ok(Done { request_id: None });
         }
         let (fleet, id) = (self.fleet.clone(), id.to_owned());
-        self.capacity_call(format!("cancel {id}"), || async move { fleet.cancel_reservation(&id).await }).await
+        let me = self.life.incarnation;
+        self.capacity_call(
+            format!("cancel {id}"),
+            |judge, now| judge.releases(now, me),
+            || async move { fleet.cancel_reservation(&id).await },
+        )
+        .await
     }
 }
 

@@ -8,6 +8,7 @@ use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_sim::world::Random;
 
+use crate::maintenance::{self, Hooks, Script};
 use crate::people::{self, Person};
 use crate::rare;
 
@@ -55,6 +56,18 @@ pub enum Act {
     /// The machines' calendars jump by so many seconds.
     ClockSteps(i64),
     Command(Command),
+    /// An operator freezes the cluster for this long, or thaws it.
+    FreezeCluster(Duration),
+    ThawCluster,
+}
+
+/// What an act waits for, where its time is not known in advance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cue {
+    /// A worker has died.
+    Crash,
+    /// The second node's stop or task is announced.
+    SecondNode,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,7 +175,7 @@ pub struct Planned {
 pub enum Site {
     /// An append to an update's stream, to the admissions of a cluster, or to the checkpoint.
     Append,
-    /// A call that changes something.
+    /// A call that changes something, a command or a hook.
     Call,
 }
 
@@ -195,6 +208,8 @@ pub enum Wrong {
     CrashBefore,
     /// The worker dies after it was done and before it is heard.
     CrashAfter,
+    /// The worker dies while the call is on its way, or the command runs.
+    CrashDuring,
 }
 
 #[derive(Clone, Debug)]
@@ -220,7 +235,14 @@ pub struct Scenario {
     pub first_answer_timeout: Duration,
     pub wire: Wire,
     pub acts: Vec<(Duration, Act)>,
+    /// Acts that follow a cue, each after its delay.
+    pub cued: Vec<(Cue, Duration, Act)>,
     pub planned: Option<Planned>,
+    /// What the command does, if the request names it.
+    pub script: Script,
+    pub hooks: Hooks,
+    /// Whether the status view is compared with the world after each event.
+    pub checks_status: bool,
     /// From then on half of the cluster is well again, and a majority with it; a minute later everything is.
     pub heal_at: Duration,
     /// How long a worker that died stays away, at most.
@@ -278,7 +300,11 @@ impl Scenario {
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             wire: Wire::default(),
             acts: vec![],
+            cued: vec![],
             planned: None,
+            script: Script::UPGRADE,
+            hooks: Hooks::default(),
+            checks_status: false,
             heal_at: Duration::ZERO,
             respawn: Duration::from_secs(30),
             ends_within: ENDS_WITHIN,
@@ -335,6 +361,7 @@ impl Scenario {
         rare::draw(&mut s);
         rare::draw_rarest(&mut s);
         hold_capacity(&mut s);
+        maintenance::draw(&mut s);
         s
     }
 }
@@ -347,7 +374,7 @@ fn hold_capacity(s: &mut Scenario) {
     if !is_wanted || !strategy.starts_with("Ec2Instance") || strategy.ends_with("Reboot") {
         return;
     }
-    s.request["strategy"] = serde_json::json!(format!("{strategy}WithCapacity"));
+    maintenance::add_option(s, "WithCapacity");
     for t in [OLD, TARGET] {
         if r.percent(35) {
             s.acts.push((r.millis(0, s.heal_at.as_millis() as u64), Act::SellsOut(t)));
@@ -362,13 +389,17 @@ fn request(r: &mut Random) -> serde_json::Value {
         request["fallbackTypes"] = serde_json::json!(["m6i.2xlarge"]);
     }
     let named = std::env::var("ESDB_ROLLOUT_STRATEGY").ok();
-    if r.percent(10) || named.is_some() {
-        let drawn =
-            r.pick(&["Ec2InstanceRestart", "Ec2InstanceReboot", "Scavenge", "Command"]).expect("there are some");
+    if r.percent(25) || named.is_some() {
+        let strategies = ["Ec2InstanceRestart", "Ec2InstanceReboot", "Scavenge", "Command", "Command", "Command"];
+        let drawn = r.pick(&strategies).expect("there are some");
         let strategy = named.as_deref().unwrap_or(drawn);
         request = serde_json::json!({ "cluster": "prod", "strategy": strategy, "by": "ann" });
         if strategy == "Command" {
             request["run"] = serde_json::json!({ "command": "upgrade" });
+        }
+        if strategy == "Scavenge" && r.percent(50) {
+            // Long enough to outlive a worker.
+            request["scavenge"] = serde_json::json!({ "throttlePercent": 10 });
         }
     }
     if r.percent(10) {

@@ -1,0 +1,77 @@
+//! A freeze and the write probe: no node is selected against either, and the probe reports no better than the cluster did.
+
+use std::time::Duration;
+
+use esdb_rollout_sim::world::World;
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::hooks::is_overridden;
+use super::{Entry, Judge, KNOWABLE, START, goes_back};
+
+/// The stream that says whether the cluster is frozen.
+pub const FREEZES: &str = "frozenCluster-prod";
+
+/// Between two writes of a probe that nothing holds up: a second while it writes seldom, and what the judge sees late.
+const BETWEEN_WRITES: f64 = 1.5;
+
+fn time(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
+impl Judge {
+    /// An event of [`FREEZES`] stands.
+    pub(super) fn freeze_changes(&mut self, now: Duration, kind: &str, data: &Value) {
+        self.note(now, format_args!("store {kind} {data}"));
+        self.freezes.push((now, time(&data["until"])));
+    }
+
+    pub(super) fn look_at_probe_writes(&mut self, w: &World) {
+        let from = std::mem::replace(&mut self.probed_to, w.committed_len());
+        if from < self.probed_to && w.committed_from(from).any(|record| record.event_type == "ProbeWritten") {
+            self.probe_writes.push(w.now());
+        }
+    }
+
+    pub(super) fn judge_gates(&mut self, entry: &Entry) {
+        if entry.kind == "WritesProbed" {
+            self.judge_probe(entry);
+        }
+        if entry.kind != "NodeSelected" || goes_back(self.history()) {
+            return;
+        }
+        let (node, sent) = (entry.text("node"), self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at));
+        // Whatever a worker may have read by then says that it is frozen.
+        let known = self.freezes.iter().rposition(|(at, _)| *at + KNOWABLE < sent);
+        let walls = [sent, sent.saturating_sub(KNOWABLE)].map(|at| self.wall(at));
+        let holds = |until: &Option<Timestamp>| walls.iter().all(|wall| wall.is_some() && wall < until);
+        if known.is_some_and(|from| self.freezes[from..].iter().filter(|(at, _)| *at <= entry.at).all(|f| holds(&f.1)))
+        {
+            self.breach("freeze", entry.at, format!("{node} is selected while the cluster is frozen"));
+        }
+        let history = self.history();
+        let limit = history.first().and_then(|request| request.data["probe"]["maxWriteGapSeconds"].as_f64());
+        let since_last = history.iter().rev().skip(1).take_while(|e| e.kind != "NodeSelected");
+        let gaps = since_last.filter_map(|e| e.data["writes"]["longestGapSeconds"].as_f64());
+        let too_long = gaps.into_iter().find(|gap| limit.is_some_and(|limit| *gap > limit));
+        if let Some(gap) = too_long.filter(|_| !is_overridden(history, "writeGap")) {
+            self.breach("write gap", entry.at, format!("{node} is selected after a write has waited {gap} s"));
+        }
+    }
+
+    /// In the interval that an event claims to have measured, the cluster took a write at least as often as it says.
+    fn judge_probe(&mut self, entry: &Entry) {
+        let interval = time(&entry.data["measuredFrom"]).zip(time(&entry.data["measuredUntil"]));
+        // The interval is by the wall clock.
+        let Some((from, until)) = interval.filter(|_| self.calendar.iter().all(|(_, off)| *off == 0)) else { return };
+        let [from, until] = [from, until].map(|at| at.duration_since(START).as_secs_f64());
+        let writes = self.probe_writes.iter().map(Duration::as_secs_f64).filter(|at| (from..until).contains(at));
+        let marks: Vec<f64> = [from].into_iter().chain(writes).chain([until]).collect();
+        let longest = marks.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
+        let reported = entry.data["writes"]["longestGapSeconds"].as_f64().unwrap_or_default();
+        if longest > reported + BETWEEN_WRITES {
+            let what = format!("no write was taken for {longest:.1} s of {from:.1} to {until:.1}, not {reported} s");
+            self.breach("write gap", entry.at, what);
+        }
+    }
+}

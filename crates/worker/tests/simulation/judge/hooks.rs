@@ -1,0 +1,131 @@
+//! Hooks: a node is drained before it is taken out of service, one node at a time, and none stays drained unless the stream says so.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::Incarnation;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{Entry, Judge, goes_back};
+
+/// The hooks, as events name them. Their commands have the same names.
+pub const BEFORE_NODE: &str = "beforeNode";
+pub const AFTER_NODE: &str = "afterNode";
+pub const WHILE_OUT: &str = "whileOut";
+
+/// So many failed health checks in a row block the next node.
+const FAILED_POLLS: usize = 3;
+
+/// A worker has taken in the answer of a health check within this, unless it is paused or slow.
+const HEARD_WITHIN: Duration = Duration::from_secs(2);
+
+/// A health check that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Poll {
+    at: Duration,
+    by: Incarnation,
+    healthy: bool,
+}
+
+/// Whether an operator has answered a park at this gate with a retry, since the node before the current or next one.
+pub(super) fn is_overridden(history: &[Entry], gate: &str) -> bool {
+    let selections = history.iter().rev().skip_while(|e| e.kind != "NodeSelected").skip(1);
+    let since = selections.into_iter().find(|e| e.kind == "NodeSelected").map_or(0, |e| e.revision);
+    history.iter().filter(|e| e.kind == "RetryRequested" && e.revision > since).any(|retry| {
+        let answered = retry.data.get("answers").and_then(Value::as_u64).filter(|revision| *revision > since);
+        let parked = answered.and_then(|revision| history.get(revision as usize));
+        parked.is_some_and(|e| e.kind == "UpdateParked" && e.text("gate") == gate)
+    })
+}
+
+impl Judge {
+    /// Whether the plan of the active update names a hook.
+    fn has_hook(&self, hook: &str) -> bool {
+        let plan = self.history().iter().find(|e| e.kind == "UpdatePlanned");
+        plan.is_some_and(|plan| plan.data["hooks"].get(hook).is_some())
+    }
+
+    /// `before_node` or `after_node` starts.
+    pub fn hook_begins(&mut self, now: Duration, me: Incarnation, hook: &'static str, n: usize, id: Uuid) -> usize {
+        let (id, node) = (id.to_string(), self.names[n].clone());
+        let announces = |e: &&Entry| e.kind == "HookStarted" && e.text("hook") == hook && e.text("run") == id;
+        let intent = self.last_of(n, &["HookStarted", "HookEnded"]).filter(announces).cloned();
+        self.needs_intent(now, me, &format!("{hook} of {node}"), intent, true);
+        // A receiver may ignore an id that it knows, so an id is used again only for another attempt at the same thing.
+        if let Some(at) = self.runs.iter().rposition(|run| run.id == id) {
+            let selected = self.last_of(n, &["NodeSelected"]).is_some_and(|e| e.at > self.runs[at].began);
+            if selected || self.runs[at..].iter().any(|run| run.node == n && run.id != id) {
+                self.breach("run id", now, format!("{hook} of {node} runs as {id}, as it did in an earlier turn"));
+            }
+        }
+        if hook == BEFORE_NODE {
+            if let Some(m) = (0..self.names.len()).find(|m| *m != n && self.stays_drained(*m)) {
+                self.breach("drain", now, format!("{node} is drained while {} still is", self.names[m]));
+            }
+            self.skipped.remove(&n);
+        }
+        self.begins(now, hook, n, id)
+    }
+
+    /// Whether `before_node` has started for a node in this update, `after_node` has not succeeded since, and no event says so.
+    fn stays_drained(&self, n: usize) -> bool {
+        let planned = self.history().iter().find(|e| e.kind == "UpdatePlanned").map(|e| e.at);
+        let of_node = self.runs.iter().filter(|run| run.node == n && Some(run.began) >= planned);
+        let last = of_node.rev().find(|run| run.what == BEFORE_NODE || run.what == AFTER_NODE && run.succeeded());
+        self.has_hook(AFTER_NODE) && last.is_some_and(|run| run.what == BEFORE_NODE) && !self.skipped.contains(&n)
+    }
+
+    /// A node is taken out of service.
+    pub(super) fn judge_drained(&mut self, now: Duration, n: usize) {
+        let last = self.runs.iter().rfind(|run| run.node == n && [BEFORE_NODE, AFTER_NODE].contains(&run.what));
+        let is_drained = last.is_some_and(|run| run.what == BEFORE_NODE && run.succeeded());
+        if self.has_hook(BEFORE_NODE) && !is_drained && !is_overridden(self.history(), BEFORE_NODE) {
+            self.breach("drain", now, format!("{} is taken out of service, and is not drained", self.names[n]));
+        }
+    }
+
+    pub fn polled(&mut self, at: Duration, by: Incarnation, healthy: bool) {
+        if self.polls.last().is_none_or(|last| last.healthy != healthy) {
+            self.note(at, if healthy { "the health check succeeds" } else { "the health check fails" });
+        }
+        self.polls.push(Poll { at, by, healthy });
+    }
+
+    /// An event against what the hooks did.
+    pub(super) fn judge_hooks(&mut self, update: Uuid, entry: &Entry) {
+        let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+        let polls = || self.polls.iter().filter(|poll| Some(poll.by.0) == entry.incarnation && poll.at <= sent);
+        let n = self.names.iter().position(|name| name == entry.text("node"));
+        let broken = match (entry.kind.as_str(), n) {
+            ("HookSkipped", Some(n)) if entry.text("hook") == AFTER_NODE => {
+                self.skipped.insert(n);
+                None
+            }
+            ("HealthChanged", _) => {
+                let mut recent = polls().rev().take(FAILED_POLLS);
+                let was_answered = recent.any(|poll| entry.data["healthy"] == poll.healthy);
+                (!was_answered).then(|| ("outcome", "HealthChanged: no health check has answered so".to_owned()))
+            }
+            ("NodeSelected", _) if self.has_hook(WHILE_OUT) => {
+                let heard = if self.knowable == super::KNOWABLE { super::KNOWABLE } else { HEARD_WITHIN };
+                let is_heard = |poll: &&Poll| poll.healthy || poll.at + heard < sent;
+                let is_healthy = polls().filter(is_heard).rev().take(FAILED_POLLS).any(|poll| poll.healthy);
+                let may = is_healthy || goes_back(self.history()) || is_overridden(self.history(), WHILE_OUT);
+                (!may).then(|| ("health", format!("{} is selected while the health check fails", entry.text("node"))))
+            }
+            _ if entry.is_end() && self.active == Some(update) => {
+                let drained = (0..self.names.len()).find(|n| self.stays_drained(*n));
+                drained.map(|n| ("drain", format!("{} is left drained, and no event says so", self.names[n])))
+            }
+            _ => None,
+        };
+        if let Some((rule, what)) = broken {
+            self.breach(rule, entry.at, what);
+        }
+    }
+
+    /// How many health checks have ended between two moments.
+    pub fn polls_between(&self, from: Duration, to: Duration) -> usize {
+        self.polls.iter().filter(|poll| (from..to).contains(&poll.at)).count()
+    }
+}

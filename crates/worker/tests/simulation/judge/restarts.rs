@@ -1,0 +1,109 @@
+//! Restarts that a reboot or a command causes, at once or minutes later: the node counts as out of service until it is back from them.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::ProcessId;
+use esdb_rollout_sim::world::World;
+use uuid::Uuid;
+
+use super::{Entry, Judge, KNOWABLE};
+
+/// The restarts of one node.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Restarts {
+    /// Its process, and the last one that it had.
+    process: Option<ProcessId>,
+    newest: Option<ProcessId>,
+    /// When a process of it last ended.
+    pub process_ended: Option<Duration>,
+    scheduled: Option<Scheduled>,
+    /// Since when it is down after a restart by our doing, and has not caught up.
+    pub down_since: Option<Duration>,
+}
+
+/// A restart that a command has scheduled.
+#[derive(Clone, Copy, Debug)]
+struct Scheduled {
+    run: usize,
+    /// A process that ends after this for another reason cannot be told from the restart.
+    mistakable_after: Duration,
+    /// How often the instance had been stopped.
+    stops: u32,
+}
+
+impl Judge {
+    pub(super) fn look_at_processes(&mut self, w: &World) {
+        for (n, restarts) in self.restarts.iter_mut().enumerate() {
+            let process = Some(w.process_id(n)).filter(|process| *process != ProcessId(Uuid::nil()));
+            if restarts.process.is_some() && restarts.process != process {
+                restarts.process_ended = Some(w.now());
+            }
+            (restarts.process, restarts.newest) = (process, process.or(restarts.newest));
+            let truth = &self.nodes[n];
+            restarts.scheduled.take_if(|scheduled| scheduled.stops != truth.stops);
+            restarts.down_since.take_if(|since| truth.level_at > Some(*since));
+        }
+    }
+
+    pub(super) fn newest_process(&self, n: usize) -> Option<ProcessId> {
+        self.restarts[n].newest
+    }
+
+    /// A command that has just ended leaves a restart of the machine, or of the service, scheduled.
+    pub fn restart_scheduled(&mut self, n: usize, run: usize, is_machine: bool) {
+        let (began, ended) = (self.runs[run].began, self.looked_at);
+        // The process that `TaskStarted` names was seen a moment before the command started.
+        let mistakable_after = if is_machine { ended } else { began.saturating_sub(KNOWABLE) };
+        self.restarts[n].scheduled = Some(Scheduled { run, mistakable_after, stops: self.nodes[n].stops });
+    }
+
+    pub fn restart_is_scheduled(&self, n: usize, run: usize) -> bool {
+        self.restarts[n].scheduled.is_some_and(|scheduled| scheduled.run == run)
+    }
+
+    /// Whether a restart is scheduled, and nothing has happened that a worker must take for it.
+    fn restart_is_outstanding(&self, n: usize) -> bool {
+        let restarts = &self.restarts[n];
+        restarts.scheduled.is_some_and(|scheduled| restarts.process_ended <= Some(scheduled.mistakable_after))
+    }
+
+    /// After another restart that a worker had to take for it, it is a fault like any other.
+    pub fn scheduled_restart_happens(&mut self, w: &World, n: usize) {
+        if self.restart_is_outstanding(n) {
+            self.restarted_by_us(w, n);
+        } else {
+            self.note(w.now(), format!("{} restarts once more, as scheduled", self.names[n]));
+        }
+        self.restarts[n].scheduled = None;
+    }
+
+    /// S1: the process of a node has just ended by our doing.
+    pub fn restarted_by_us(&mut self, w: &World, n: usize) {
+        let now = w.now();
+        self.note(now, format!("{} restarts", self.names[n]));
+        self.look_at_processes(w);
+        self.restarts[n].down_since = Some(now);
+        let is_down = |m: &usize| *m != n && (self.nodes[*m].ours || self.restarts[*m].down_since.is_some());
+        if let Some(m) = (0..self.voters).find(is_down).filter(|_| n < self.voters) {
+            self.breach("S1", now, format!("{} and {} are out of service by our doing", self.names[m], self.names[n]));
+        }
+    }
+
+    /// An event against the restarts that are outstanding, and those that have happened.
+    pub(super) fn judge_pending(&mut self, entry: &Entry) {
+        let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else { return };
+        let outstanding = match entry.kind.as_str() {
+            "NodeSelected" => (0..self.names.len()).find(|m| *m != n && self.restart_is_outstanding(*m)),
+            "NodeUpdated" | "RestartSeen" | "RestartNotSeen" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
+            _ => None,
+        };
+        if let Some(m) = outstanding {
+            let what = format!("{} of {}, while {} is about to restart", entry.kind, self.names[n], self.names[m]);
+            self.breach("pending", entry.at, what);
+        }
+        let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(KNOWABLE));
+        if entry.kind == "RestartSeen" && self.restarts[n].process_ended < Some(started) {
+            self.breach("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! What ran in the world, against what the stream says: nothing runs unrecorded, and no recorded outcome is untrue.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::{Incarnation, InstanceId, ProcessId};
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_sim::world::World;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{ACT_WINDOW, Entry, Judge, operation, who};
+
+/// What a run is, where it is no hook.
+pub(super) const COMMAND: &str = "command";
+const REBOOT: &str = "reboot";
+const SCAVENGE: &str = "scavenge";
+
+/// A command, hook, reboot or scavenge that has started in the world.
+#[derive(Clone, Debug)]
+pub(super) struct Run {
+    pub what: &'static str,
+    pub node: usize,
+    /// The id of the event that announced it.
+    pub intent: Option<Uuid>,
+    /// The id that it was given; of a scavenge the one that the node gave it.
+    pub id: String,
+    pub began: Duration,
+    /// When it ended, and whether it succeeded.
+    pub ended: Option<(Duration, bool)>,
+    /// The process that runs a scavenge.
+    process: Option<ProcessId>,
+}
+
+impl Run {
+    pub fn succeeded(&self) -> bool {
+        self.ended.is_some_and(|(_, succeeded)| succeeded)
+    }
+}
+
+impl Judge {
+    /// The history of the active update.
+    pub(super) fn history(&self) -> &[Entry] {
+        self.active.and_then(|update| self.histories.get(&update)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The last event of one of these types about a node.
+    pub(super) fn last_of(&self, n: usize, kinds: &[&str]) -> Option<&Entry> {
+        self.history().iter().rev().find(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == self.names[n])
+    }
+
+    /// Adds a run, and gives its number.
+    pub(super) fn begins(&mut self, now: Duration, what: &'static str, n: usize, id: String) -> usize {
+        let is_task = [COMMAND, REBOOT, SCAVENGE].contains(&what);
+        let intent = self.last_of(n, &[if is_task { "TaskStarted" } else { "HookStarted" }]).map(|e| e.id);
+        if let Some(other) = self.runs.iter().find(|run| run.ended.is_none()) {
+            let (node, other, of) = (&self.names[n], other.what, &self.names[other.node]);
+            self.breach("overlap", now, format!("{what} of {node} starts while {other} of {of} runs"));
+        }
+        self.runs.push(Run { what, node: n, intent, id, began: now, ended: None, process: None });
+        self.runs.len() - 1
+    }
+
+    pub fn run_ends(&mut self, now: Duration, number: usize, succeeded: bool) {
+        let run = &mut self.runs[number];
+        run.ended = Some((now, succeeded));
+        let (what, node) = (run.what, self.names[run.node].clone());
+        self.note(now, format_args!("{what} of {node} {}", if succeeded { "succeeds" } else { "does not succeed" }));
+    }
+
+    /// A command starts. [`Judge::call`] has judged its intent.
+    pub fn command_begins(&mut self, now: Duration, n: usize, id: Uuid) -> usize {
+        let id = id.to_string();
+        if self.last_of(n, &["TaskStarted"]).is_some_and(|e| e.text("run") != id) {
+            self.breach("recorded", now, format!("a command runs as {id}, which its intent does not say"));
+        }
+        let selected = self.last_of(n, &["NodeSelected"]).map_or(now, |e| e.at);
+        let earlier = self.runs.iter().rfind(|run| run.what == COMMAND && run.node == n);
+        if earlier.is_some_and(|run| (run.id == id) != (run.began >= selected)) {
+            self.breach("run id", now, format!("{id} is not the id of exactly this turn of {}", self.names[n]));
+        }
+        self.begins(now, COMMAND, n, id)
+    }
+
+    /// EC2 has rebooted an instance.
+    pub fn rebooted(&mut self, w: &World, instance: &InstanceId) {
+        let Some(n) = self.of_instance(&instance.0) else { return };
+        if self.last_of(n, &["TaskStarted", "InstanceRebootRequested"]).is_some_and(|e| e.kind == "TaskStarted") {
+            self.arrives(w.now(), REBOOT, n);
+            let run = self.begins(w.now(), REBOOT, n, String::new());
+            self.run_ends(w.now(), run, true);
+            self.restarted_by_us(w, n);
+        }
+    }
+
+    pub fn scavenge_begins(&mut self, w: &World, n: usize, id: &str) {
+        self.arrives(w.now(), SCAVENGE, n);
+        let run = self.begins(w.now(), SCAVENGE, n, id.to_owned());
+        self.runs[run].process = Some(w.process_id(n));
+    }
+
+    /// A call takes effect, which may be seconds after it was made.
+    fn arrives(&mut self, now: Duration, what: &str, n: usize) {
+        if self.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.text("outcome") == "notStarted") {
+            self.breach("recorded", now, format!("{what} of {} starts, and is recorded as not started", self.names[n]));
+        }
+    }
+
+    /// Notices the end of a scavenge. One ends with its process.
+    pub(super) fn look_at_scavenges(&mut self, w: &World) {
+        let Some(number) = self.runs.iter().rposition(|run| run.what == SCAVENGE && run.ended.is_none()) else {
+            return;
+        };
+        let run = &self.runs[number];
+        if run.process != Some(w.process_id(run.node)) || w.facts().scavenges.get(&run.node) != Some(&run.id) {
+            let succeeded = w.scavenge_succeeded(&run.id);
+            self.run_ends(w.now(), number, succeeded);
+        }
+    }
+
+    /// A call needs an intent that its own worker sent within the last five seconds. `once`: and that has had no call yet.
+    pub(super) fn needs_intent(&mut self, now: Duration, me: Incarnation, what: &str, e: Option<Entry>, once: bool) {
+        let in_time = |e: &Entry| {
+            let sent = self.sent.get(&e.id);
+            sent.is_some_and(|(at, _)| now.saturating_sub(*at) <= ACT_WINDOW + Duration::from_millis(20))
+        };
+        let why = match e {
+            None => "no open intent is recorded",
+            Some(e) if e.incarnation != Some(me.0) => "another worker recorded its intent",
+            Some(e) if !in_time(&e) => "its intent is too old",
+            Some(e) if once && !self.called.insert(e.id) => "its intent has had its call",
+            Some(_) => return,
+        };
+        self.breach("recorded", now, format!("{} calls {what}: {why}", who(me)));
+    }
+
+    pub fn stops_scavenge(&mut self, now: Duration, me: Incarnation, n: usize) {
+        let intent = self.last_of(n, &["TaskStopRequested", "TaskEnded"]).filter(|e| e.kind != "TaskEnded");
+        self.needs_intent(now, me, "the stop of a scavenge", intent.cloned(), true);
+    }
+
+    pub fn reserves(&mut self, now: Duration, me: Incarnation, tag: &str) {
+        let of = |e: &&Entry| self.active.is_some_and(|update| tag == format!("{update}@{}", e.revision));
+        let intent = self.history().iter().find(of).filter(|e| e.kind == "CapacityRequested");
+        self.needs_intent(now, me, "a reservation", intent.cloned(), true);
+    }
+
+    pub fn releases(&mut self, now: Duration, me: Incarnation) {
+        let last = self.history().iter().rfind(|e| e.kind.starts_with("CapacityRelease"));
+        let intent = last.filter(|e| e.kind == "CapacityReleaseRequested");
+        self.needs_intent(now, me, "the release of a reservation", intent.cloned(), false);
+    }
+
+    /// An event against the runs. It is the last of its history.
+    pub(super) fn judge_runs(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        let n = self.names.iter().position(|name| name == entry.text("node"));
+        let untrue = match (entry.kind.as_str(), n) {
+            ("TaskEnded", Some(n)) => self.untrue_of_task(w, n, entry),
+            ("HookEnded", Some(n)) => self.untrue_outcome(self.last_of(n, &["HookStarted"]), entry),
+            ("ScavengeStarted", Some(n)) => {
+                let is_it = |run: &Run| run.node == n && run.id == entry.text("scavengeId");
+                (!self.runs.iter().any(is_it)).then_some("the node has had no such scavenge")
+            }
+            ("NodeUpdated", Some(n)) => self.untrue_of_result(n),
+            ("CapacityReserved", _) => {
+                let made = self.reserved.get(&format!("{update}@{}", entry.data["request"]));
+                match entry.text("outcome") {
+                    "succeeded" if made.is_none() => Some("EC2 has made no such reservation"),
+                    "failed" | "notStarted" if made.is_some() => Some("EC2 has made the reservation"),
+                    _ => None,
+                }
+            }
+            ("CapacityReleased", _) => w.reservations().first().map(|_| "a reservation is left"),
+            _ => None,
+        };
+        if let Some(untrue) = untrue {
+            let what = format!("{} at {} {}: {untrue}", entry.kind, entry.revision, entry.text("outcome"));
+            self.breach("outcome", entry.at, what);
+        }
+        if entry.is_end() && self.active == Some(update) {
+            self.judge_cleanup(w, entry);
+        }
+    }
+
+    /// Of a command or a hook.
+    fn untrue_outcome(&self, intent: Option<&Entry>, entry: &Entry) -> Option<&'static str> {
+        let run = self.runs.iter().rfind(|run| run.intent == intent.map(|e| e.id));
+        match (entry.text("outcome"), run.map(|run| run.ended)) {
+            (_, Some(None)) => Some("it still runs"),
+            ("succeeded", Some(Some((_, true)))) | ("failed", Some(Some((_, false)))) => None,
+            ("notStarted", None) | ("unknown", _) => None,
+            (_, None) => Some("it never started"),
+            (_, Some(Some((_, true)))) => Some("it succeeded"),
+            (_, Some(Some((_, false)))) => Some("it failed"),
+        }
+    }
+
+    fn untrue_of_task(&self, w: &World, n: usize, entry: &Entry) -> Option<&'static str> {
+        let intent = self.last_of(n, &["TaskStarted"])?;
+        let before = intent.data.get("process").and_then(Value::as_str);
+        let is_replaced = before.is_none_or(|before| self.newest_process(n).is_some_and(|p| p.0.to_string() != before));
+        if entry.data["restarted"] == true && !is_replaced {
+            return Some("the node has not restarted");
+        }
+        let own = self.runs.iter().rfind(|run| run.intent == Some(intent.id));
+        // A scavenge that runs is adopted, whichever intent started it.
+        let last = self.runs.iter().rfind(|run| run.node == n && run.what == SCAVENGE);
+        // Nothing runs on an instance that was stopped, so its command cannot do any more harm.
+        let was_stopped = self.nodes[n].runs_since.is_none_or(|since| since > intent.at);
+        match (operation(self.history()), entry.text("outcome")) {
+            (_, "") => Some("it has no outcome"),
+            ("Command", "unknown") if was_stopped => None,
+            ("Command", _) => self.untrue_outcome(Some(intent), entry),
+            (_, "notStarted") => own.map(|_| "it started"),
+            ("Scavenge", _) if last.is_some_and(|run| run.ended.is_none()) => Some("the node is still scavenging"),
+            ("Scavenge", "succeeded") if !last.is_some_and(Run::succeeded) => Some("no scavenge has succeeded"),
+            ("Scavenge", "failed") if own.is_some_and(Run::succeeded) && entry.data.get("scavengeId").is_some() => {
+                Some("the scavenge succeeded")
+            }
+            ("Ec2InstanceReboot", "succeeded") if own.is_none() && !is_replaced => Some("it was not rebooted"),
+            ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => {
+                self.nodes[n].answers_since.filter(|since| *since + super::DESCRIBED < entry.at).map(|_| "it rebooted")
+            }
+            _ => None,
+        }
+    }
+
+    /// A node is updated only if the operation was done to it in this turn.
+    fn untrue_of_result(&self, n: usize) -> Option<&'static str> {
+        let selected = self.last_of(n, &["NodeSelected"])?.at;
+        let succeeded = |what| {
+            let last = self.runs.iter().rfind(|run| run.node == n && run.what == what);
+            last.is_some_and(|run| run.succeeded() && run.began >= selected)
+        };
+        let is_done = match operation(self.history()) {
+            "Command" => succeeded(COMMAND),
+            "Scavenge" => succeeded(SCAVENGE),
+            _ => self.restarts[n].process_ended.is_some_and(|at| at + super::KNOWABLE >= selected),
+        };
+        // A resize may find that somebody else has done it.
+        let is_resize = operation(self.history()) == "Ec2InstanceTypeUpdate";
+        (!is_done && !is_resize).then_some("the operation has not succeeded on it in this turn")
+    }
+
+    /// No update ends while something that it started runs, has no outcome, or is reserved.
+    fn judge_cleanup(&mut self, w: &World, end: &Entry) {
+        let was_stopped = |run: &Run| self.nodes[run.node].runs_since.is_none_or(|since| since > run.began);
+        if let Some(run) = self.runs.iter().find(|run| run.ended.is_none() && !was_stopped(run)) {
+            self.breach("cleanup", end.at, format!("{} of {} still runs", run.what, self.names[run.node]));
+        }
+        for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"]] {
+            for n in 0..self.names.len() {
+                let is_there = w.instance_state(n) != InstanceState::Terminated;
+                if is_there && self.last_of(n, &pair).is_some_and(|e| e.kind == pair[0]) {
+                    self.breach("cleanup", end.at, format!("{} of {} has no outcome", pair[0], self.names[n]));
+                }
+            }
+        }
+        if let Some(reservation) = w.reservations().first() {
+            self.breach("reserved", end.at, format!("{} is left as the update ends", reservation.id));
+        }
+    }
+
+    /// Whether a command or scavenge was the last thing that ran on a node, and how it ended: for the check of the status view.
+    pub fn task_succeeded(&self, n: usize) -> Option<bool> {
+        let last = self.runs.iter().rfind(|run| run.node == n && [COMMAND, REBOOT, SCAVENGE].contains(&run.what));
+        last.map(Run::succeeded)
+    }
+}

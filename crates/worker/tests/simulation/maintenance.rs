@@ -1,0 +1,186 @@
+//! What a seed draws around the operation: what the command does to its node, hooks, the write probe and freezes.
+
+use std::time::Duration;
+
+use esdb_rollout_sim::world::Random;
+use serde_json::json;
+
+use crate::scenario::{Act, Command, Cue, Scenario};
+
+/// The time limit of the command.
+pub const COMMAND_LIMIT: Duration = Duration::from_secs(60);
+/// The time limit of each hook.
+pub const HOOK_LIMIT: Duration = Duration::from_secs(30);
+/// How long a worker waits for a restart that the command declares.
+pub const RESTART_WAIT: Duration = Duration::from_secs(120);
+
+/// What the configuration says that the command restarts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Declared {
+    Nothing,
+    Service,
+    Machine,
+}
+
+/// What the command does. Ranges are milliseconds, from which each run draws.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Script {
+    pub declared: Declared,
+    pub takes: (u64, u64),
+    /// It restarts the service while it runs.
+    pub restarts_service: bool,
+    /// The declared restart comes this long after the command has returned, as with `shutdown -r +1`.
+    pub restarts_after: Option<(u64, u64)>,
+    /// How long that restart keeps the node down.
+    pub outage: Duration,
+    /// It signals that no restart is pending, where none is.
+    pub signals: bool,
+    /// The update is configured to park where the restart is not seen.
+    pub parks: bool,
+    /// Percent of the runs that exit with an error, after all their effects.
+    pub fails: u32,
+}
+
+impl Script {
+    /// Restarts the service, and returns.
+    pub const UPGRADE: Script = Script {
+        declared: Declared::Service,
+        takes: (4_000, 8_000),
+        restarts_service: true,
+        restarts_after: None,
+        outage: Duration::from_secs(2),
+        signals: false,
+        parks: false,
+        fails: 0,
+    };
+
+    /// Restarts the service, schedules a reboot, and returns.
+    pub const PATCH: Script = Script {
+        declared: Declared::Machine,
+        restarts_after: Some((66_000, 70_000)),
+        outage: Duration::from_secs(15),
+        ..Script::UPGRADE
+    };
+
+    /// Leaves the node serving.
+    pub const INSPECT: Script = Script { declared: Declared::Nothing, restarts_service: false, ..Script::UPGRADE };
+}
+
+/// What a hook does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hook {
+    /// Milliseconds.
+    pub takes: (u64, u64),
+    /// Percent of the runs that fail, until everything is well.
+    pub fails: u32,
+}
+
+/// The hooks of the workers' configuration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Hooks {
+    pub before_node: Option<Hook>,
+    pub after_node: Option<Hook>,
+    pub while_out: Option<Hook>,
+    /// A worker whose configuration has none of them.
+    pub missing_on: Option<usize>,
+}
+
+impl Hooks {
+    const SOUND: Option<Hook> = Some(Hook { takes: (1_000, 3_000), fails: 0 });
+
+    /// All three, which succeed.
+    pub const ALL: Hooks =
+        Hooks { before_node: Self::SOUND, after_node: Self::SOUND, while_out: Self::SOUND, missing_on: None };
+}
+
+/// Adds an option that is named by a suffix of the request's strategy.
+pub fn add_option(s: &mut Scenario, suffix: &str) {
+    let strategy = s.request["strategy"].as_str().unwrap_or("Ec2InstanceTypeUpdate");
+    s.request["strategy"] = json!(format!("{strategy}{suffix}"));
+}
+
+/// What this seed draws after everything else.
+pub fn draw(s: &mut Scenario) {
+    s.script = script(&mut Random::named(s.seed, "script"));
+    let is_command = s.request["strategy"] == "Command";
+    s.steered |= is_command && (s.script.fails > 0 || s.script.parks);
+    hooks(&mut Random::named(s.seed, "hooks"), s);
+    freezes(&mut Random::named(s.seed, "freeze"), s);
+    probe(&mut Random::named(s.seed, "probe"), s, is_command);
+    let mut r = Random::named(s.seed, "at a crash");
+    if r.percent(15) {
+        // The next worker finds both what the dead one left and the operator's command.
+        let command = r.pick(&[Command::Cancel, Command::Pause, Command::Rollback]).expect("there are some");
+        s.cued.push((Cue::Crash, r.millis(0, 20_000), Act::Command(command)));
+    }
+}
+
+fn script(r: &mut Random) -> Script {
+    let declared = [Declared::Nothing, Declared::Service, Declared::Service, Declared::Machine, Declared::Machine];
+    let declared = r.pick(&declared).expect("there are some");
+    let (at_once, later) = match declared {
+        Declared::Nothing => (0, 0),
+        Declared::Service => (70, 60),
+        Declared::Machine => (50, 75),
+    };
+    let restarts_service = r.percent(at_once);
+    // A service is restarted once: only `machine` promises to wait for a second restart.
+    let is_late = r.percent(later) && !(declared == Declared::Service && restarts_service);
+    let latest = if r.percent(30) { 3_000 } else { RESTART_WAIT.as_millis() as u64 - 10_000 };
+    Script {
+        declared,
+        takes: (0, if r.percent(50) { 5_000 } else { COMMAND_LIMIT.as_millis() as u64 }),
+        restarts_service,
+        restarts_after: is_late.then_some((0, latest)),
+        outage: r.millis(1_000, if declared == Declared::Machine { 90_000 } else { 5_000 }),
+        signals: r.percent(50),
+        parks: r.percent(20),
+        fails: if r.percent(20) { 30 } else { 0 },
+    }
+}
+
+fn hooks(r: &mut Random, s: &mut Scenario) {
+    if !r.percent(25) && std::env::var_os("ESDB_ROLLOUT_HOOKS").is_none() {
+        return;
+    }
+    let mut hook = |percent| {
+        let takes = (0, if r.percent(30) { HOOK_LIMIT.as_millis() as u64 } else { 2_000 });
+        let fails = r.pick(&[0, 0, 0, 30, 70, 100]).expect("there are some");
+        r.percent(percent).then_some(Hook { takes, fails })
+    };
+    s.hooks = Hooks { before_node: hook(80), after_node: hook(80), while_out: hook(50), missing_on: None };
+    // Another worker has the hooks, and may work on every node.
+    if s.workers > 1 && s.on_a_node.is_none() && r.percent(30) {
+        s.hooks.missing_on = Some(r.below(s.workers as u64) as usize);
+    }
+    s.steered = true;
+}
+
+fn freezes(r: &mut Random, s: &mut Scenario) {
+    if !r.percent(10) {
+        return;
+    }
+    for _ in 0..1 + r.below(2) {
+        let at = r.millis(0, s.heal_at.as_millis() as u64 / 2);
+        s.acts.push((at, Act::FreezeCluster(r.millis(5_000, 300_000))));
+        if r.percent(40) {
+            s.acts.push((at + r.millis(500, 90_000), Act::ThawCluster));
+        }
+    }
+    s.acts.sort_by_key(|(at, _)| *at);
+}
+
+/// A probe writes ten events a second, so it is rare, and left out of updates that take long.
+fn probe(r: &mut Random, s: &mut Scenario, is_command: bool) {
+    let is_short = s.ends_within == Scenario::calm(s.seed).ends_within
+        && s.world.catch_up_bytes_per_second >= 50_000_000
+        && !(is_command && s.script.declared == Declared::Machine);
+    if !(is_short && (r.percent(5) || std::env::var_os("ESDB_ROLLOUT_PROBE").is_some())) {
+        return;
+    }
+    add_option(s, "WithProbe");
+    if r.percent(70) {
+        s.request["probe"] = json!({ "maxWriteGapSeconds": r.pick(&[1, 3, 10]) });
+    }
+    s.steered = true;
+}

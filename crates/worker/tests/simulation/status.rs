@@ -1,0 +1,121 @@
+//! The status view, as the product makes it from the stream, against the world.
+
+use std::time::Duration;
+
+use esdb_rollout_core::aggregate::{Entry as Decoded, History};
+use esdb_rollout_core::domain::ids::{Revision, UpdateId};
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_sim::model::Reachability;
+use esdb_rollout_sim::world::World;
+use esdb_rollout_views::trouble::{Account, Heard};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::judge::{Entry, Judge, START, operation};
+
+/// A node that is down is shown so within this many seconds.
+const SHOWN_WITHIN: u32 = 3;
+
+/// A node that is worked on for this long has had a health check meanwhile.
+const POLLED_WITHIN: Duration = Duration::from_secs(45);
+
+/// Follows one update.
+#[derive(Debug, Default)]
+pub struct StatusCheck {
+    history: History,
+    /// For how many seconds a node has been down, and not shown so.
+    unshown: u32,
+    /// Whether every node answered at the last comparison.
+    was_well: bool,
+}
+
+impl StatusCheck {
+    /// What `status --output json` prints now.
+    fn status(&mut self, update: Uuid, events: &[Entry], w: &World) -> Value {
+        for e in &events[self.history.recorded().len()..] {
+            let stored = StoredEvent {
+                stream: UpdateId(update).stream(),
+                revision: Revision(e.revision),
+                position: None,
+                id: e.id,
+                event_type: e.kind.clone(),
+                data: e.data.clone(),
+                metadata: e.metadata.clone(),
+                is_json: true,
+                created: START + e.at,
+            };
+            self.history.push(Decoded::decode(&stored, Moment::default()));
+        }
+        // The command polls the current node itself.
+        let current = self.history.state().in_hand.as_ref();
+        let current = current.and_then(|hand| w.config().names.iter().position(|name| name == hand.node.as_str()));
+        let mut heard = Heard::default();
+        heard.current_node_unresponsive = current.is_some_and(|n| w.reachability(n) != Reachability::Answers);
+        json!(Account::in_history(UpdateId(update), &self.history, &heard, START + w.now()))
+    }
+
+    /// Is called every second.
+    pub fn compare(&mut self, judge: &mut Judge, w: &World, update: Uuid) {
+        let Some(events) = judge.histories.get(&update) else { return };
+        let is_well = (0..w.node_count()).all(|n| w.reachability(n) == Reachability::Answers);
+        if std::mem::replace(&mut self.was_well, is_well) && is_well && events.len() == self.history.recorded().len() {
+            return;
+        }
+        let status = self.status(update, events, w);
+        if let Some(untrue) = self.untrue(judge, w, events, &status) {
+            judge.breach("status", w.now(), format!("{untrue}: {status}"));
+        }
+    }
+
+    fn untrue(&mut self, judge: &Judge, w: &World, events: &[Entry], status: &Value) -> Option<String> {
+        if let Some(broken) = &self.history.state().broken {
+            return Some(format!("the stream does not fold: {broken:?}"));
+        }
+        if status["strategy"] != operation(events) {
+            return Some("it names another operation".into());
+        }
+        let names = &w.config().names;
+        let is_listed = |n: usize| status["notRunning"].as_array().is_some_and(|down| down.contains(&json!(names[n])));
+        let is_down = |n: usize| w.reachability(n) != Reachability::Answers;
+        let unshown = (0..names.len()).find(|n| is_down(*n) && !is_listed(*n));
+        self.unshown = unshown.map_or(0, |_| self.unshown + 1);
+        if let Some(n) = unshown.filter(|_| self.unshown > SHOWN_WITHIN) {
+            return Some(format!("{} is down, and not shown so", names[n]));
+        }
+        let is_task =
+            !operation(events).starts_with("Ec2InstanceRestart") && operation(events) != "Ec2InstanceTypeUpdate";
+        let end = events.iter().find(|e| e.is_end());
+        for node in status["nodes"].as_array().into_iter().flatten() {
+            let n = names.iter().position(|name| node["name"] == **name)?;
+            let is_current = status["inHand"] == names[n];
+            let is_changed = if is_task { judge.task_succeeded(n) == Some(true) } else { judge.stops()[n] > 0 };
+            let mut warnings = status["warnings"].as_array().into_iter().flatten();
+            let is_unknown = warnings.any(|warning| warning["code"] == "outcomeUnknown" && warning["node"] == names[n]);
+            let untrue = match node["result"].as_str() {
+                _ if is_listed(n) && !is_current && !is_down(n) => "serves, and is shown as down",
+                _ if !is_current && node["type"] != w.instance_type(n) => "has another type",
+                Some("updated") if !is_changed => "is shown as updated, and is not",
+                Some("updated") if !was_polled(judge, events, &names[n]) => "was updated without a health check",
+                Some("pending") if end.is_some_and(|e| e.kind == "UpdateCompleted") => "is left out",
+                Some("pending" | "skipped") if !is_current && is_changed && !is_unknown => {
+                    "was changed, and is shown as untouched"
+                }
+                _ => continue,
+            };
+            return Some(format!("{} {untrue}", names[n]));
+        }
+        let verdict = end.map(|e| e.kind.trim_start_matches("Update").to_lowercase());
+        let is_open = ["running", "parked"].iter().any(|open| status["verdict"] == *open);
+        verdict.map_or(!is_open, |verdict| status["verdict"] != verdict).then(|| "the verdict is wrong".to_owned())
+    }
+}
+
+/// Whether `while_out` was polled during a node's task, if there is that hook and one worker was at the task for long.
+fn was_polled(judge: &Judge, events: &[Entry], node: &str) -> bool {
+    let has_hook = events.iter().any(|e| e.data["hooks"].get("whileOut").is_some());
+    let last = |kind: &str| events.iter().rfind(|e| e.kind == kind && e.text("node") == node);
+    let Some((began, ended)) = last("TaskStarted").zip(last("NodeUpdated")) else { return true };
+    let is_due = has_hook && began.incarnation == ended.incarnation && began.at + POLLED_WITHIN < ended.at;
+    !is_due || judge.polls_between(began.at, ended.at) > 0
+}

@@ -1,0 +1,267 @@
+//! The crash sweep: the worker dies after each append and before, during and after each call, one crash a run, and another process continues.
+//!
+//! It covers each operation with each combination of hooks, probe and held capacity, left alone and with pause, cancel and rollback. The judge is that
+//! of the seeded search, and the status view is compared with the world as well. `cargo most` runs a sample, `cargo crashes` runs every case.
+
+#![expect(dead_code, reason = "the modules are shared with the seeded search, which uses the rest of them")]
+
+mod bugs;
+mod commands;
+mod judge;
+mod maintenance;
+mod parallel;
+mod people;
+mod play;
+mod policy;
+mod ports;
+mod rare;
+mod scenario;
+mod status;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use esdb_rollout_sim::world::Random;
+use serde_json::json;
+
+use maintenance::{Hooks, Script, add_option};
+use parallel::on_all_processors;
+use play::{Played, play};
+use scenario::{Act, Command, Cue, Planned, Scenario, Site, Wrong};
+
+/// Much of the time goes into small allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Where a worker dies. A crash before an append leaves what the crash after the previous append or call does.
+const CRASHES: [(Site, Wrong); 4] = [
+    (Site::Append, Wrong::CrashAfter),
+    (Site::Call, Wrong::CrashBefore),
+    (Site::Call, Wrong::CrashDuring),
+    (Site::Call, Wrong::CrashAfter),
+];
+
+/// Crashes that the sample has of each setup.
+const SAMPLED: usize = 2;
+
+/// An update ends within this without anybody's help.
+const ENDS_WITHIN: Duration = Duration::from_secs(40 * 60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    Resize,
+    Restart,
+    Reboot,
+    Scavenge,
+    /// A command that leaves the node serving.
+    Inspect,
+    /// A command that restarts the service.
+    Upgrade,
+    /// A command that restarts the service, and reboots the machine a minute after it has returned.
+    Patch,
+}
+
+/// An operation with its options.
+#[derive(Clone, Copy, Debug)]
+struct Setup {
+    operation: Operation,
+    hooks: bool,
+    probe: bool,
+    capacity: bool,
+}
+
+/// What an operator does, and when: while the worker is dead, or during the second node, so that the crash also hits what follows from it.
+type Steering = Option<(Command, Cue)>;
+
+const STEERINGS: [Steering; 7] = [
+    None,
+    Some((Command::Cancel, Cue::Crash)),
+    Some((Command::Pause, Cue::SecondNode)),
+    Some((Command::Rollback, Cue::Crash)),
+    Some((Command::Cancel, Cue::SecondNode)),
+    Some((Command::Pause, Cue::Crash)),
+    Some((Command::Rollback, Cue::SecondNode)),
+];
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    setup: Setup,
+    steering: Steering,
+    crash: Option<Planned>,
+}
+
+fn setups() -> Vec<Setup> {
+    use Operation::*;
+    let mut all = Vec::new();
+    for operation in [Resize, Restart, Reboot, Scavenge, Inspect, Upgrade, Patch] {
+        // Capacity is held only where instances are stopped.
+        let combinations = if matches!(operation, Resize | Restart) { 8 } else { 4 };
+        let setup = |bits: u8| Setup { operation, hooks: bits & 1 != 0, probe: bits & 2 != 0, capacity: bits & 4 != 0 };
+        all.extend((0..combinations).map(setup));
+    }
+    all
+}
+
+impl Case {
+    /// Such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
+    fn name(&self) -> String {
+        let Setup { operation, hooks, probe, capacity } = self.setup;
+        let options = [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity")];
+        let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
+        let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
+        let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
+        format!("{operation:?}{options}/{steering}/{crash}")
+    }
+
+    /// Three voters that are their own store, and one worker, which is started again within three seconds.
+    fn scenario(&self) -> Scenario {
+        let mut s = Scenario::calm(7);
+        s.world.replicas = 0;
+        s.world.addresses.truncate(3);
+        s.world.names.truncate(3);
+        let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
+        (s.request, s.script) = match self.setup.operation {
+            Operation::Resize => (s.request, s.script),
+            Operation::Restart => (json!({ "strategy": "Ec2InstanceRestart" }), s.script),
+            Operation::Reboot => (json!({ "strategy": "Ec2InstanceReboot" }), s.script),
+            // It takes 50 s, and so outlives a worker.
+            Operation::Scavenge => (json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } }), s.script),
+            Operation::Inspect => (command, Script::INSPECT),
+            Operation::Upgrade => (command, Script::UPGRADE),
+            Operation::Patch => (command, Script::PATCH),
+        };
+        s.request["cluster"] = json!("prod");
+        if self.setup.capacity {
+            add_option(&mut s, "WithCapacity");
+        }
+        if self.setup.probe {
+            add_option(&mut s, "WithProbe");
+        }
+        if self.setup.hooks {
+            s.hooks = Hooks::ALL;
+        }
+        if let Some((command, cue)) = self.steering {
+            let delay = Duration::from_secs(if cue == Cue::Crash { 0 } else { 2 });
+            s.cued.push((cue, delay, Act::Command(command)));
+            if command == Command::Pause {
+                s.cued.push((cue, delay + Duration::from_secs(120), Act::Command(Command::Resume)));
+            }
+        }
+        (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
+        (s.planned, s.steered, s.checks_status) = (self.crash, true, true);
+        s
+    }
+
+    /// What is wrong with the run. Beside the judge's rules: a crash does not change how an update ends, nor how often an instance is stopped.
+    fn fault(&self, played: &Played) -> Option<String> {
+        if let Some(breach) = played.breaches.first() {
+            return Some(format!("{}: {}", breach.rule, breach.what));
+        }
+        let command = self.steering.map(|(command, _)| command);
+        let ends: &[&str] = match self.steering {
+            None | Some((Command::Pause, _)) => &["UpdateCompleted"],
+            Some((_, Cue::SecondNode)) => &["UpdateCancelled"],
+            // The command may come after the end, or before there is anything to roll back.
+            Some((_, Cue::Crash)) => &["UpdateCancelled", "UpdateCompleted"],
+        };
+        // A start that a crash has lost is tried again, unless the change is not wanted any more: then the node
+        // gets its old type back, and the end names the start.
+        let lost_a_start = played.verdict == "UpdateFailed startDidNotHappen" && ends.contains(&"UpdateCancelled");
+        if !ends.contains(&played.verdict.as_str()) && !lost_a_start {
+            return Some(format!("ended as {}", played.verdict));
+        }
+        let once = u32::from(matches!(self.setup.operation, Operation::Resize | Operation::Restart));
+        let least = if played.verdict == "UpdateCompleted" { once } else { 0 };
+        let most = if command == Some(Command::Rollback) { 2 * once } else { once };
+        let is_right = played.stops.iter().all(|stops| (least..=most).contains(stops));
+        (!is_right).then(|| format!("instances were stopped {:?} times", played.stops))
+    }
+}
+
+/// What the runs came to.
+#[derive(Default)]
+struct Tally {
+    verdicts: BTreeMap<String, u32>,
+    crashes: usize,
+    faults: Vec<String>,
+}
+
+/// Plays a case and counts it. Gives the numbers of appends and calls.
+fn run(case: Case, tally: &Mutex<Tally>) -> [usize; 2] {
+    let played = play(&case.scenario(), None);
+    let mut tally = tally.lock().unwrap();
+    *tally.verdicts.entry(format!("{:?}: {}", case.setup.operation, played.verdict)).or_default() += 1;
+    tally.crashes += usize::from(played.trace.contains(" dies "));
+    if let Some(fault) = case.fault(&played) {
+        let trace = if tally.faults.is_empty() { played.excerpt() } else { String::new() };
+        tally.faults.push(format!("{}: {fault}\n{trace}", case.name()));
+    }
+    played.counted
+}
+
+/// Prints the tally, and fails if a run had a fault. Gives the number of crashes.
+fn conclude(tally: Mutex<Tally>) -> usize {
+    let Tally { verdicts, crashes, faults } = tally.into_inner().unwrap();
+    let runs: u32 = verdicts.values().sum();
+    println!("{runs} runs, {crashes} with a crash");
+    for (verdict, times) in verdicts {
+        println!("{times:>8} {verdict}");
+    }
+    let again = "To run a case again, with its whole trace: ESDB_ROLLOUT_CASE=NAME cargo crashes";
+    assert!(faults.is_empty(), "{} of {runs} runs\n{}{again}", faults.len(), faults.concat());
+    crashes
+}
+
+#[test]
+fn a_sample_of_crashes_leaves_the_stream_true_and_nothing_behind() {
+    let (setups, tally) = (setups(), Mutex::default());
+    on_all_processors(0, setups.len() as u64, |number| {
+        let setup = setups[number as usize];
+        let counted = run(Case { setup, steering: None, crash: None }, &tally);
+        let mut random = Random::named(number, "sample");
+        for turn in (0..SAMPLED).map(|i| number as usize * SAMPLED + i) {
+            let steering = STEERINGS[turn % STEERINGS.len()];
+            let (site, wrong) = random.pick(&CRASHES).expect("there are some");
+            // A cancellation or a rollback during the second node leaves out the third.
+            let part =
+                if matches!(steering, Some((Command::Cancel | Command::Rollback, Cue::SecondNode))) { 2 } else { 1 };
+            let at = random.below((counted[site as usize] / part) as u64) as usize;
+            run(Case { setup, steering, crash: Some(Planned { site, at, wrong }) }, &tally);
+        }
+    });
+    let crashes = conclude(tally);
+    assert!(crashes >= setups.len() * SAMPLED * 9 / 10, "only {crashes} runs came as far as their crash");
+}
+
+/// `ESDB_ROLLOUT_CASE` keeps the cases whose name begins with it; a whole name also prints the trace.
+#[test]
+#[ignore = "takes long: cargo crashes"]
+fn every_crash_leaves_the_stream_true_and_nothing_behind() {
+    let wanted = std::env::var("ESDB_ROLLOUT_CASE").unwrap_or_default();
+    let uncrashed =
+        setups().into_iter().flat_map(|setup| STEERINGS.map(|steering| Case { setup, steering, crash: None }));
+    let may_match = |case: &Case| {
+        let name = case.name();
+        let group = name.trim_end_matches("none");
+        group.starts_with(&wanted) || wanted.starts_with(group)
+    };
+    let uncrashed: Vec<Case> = uncrashed.filter(may_match).collect();
+    let (cases, tally) = (Mutex::new(Vec::new()), Mutex::default());
+    on_all_processors(0, uncrashed.len() as u64, |number| {
+        let case = uncrashed[number as usize];
+        let counted = run(case, &tally);
+        let crashes = CRASHES.iter().flat_map(|&(site, wrong)| {
+            (0..counted[site as usize]).map(move |at| Case { crash: Some(Planned { site, at, wrong }), ..case })
+        });
+        cases.lock().unwrap().extend(crashes.filter(|case| case.name().starts_with(&wanted)));
+    });
+    let cases = cases.into_inner().unwrap();
+    assert!(!uncrashed.is_empty(), "no case has a name that begins with {wanted:?}");
+    if let Some(case) = uncrashed.iter().chain(&cases).find(|case| case.name() == wanted) {
+        println!("{}", play(&case.scenario(), None).trace);
+    }
+    on_all_processors(0, cases.len() as u64, |number| _ = run(cases[number as usize], &tally));
+    let crashes = conclude(tally);
+    assert!(crashes >= cases.len() * 9 / 10, "only {crashes} of {} runs came as far as their crash", cases.len());
+}
