@@ -154,7 +154,7 @@
         UpdateAccepted: obj({ request: request, clusterId: str, spec: def(spec) }),
         UpdateRejected: obj({ reasons: list(reason) }),
         UpdatePlanned: obj({
-            hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })),
+            hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
             voters: u32, order: list(name), digest: str, checks: list(obj({
                 code: str, found: str, outcome: opt(one("passed", "failed", "unknown")), severity: opt(one("refuse", "warn", "info")),
                 node: opt(str), wanted: opt(str), remedy: opt(str), waivedBy: opt(str), why: opt(str), until: opt(time)

@@ -419,6 +419,23 @@ fn what_nobody_should_have_written_faults_neither_and_is_odd() {
     }
 }
 
+#[test]
+fn an_update_that_is_cancelled_before_its_plan_is_not_odd() {
+    let end = json!({ "by": null, "why": null, "seconds": 0.0, "nodes": [], "elections": 0, "notRunning": [] });
+    let lines = [
+        Line::new("UpdateRequested", &json!({ "cluster": "prod" })),
+        Line::new("CancelRequested", &json!({})),
+        Line::new("UpdateCancelled", &end),
+    ];
+    let (mut states, mut clusters) = (engine(UPDATE_STATE, false), engine(CLUSTER_UPDATES, true));
+    for (at, line) in lines.iter().enumerate() {
+        states.process(&record(STREAM, at, line)).unwrap();
+        clusters.process(&record(STREAM, at, line)).unwrap();
+    }
+    assert_eq!(states.state(STREAM).unwrap()["status"], "cancelled");
+    assert_eq!(clusters.state("").unwrap()["odd"], json!(null));
+}
+
 /// More than this the server does not keep of a state, and faults.
 const STATE_MOST: usize = 16 << 20;
 

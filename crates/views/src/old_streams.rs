@@ -4,6 +4,7 @@ use super::events;
 use crate::aggregate::{Extension, History};
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
+use crate::update::plan::foretold;
 use crate::update::state::State;
 
 /// Whether the update was accepted by a worker that recorded none of the added fields.
@@ -18,6 +19,11 @@ pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
     let text = format!(" {}", parked.or(state.delayed.as_ref().map(|delay| delay.detail.as_str())).unwrap_or_default());
     let members = state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
     members.filter(|node| text.contains(&format!(" {node} does not answer"))).cloned().collect()
+}
+
+/// The seconds for each node that the text of the plan's checks predicts.
+pub(crate) fn estimate_by_text(state: &State) -> Option<f64> {
+    foretold(state.plan.as_ref()?)
 }
 
 /// A remedy without its advice to roll back. Older workers did not record a new remedy after a rollback was requested.

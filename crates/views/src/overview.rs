@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
+use super::old_streams::{estimate_by_text, lacks_added_fields};
 use super::operation::{noun, options, preposition, with_arguments};
 use super::progress::Progress;
 use super::task_failure::TaskFailure;
@@ -17,7 +18,6 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult, WritesProbed};
-use crate::update::plan::foretold;
 use crate::update::state::{End, Recorded, State};
 
 /// How far a rollback has come.
@@ -108,7 +108,7 @@ impl Serialize for Overview {
 const OVERDUE: f64 = 0.1;
 
 /// As long as nothing holds it up: by the nodes that are done, and before there are any by past updates, as the plan foretold it.
-fn seconds_left(progress: &Progress, state: &State) -> Option<f64> {
+fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
     let is_held = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
     if progress.verdict != "running" || is_held || state.goes_back() {
         return None;
@@ -116,7 +116,7 @@ fn seconds_left(progress: &Progress, state: &State) -> Option<f64> {
     let done = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
     let done: Vec<f64> = done.map(|node| node.seconds.total).collect();
     let each = match done.len() {
-        0 => foretold(state.plan.as_ref()?)?,
+        0 => estimate?,
         some => done.iter().sum::<f64>() / some as f64,
     };
     let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
@@ -133,10 +133,15 @@ fn seconds_left(progress: &Progress, state: &State) -> Option<f64> {
 impl Overview {
     /// The overview of an update whose history folds to `state`. It knows no operation but a resize and a restart.
     pub fn new(progress: Progress, state: &State) -> Self {
-        Self::with_spec(progress, state, state.request.as_ref().map(|request| request.strategy.into()))
+        Self::with_spec(
+            progress,
+            state,
+            state.request.as_ref().map(|request| request.strategy.into()),
+            estimate_by_text(state),
+        )
     }
 
-    fn with_spec(progress: Progress, state: &State, spec: Option<Spec>) -> Self {
+    fn with_spec(progress: Progress, state: &State, spec: Option<Spec>, estimate: Option<f64>) -> Self {
         let operation = spec.as_ref().map(|spec| &spec.operation);
         let is_reversible = operation.is_none_or(Operation::is_reversible);
         let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
@@ -150,7 +155,7 @@ impl Overview {
             writes: None,
             writes_warning: None,
             unmeasured_seconds: None,
-            seconds_left: seconds_left(&progress, state),
+            seconds_left: seconds_left(&progress, state, estimate),
             all_run: progress.not_running.is_empty(),
             spec,
             progress,
@@ -161,7 +166,8 @@ impl Overview {
     pub(crate) fn in_history(progress: Progress, state: &State, history: &History) -> Self {
         let update = history.update();
         let spec = state.request.as_ref().map(|_| update.spec().clone());
-        let mut overview = Self::with_spec(progress, state, spec).with_writes(history.recorded());
+        let estimate = if lacks_added_fields(history) { estimate_by_text(state) } else { update.seconds_per_node() };
+        let mut overview = Self::with_spec(progress, state, spec, estimate).with_writes(history.recorded());
         if let Some(changed) = &mut overview.not_undone {
             *changed = update.changed_nodes().cloned().collect();
         }

@@ -1,6 +1,6 @@
 //! Reading the store.
 
-use crate::aggregate::{Entry, History};
+use crate::aggregate::{Entry, History, Update};
 use crate::codec::decode;
 use crate::domain::ids::{Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
@@ -43,12 +43,17 @@ pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -
 
 /// Folds an update page by page, so that a flood of commands in its stream cannot keep a worker from bringing its node back.
 pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {
-    let mut state = State::default();
+    Ok(fold_aggregate(log, update, seen).await?.state().clone())
+}
+
+/// The same, with the update's spec.
+pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<Update, ReadError> {
+    let mut folded = Update::default();
     loop {
-        let Page { events, is_last } = read_page(log, update, state.last_revision(), seen).await?;
-        events.iter().for_each(|entry| state.evolve(&entry.recorded));
+        let Page { events, is_last } = read_page(log, update, folded.state().last_revision(), seen).await?;
+        events.iter().for_each(|entry| folded.evolve(entry));
         if is_last {
-            return Ok(state);
+            return Ok(folded);
         }
     }
 }

@@ -115,6 +115,8 @@ stored! {
     struct PlannedFields {
         /// The hooks that a worker needs for this update.
         hooks: HookNames,
+        /// The mean time for one node that past updates predict, seconds.
+        seconds_per_node?: f64,
     }
 
     /// Added to `TaskStarted` of a command.

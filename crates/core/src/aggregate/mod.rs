@@ -36,6 +36,7 @@ pub struct Update {
     probe: fold::ProbeState,
     overrides: fold::Overrides,
     warnings: Vec<Warning>,
+    seconds_per_node: Option<f64>,
 }
 
 impl Update {
@@ -55,6 +56,9 @@ impl Update {
         self.capacity.evolve(folded);
         self.probe.evolve(folded);
         if counts {
+            if let Some(Extension::Planned(planned)) = extension {
+                self.seconds_per_node = planned.seconds_per_node;
+            }
             self.task.evolve(folded);
             self.hooks.evolve(folded);
             self.overrides.evolve(folded, &self.state);

@@ -49,6 +49,11 @@ impl Update {
         &self.hooks.required
     }
 
+    /// The mean time for one node that the plan predicts, seconds.
+    pub fn seconds_per_node(&self) -> Option<f64> {
+        self.seconds_per_node
+    }
+
     /// The gate for which the update is parked: the one that `RetryRequested` answers.
     pub fn parked_gate(&self) -> Option<GateName> {
         self.overrides.parked_for.filter(|_| self.state.parked.is_some())

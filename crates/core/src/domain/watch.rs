@@ -410,6 +410,14 @@ impl ClusterWatch {
         }
     }
 
+    /// Notes that an update started these processes, whose age may have been taken before that was known.
+    pub fn mark_started_by_an_update(&mut self, processes: &BTreeSet<ProcessId>) {
+        for track in self.nodes.values_mut() {
+            let is_ours = track.firsts.back().is_some_and(|first| processes.contains(&first.process));
+            track.age.iter_mut().for_each(|age| age.is_ours |= is_ours);
+        }
+    }
+
     /// Takes on which disk a node's process has its database.
     pub fn absorb_disk(&mut self, name: &NodeName, process: ProcessId, disk: Disk) {
         let Some(track) = self.nodes.get_mut(name) else { return };

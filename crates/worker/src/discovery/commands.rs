@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::admissions::release;
 use super::snag::{Patience, Snag};
 use super::{ADMISSIONS_EVERY, RETRY_EVERY};
-use crate::aggregate::Entry;
+use crate::aggregate::ResolvedSpec;
 use crate::codec::{Admissions, encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::Expected;
-use crate::store::{fold_update, read_all};
+use crate::store::{fold_aggregate, read_all};
 use crate::supersede::{InLine, place_in_line};
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
 use crate::update::react::{answer_command, cancelled_before_plan};
@@ -83,15 +83,16 @@ impl Case {
 
     async fn answer_or_admit(&mut self, worker: &Worker) -> Result<Looked, Snag> {
         let update = self.update;
-        let state = fold_update(&*worker.log, update, worker.clock.now()).await?;
+        let folded = fold_aggregate(&*worker.log, update, worker.clock.now()).await?;
+        let state = folded.state();
         self.seen = state.last_revision();
         if self.seen < Some(self.at) {
             return Err(Snag::NotYet("no read shows it; was it deleted?".into()));
         }
         let is_ours = |request: &&UpdateRequested| worker.clusters.contains_key(&request.cluster);
         if state.end.is_some() {
-            if let Some(answer) = answer_command(&state) {
-                return append(worker, update, &state, answer).await;
+            if let Some(answer) = answer_command(state) {
+                return append(worker, update, state, answer).await;
             }
             // An update that was never held has no holder who releases its cluster.
             if let Some(request) = state.request.as_ref().filter(is_ours).filter(|_| state.holder.is_none()) {
@@ -102,7 +103,7 @@ impl Case {
         if state.holder.is_some() {
             return Ok(Looked::Settled);
         }
-        let reject = |reason: Reason| append(worker, update, &state, UpdateRejected { reasons: vec![reason] }.into());
+        let reject = |reason: Reason| append(worker, update, state, UpdateRejected { reasons: vec![reason] }.into());
         let Some(request) = &state.request else {
             return match &state.bad_request {
                 Some(reason) => reject(reason.clone()).await,
@@ -110,7 +111,7 @@ impl Case {
             };
         };
         if let Some(cancel) = &state.cancelled {
-            return append(worker, update, &state, cancelled_before_plan(cancel)).await;
+            return append(worker, update, state, cancelled_before_plan(cancel)).await;
         }
         let cluster = &request.cluster;
         if !is_ours(&request) {
@@ -121,7 +122,8 @@ impl Case {
             tracing::warn!(%update, %cluster, "not answered: this worker has no such cluster; another may have taken the request");
             return Ok(Looked::Settled);
         }
-        let why = match admit(worker, &*self.commands, update, &state, request).await {
+        let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
+        let why = match admit(worker, &spec, update, state, request).await {
             Err(Snag::NotYet(why)) if !self.patience.is_left(worker.clock.now()) => why,
             Err(Snag::Never(why)) => why,
             looked => return looked,
@@ -145,24 +147,10 @@ fn not_admissible(cluster: &ClusterName, found: String) -> Reason {
     }
 }
 
-/// What is wrong with a stored request, by this worker's configuration.
-async fn validate(
-    worker: &Worker,
-    commands: &dyn Commands,
-    update: UpdateId,
-    request: &UpdateRequested,
-) -> Result<Vec<Reason>, Snag> {
-    let first = worker.log.read(&update.stream(), Revision(0), 1).await?;
-    let spec = first.first().and_then(|stored| Entry::decode(stored, worker.clock.now()).spec);
-    let spec = spec.ok_or_else(|| Snag::NotYet("no read shows its request; was it deleted?".into()))?;
-    let allowed = worker.clusters.get(&request.cluster).map(|handle| &*handle.policy.allowed_types);
-    Ok(resolve_spec(&spec, &request.cluster, commands).validate(request, allowed.unwrap_or_default()))
-}
-
 /// Admits a request of one of our clusters, or answers it.
 async fn admit(
     worker: &Worker,
-    commands: &dyn Commands,
+    spec: &ResolvedSpec,
     update: UpdateId,
     state: &State,
     request: &UpdateRequested,
@@ -173,9 +161,8 @@ async fn admit(
     if admissions.active == Some(update) {
         return Ok(Looked::Settled);
     }
-    // The holder validates every request. One that would end another update is validated before it does.
-    let invalid =
-        if request.supersedes.is_some() { validate(worker, commands, update, request).await? } else { vec![] };
+    let allowed = worker.clusters.get(cluster).map(|handle| &*handle.policy.allowed_types).unwrap_or_default();
+    let invalid = spec.validate(request, allowed);
     match place_in_line(&*worker.log, &*worker.clock, update, request, &invalid, &admissions).await? {
         InLine::Now => {
             let event = AdmissionEvent::UpdateAdmitted(event::Admission { update });

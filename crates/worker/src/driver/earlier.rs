@@ -82,16 +82,27 @@ impl Observations {
             return;
         }
         match begun_lately(cluster, log).await {
-            Ok(found) => self.earlier = Some(found),
+            Ok(found) => {
+                self.watch.mark_started_by_an_update(&found);
+                self.earlier = Some(found);
+            }
             Err(error) => tracing::debug!(%error, "which voters earlier updates restarted cannot be read"),
         }
     }
 }
 
 impl Driver {
-    /// Looks up once, before there is a plan, which processes earlier updates began. Whoever takes the update over later does without, and may wait for
-    /// such a voter.
+    /// Looks up which processes earlier updates started: before the plan, or after a takeover. It never delays the return of a node.
     pub(super) async fn look_up_earlier(&mut self) {
+        let state = self.aggregate.state();
+        let is_out = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
+        if is_out || state.end.is_some() || self.reach.seen.away_since.is_some() {
+            return;
+        }
         self.sights.look_up_earlier(&self.cluster, &*self.worker.log).await;
+        if state.plan.is_some() {
+            // One attempt: without the answer the update only waits for such a voter.
+            self.sights.earlier.get_or_insert_default();
+        }
     }
 }

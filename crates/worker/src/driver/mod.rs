@@ -202,6 +202,9 @@ impl Driver {
             let instances = plan.members.iter().map(|m| m.instance.clone()).collect();
             self.sights.open_eyes(nodes, instances, &self.worker.clock, &self.handle);
         }
+        if self.aggregate.state().plan.is_some() {
+            self.look_up_earlier().await;
+        }
         self.ask_the_heir().await;
         let decision = self.decide().await;
         self.offer(&decision);

@@ -9,15 +9,17 @@ use esdb_rollout_core::aggregate::{Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, Reason, UpdateRequested};
+use esdb_rollout_core::update::event::{CancelRequested, Event, Reason, UpdateRequested};
 use esdb_rollout_core::update::plan::Assessment;
 use esdb_rollout_core::update::state::{End, State, fold};
 use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, lines, quick_world};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{
-    Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, resolve_spec, unknown_command,
+    Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, read_history, resolve_spec,
+    unknown_command,
 };
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -77,7 +79,11 @@ async fn digest(rig: &Rig, operation: &Operation) -> String {
 
 fn worker(rig: &Rig) -> watch::Sender<Stop> {
     let (stop, stopped) = watch::channel(Stop::No);
-    tokio::spawn(rig.worker(0).run_with(Arc::new(Declared), StartPoint::CheckpointOrBeginning, stopped));
+    let mut worker = rig.worker(0);
+    for handle in Arc::make_mut(&mut worker.clusters).values_mut() {
+        handle.policy.first_answer_timeout = Duration::from_secs(60);
+    }
+    tokio::spawn(worker.run_with(Arc::new(Declared), StartPoint::CheckpointOrBeginning, stopped));
     stop
 }
 
@@ -108,9 +114,7 @@ async fn run(rig: &Rig, n: u128, operation: &Operation, fields: Value) -> State 
 fn spoil(w: &mut World) {
     let facts = w.facts_mut();
     facts.denied.extend(["StopInstances", "StartInstances", "RebootInstances"].map(String::from));
-    for zone in ["eu-west-1a", "eu-west-1b", "eu-west-1c"] {
-        facts.not_offered.insert(("m6i.large".into(), zone.into()));
-    }
+    facts.not_offered.insert(("m6i.large".into(), "eu-west-1b".into()));
     let replica = &mut facts.instances[3];
     (replica.stop_protected, replica.lifecycle) = (true, Some("spot".into()));
     (replica.shutdown_behavior, replica.auto_scaling_group) = ("terminate".into(), Some("asg".into()));
@@ -149,9 +153,7 @@ async fn the_worker_makes_and_repeats_only_the_checks_of_the_operation() {
     rig.world.with(spoil);
     let update = submit(&rig, 1, &Spec::new(scavenge()), json!({})).await;
     let waiver = json!({ "answers": 0, "check": "stopProtection", "why": "an earlier release needed it" });
-    update
-        .append(esdb_rollout_core::update::event::Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 9)
-        .await;
+    update.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 9).await;
     let _stop = worker(&rig);
     let (history, state) = update.ended(LIMIT).await;
     assert!(verdict(&state) == "completed" && !lines(&history).contains("CommandRefused"), "{}", lines(&history));
@@ -181,8 +183,11 @@ async fn a_cancelled_task_recovers_a_silent_node_by_a_stop_only_if_that_is_safe(
         update.until("UpdateParked", 1).await;
         let checks = fold(&update.history().await).plan.unwrap().checks;
         assert_eq!(checks.iter().any(|check| check.code == "recoveryStopUnsafe" && check.node.is_some()), is_spot);
+        // The task counts as the node's one reboot until somebody retries.
+        let retry = json!({ "answers": fold(&update.history().await).parked_at });
+        update.append(Event::RetryRequested(serde_json::from_value(retry).unwrap()), 8).await;
         update.append(CancelRequested::default().into(), 9).await;
-        tokio::time::sleep(Duration::from_secs(900)).await;
+        tokio::time::sleep(Duration::from_secs(180)).await;
         assert_eq!(truth.check()[3], stops, "{}", lines(&update.history().await));
         assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running);
     }
@@ -200,6 +205,10 @@ async fn an_estimate_comes_from_the_same_operation() {
     assert_eq!((estimate(Operation::Reboot).await, estimate(scavenge()).await), (None, Some(0.0)));
     run(&rig, 2, &command("process"), replica()).await;
     assert!(estimate(command("process")).await >= Some(10.0));
+    let again = submit(&rig, 3, &Spec::new(command("process")), replica()).await;
+    again.ended(LIMIT).await;
+    let history = read_history(&*rig.log, again.update, Moment::default()).await.unwrap();
+    assert!(history.update().seconds_per_node() >= Some(10.0), "the plan records it");
     assert_eq!((estimate(command("machine")).await, estimate(Operation::Restart).await), (None, restart));
 }
 
@@ -276,7 +285,12 @@ async fn an_unknown_command_is_refused_at_once_and_ends_no_other_update() {
     let rig = Rig::new(quick_world(468));
     let _stop = worker(&rig);
     let later = json!({ "notBefore": "2026-02-01T00:00:00Z" });
-    assert_eq!(verdict(&run(&rig, 1, &command("nosuch"), later.clone()).await), "commandUnknown");
+    assert_eq!(
+        verdict(
+            &submit(&rig, 1, &Spec::new(command("nosuch")), later.clone()).await.ended(Duration::from_secs(60)).await.1
+        ),
+        "commandUnknown"
+    );
     let active = submit(&rig, 2, &Spec::new(Operation::Restart), later).await;
     active.until("WorkerAssigned", 1).await;
     assert_eq!(

@@ -1399,6 +1399,22 @@ async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() {
+    let rig = Rig::new(sound());
+    let handle = rig.worker(1).clusters.values().next().unwrap().clone();
+    let by_role = order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
+    rig.run(with(restart(), serde_json::json!({ "nodes": [by_role[2]] })), Duration::from_secs(3600)).await;
+    let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
+    next.append(restart().into(), 2).await;
+    let (first, _stop) = next.spawn(2);
+    next.until("InstanceStopped", 1).await;
+    first.abort();
+    let (_second, _stop) = next.spawn(3);
+    let (history, state) = next.ended(Duration::from_secs(3600)).await;
+    assert_eq!(state.order, by_role, "{}", lines(&history));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_scheduled_update_that_is_cancelled_ends_as_cancelled_and_frees_the_cluster() {
     let rig = Rig::new(sound());
     rig.append(with(restart(), serde_json::json!({ "notBefore": "2026-02-01T00:00:00Z" })).into(), 1).await;

@@ -11,12 +11,13 @@ use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
 };
+use crate::update::plan::seconds_per_node;
 use crate::update::react::{Next, unwanted_end};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
 use crate::update::task::run_id;
 
 impl Deciding<'_> {
-    /// The proposal before there is a plan. The acceptance records the spec, and the plan the hooks.
+    /// The proposal before there is a plan. The acceptance records the spec, and the plan the hooks and the estimate.
     pub(super) fn accept(&self) -> Decision {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdateAccepted(_))) {
             return self.proposal.clone().into();
@@ -24,8 +25,10 @@ impl Deciding<'_> {
         let hooks = self.configured_hooks();
         let extension = |event: &Event| match event {
             Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
-            Event::UpdatePlanned(_) if hooks != Default::default() => {
-                Some(Extension::Planned(PlannedFields { hooks: hooks.clone() }))
+            Event::UpdatePlanned(plan) => {
+                let seconds_per_node = self.observed.survey.and_then(|survey| seconds_per_node(survey, &plan.order));
+                (hooks != Default::default() || seconds_per_node.is_some())
+                    .then(|| Extension::Planned(PlannedFields { hooks: hooks.clone(), seconds_per_node }))
             }
             _ => None,
         };

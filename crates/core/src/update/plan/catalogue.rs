@@ -160,7 +160,7 @@ pub const CATALOGUE: &[Check] = &[
         "an instance for which EC2 can reserve capacity: not in a placement group, nor on a dedicated host",
         "start the update without --hold-capacity"]).only(HeldCapacity),
     check(Theme::Instance, recovery::STOP_UNSAFE, Info, 0, Node(recovery::stop_unsafe), ["a stop can recover a node",
-        "an instance that may be stopped and started if its node does not return and the update is cancelled",
+        "an instance that may be stopped and started as a last resort if its node does not return",
         "nothing now: the worker never stops this instance, so recover the node by hand if it does not return"]).only(Tasks),
     check(Theme::Instance, "capacityReservation", Refuse, W | D, Changed(instance::capacity_reservation), ["no targeted capacity reservation",
         "no targeted capacity reservation: it is for one type",

@@ -26,6 +26,7 @@ pub use check::{Check, Theme, to_be_done};
 pub(crate) use order::Standing;
 pub use order::rank;
 pub use outlook::foretold;
+pub(crate) use outlook::seconds_per_node;
 pub(crate) use recovery::allows_a_stop;
 pub use request::{check_request, matches_pattern};
 pub(crate) use resolved::ResolvedSpec;

@@ -7,6 +7,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::UpdatePlanned;
 use crate::update::observed::{PastChange, Survey};
+use crate::update::state::round_ms;
 
 /// Predicted seconds out of service of each node, from past updates of the cluster: the median of its own, else of all nodes'.
 pub fn exposure(survey: &Survey, nodes: &[NodeName]) -> BTreeMap<NodeName, f64> {
@@ -21,10 +22,16 @@ pub fn exposure(survey: &Survey, nodes: &[NodeName]) -> BTreeMap<NodeName, f64> 
     nodes.iter().filter_map(predicted).collect()
 }
 
+/// The mean of [`exposure`], if there is one.
+pub(crate) fn seconds_per_node(survey: &Survey, nodes: &[NodeName]) -> Option<f64> {
+    let predicted = exposure(survey, nodes);
+    (!predicted.is_empty()).then(|| round_ms(predicted.values().sum::<f64>() / predicted.len() as f64))
+}
+
 /// How a prediction begins, as it is recorded.
 const SHORT_FOR: &str = "one node short for ";
 
-/// Predicted seconds out of service of each node on average, as the plan recorded it; `None` where nothing was known to predict it from.
+/// Predicted seconds out of service of each node on average, read from the text of a check. This is for plans that lack `secondsPerNode`.
 pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
     let mut minutes = plan
         .checks
