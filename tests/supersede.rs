@@ -133,7 +133,10 @@ async fn one_that_runs_ends_when_its_node_runs_and_the_new_one_begins() {
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 2).await;
         claimed(&rig, next.update).await;
-        if let Some(why) = waiting(&next).await {
+        let why = waiting(&next).await;
+        // Between two nodes the old one ends at once, and the new one then waits for a worker.
+        if fold(&rig.history().await).end.is_none() {
+            let why = why.expect("it waits");
             assert_eq!(why.code, "waitsForSuperseded", "{at}");
             assert!(why.detail.contains(&format!("update {}, which must end first, is ending", rig.update)), "{why:?}");
         }
