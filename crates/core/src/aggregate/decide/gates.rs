@@ -85,7 +85,8 @@ impl Deciding<'_> {
         let held_since = self.state.holder.as_ref().map_or(self.now, |holder| holder.seen);
         let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
         let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;
-        let is_halted = self.state.stands_still() || gates.is_frozen();
+        // The recorded wait for a window outlasts the window's opening, until a node is selected.
+        let is_halted = gates.node.is_none() && self.state.stands_still() || gates.is_frozen();
         is_stale || is_halted || gates.node.is_some_and(|next| next != node)
     }
 
