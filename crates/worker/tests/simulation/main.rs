@@ -197,6 +197,19 @@ fn a_node_that_somebody_stops_and_resizes_during_its_task_is_started_as_it_is() 
     assert!(played.trace.contains("InstanceStartRequested esdb-4 type=m6i.2xlarge"), "{}", played.trace);
 }
 
+#[test]
+fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
+    let mut s = Scenario { hooks: maintenance::Hooks::ALL, steered: true, ..Scenario::calm(5) };
+    maintenance::add_option(&mut s, "WithCapacity");
+    s.request["window"] = serde_json::json!({ "cron": "*/3 * * * *", "minutes": 1, "timeZone": "UTC" });
+    s.request["dwellSeconds"] = serde_json::json!(45);
+    s.ends_within = Duration::from_secs(900);
+    let played = play(&s, None);
+    assert!(played.breaches.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    let drains = played.trace.matches("calls: beforeNode").count();
+    assert!(played.trace.contains("reason=windowClosed") && drains == 4, "{}", played.trace);
+}
+
 /// Whoever has found a holder silent does not begin to listen anew because the store did not answer.
 #[test]
 fn a_take_over_that_got_lost_is_tried_again_at_once() {

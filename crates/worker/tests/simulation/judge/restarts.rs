@@ -14,8 +14,9 @@ pub(super) struct Restarts {
     /// Its process, and the last one that it had.
     process: Option<ProcessId>,
     newest: Option<ProcessId>,
-    /// When a process of it last ended.
-    pub process_ended: Option<Duration>,
+    /// When a process of it last ended, and when one last began.
+    process_ended: Option<Duration>,
+    pub process_began: Option<Duration>,
     scheduled: Option<Scheduled>,
     /// Since when it is down after a restart by our doing, and has not caught up.
     pub down_since: Option<Duration>,
@@ -37,6 +38,9 @@ impl Judge {
             let process = Some(w.process_id(n)).filter(|process| *process != ProcessId(Uuid::nil()));
             if restarts.process.is_some() && restarts.process != process {
                 restarts.process_ended = Some(w.now());
+            }
+            if process.is_some() && restarts.newest.is_some() && restarts.newest != process {
+                restarts.process_began = Some(w.now());
             }
             (restarts.process, restarts.newest) = (process, process.or(restarts.newest));
             let truth = &self.nodes[n];
@@ -102,7 +106,7 @@ impl Judge {
             self.breach("pending", entry.at, what);
         }
         let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(KNOWABLE));
-        if entry.kind == "RestartSeen" && self.restarts[n].process_ended < Some(started) {
+        if entry.kind == "RestartSeen" && self.restarts[n].process_began < Some(started) {
             self.breach("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));
         }
     }

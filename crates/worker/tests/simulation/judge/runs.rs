@@ -234,7 +234,7 @@ impl Judge {
         let is_done = match operation(self.history()) {
             "Command" => succeeded(COMMAND),
             "Scavenge" => succeeded(SCAVENGE),
-            _ => self.restarts[n].process_ended.is_some_and(|at| at + super::KNOWABLE >= selected),
+            _ => self.restarts[n].process_began.is_some_and(|at| at + super::KNOWABLE >= selected),
         };
         // A resize may find that somebody else has done it.
         let is_resize = operation(self.history()) == "Ec2InstanceTypeUpdate";
