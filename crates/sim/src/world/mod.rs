@@ -95,6 +95,7 @@ impl World {
             played: vec![0; config.faults.len()],
             capacity: capacity::Capacity::default(),
             scavenges_succeeded: BTreeSet::new(),
+            scavenge_work: BTreeMap::new(),
             impaired: BTreeSet::new(),
             abroad: BTreeSet::new(),
             projections: BTreeMap::new(),

@@ -13,6 +13,16 @@ use esdb_rollout_core::domain::scavenge::Scavenged;
 /// How long one takes that is not throttled.
 const TAKES: Duration = Duration::from_secs(10);
 
+/// What a node's unfinished scavenge has yet to do. A scavenge that is stopped has a checkpoint, from which the next one continues.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ScavengeWork {
+    /// The share that was left at `since`.
+    left: f64,
+    since: Duration,
+    /// How long all of it takes at the present throttle.
+    whole: Duration,
+}
+
 impl World {
     /// Has a node scavenge. Gives the scavenge's id; `None` where one runs already.
     pub fn start_scavenge(&mut self, n: NodeIx, throttle_percent: u32) -> Option<String> {
@@ -27,7 +37,10 @@ impl World {
         self.tell(n, &format!("$${}", Scavenged::stream(&id)), "$metadata", &rights);
         let begun = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
         self.tell(n, &Scavenged::stream(&id), "$scavengeStarted", &begun);
-        let takes = TAKES * 100 / throttle_percent.clamp(1, 100);
+        let whole = TAKES * 100 / throttle_percent.clamp(1, 100);
+        let left = self.scavenge_work.get(&n).map_or(1.0, |work| work.left);
+        self.scavenge_work.insert(n, ScavengeWork { left, since: self.now(), whole });
+        let takes = whole.mul_f64(left);
         let generation = self.nodes[n].generation;
         self.schedule(takes, Event::ScavengeEnds { n, generation, scavenge });
         Some(id)
@@ -37,6 +50,10 @@ impl World {
     pub fn stop_scavenge(&mut self, n: NodeIx, id: &str) -> bool {
         let is_its = self.facts.scavenges.get(&n).is_some_and(|runs| id == "current" || runs == id);
         if is_its {
+            let now = self.now();
+            if let Some(work) = self.scavenge_work.get_mut(&n) {
+                work.left = (work.left - now.saturating_sub(work.since).div_duration_f64(work.whole)).max(0.01);
+            }
             self.end_scavenge(n, "Stopped", None);
         }
         is_its
@@ -44,6 +61,7 @@ impl World {
 
     pub(super) fn scavenge_ends(&mut self, n: NodeIx, scavenge: Uuid) {
         if self.facts.scavenges.get(&n).is_some_and(|runs| *runs == scavenge.to_string()) {
+            self.scavenge_work.remove(&n);
             self.scavenges_succeeded.insert(scavenge.to_string());
             self.end_scavenge(n, "Success", None);
         }

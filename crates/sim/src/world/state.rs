@@ -69,6 +69,7 @@ pub struct World {
     pub(super) capacity: Capacity,
     /// Ids of the scavenges that ran to their end.
     pub(super) scavenges_succeeded: BTreeSet<String>,
+    pub(super) scavenge_work: BTreeMap<NodeIx, super::scavenge::ScavengeWork>,
     /// Availability zones whose instances EC2 cannot describe.
     pub(super) impaired: BTreeSet<String>,
     /// Nodes on machines of another region.
