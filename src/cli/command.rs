@@ -376,6 +376,9 @@ fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
                 "it waits for the node once more. If that stays silent, have it started with its old type: esdb-rollout rollback {update}"
             )
         }
+        Event::PauseRequested(_) if folded.spec().operation.leaves_the_node_serving() => {
+            format!("a running scavenge is stopped, and continues when you run: esdb-rollout resume {update}")
+        }
         Event::PauseRequested(_) => {
             format!("the node in hand is finished, and no other is stopped until you run: esdb-rollout resume {update}")
         }

@@ -11,13 +11,13 @@ pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as
 use crate::cli::failure::Failure;
 use crate::cli::init::may_not_read_all;
 use crate::cli::note;
-use crate::cli::store::{admissions, read_state};
+use crate::cli::store::admissions;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
-use crate::domain::ids::{ClusterName, InstanceId, WorkerName};
+use crate::domain::ids::{ClusterName, InstanceId, NodeName, WorkerName};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::state::{InHand, NODE_NOT_REACHED};
-use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError};
+use crate::update::state::NODE_NOT_REACHED;
+use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_history};
 
 /// Options of `worker`.
 #[derive(Args, Debug)]
@@ -177,14 +177,24 @@ struct HeldUpdates {
     clock: Arc<dyn Clock>,
 }
 
+/// The current node of an update, while it is out of service or has a task.
+struct BusyNode {
+    cluster: ClusterName,
+    holder: WorkerName,
+    node: NodeName,
+    /// What it is doing, after "is".
+    step: String,
+    /// Whether it serves, and continues its task without a worker.
+    serves: bool,
+}
+
 impl HeldUpdates {
     /// Says which node it brings back first.
     async fn say_what_it_waits_for(self) {
-        for (cluster, holder, hand) in self.out_of_service().await {
-            if holder == self.worker {
+        for BusyNode { cluster, holder, node, step, serves } in self.busy_nodes().await {
+            if holder == self.worker && !serves {
                 note(&format!(
-                    "waiting for {} of cluster {cluster}, which is {}; if this machine goes down first, the node is left to the next worker",
-                    hand.node, hand.step
+                    "waiting for {node} of cluster {cluster}, which is {step}; if this machine goes down first, the node is left to the next worker"
                 ));
             }
         }
@@ -192,8 +202,11 @@ impl HeldUpdates {
 
     /// Names the nodes that others have in hand: whoever had one may have died, and this one may have been the last that could bring it back.
     async fn say_who_is_left(&self) {
-        for (cluster, holder, hand) in self.out_of_service().await {
-            let (node, step) = (&hand.node, hand.step);
+        for BusyNode { cluster, holder, node, step, serves } in self.busy_nodes().await {
+            if serves {
+                tracing::warn!(%cluster, %node, "the node continues its scavenge; a pause, a cancel or a closed window stops it only while a worker runs");
+                continue;
+            }
             tracing::warn!(
                 %cluster, %node, %step, %holder,
                 "a node is down in an update of another worker, and stays down unless a worker runs; check that one does, or start one"
@@ -201,19 +214,26 @@ impl HeldUpdates {
         }
     }
 
-    /// The nodes out of service by the doing of workers, each with who has it in hand, as far as the store says so in time.
-    async fn out_of_service(&self) -> Vec<(ClusterName, WorkerName, InHand)> {
+    /// The busy nodes of all clusters, as far as the store says so in time.
+    async fn busy_nodes(&self) -> Vec<BusyNode> {
         let look = async {
             let mut found = Vec::new();
             for cluster in &self.clusters {
-                let Some(update) = admissions(&*self.log, cluster).await?.active else { continue };
-                let (_, state) = read_state(&*self.log, &*self.clock, update).await?;
-                let serves = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
-                if let (Some(holder), Some(hand)) = (state.holder, state.in_hand)
+                let Some(id) = admissions(&*self.log, cluster).await?.active else { continue };
+                let history = read_history(&*self.log, id, self.clock.now()).await?;
+                let (update, state) = (history.update(), history.state());
+                let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
+                if let (Some(holder), Some(hand)) = (&state.holder, &state.in_hand)
                     && hand.step.out_of_service()
-                    && !serves
+                    && !is_only_unreached
                 {
-                    found.push((cluster.clone(), holder.worker, hand));
+                    let step = match update.spec().operation.task_name() {
+                        Some(task) if update.task_is_running() => format!("running {task}"),
+                        Some(_) if update.awaited_restart().is_some() => "expected to restart".to_owned(),
+                        _ => hand.step.to_string(),
+                    };
+                    let (cluster, holder, node) = (cluster.clone(), holder.worker.clone(), hand.node.clone());
+                    found.push(BusyNode { cluster, holder, node, step, serves: !update.node_is_out_of_service() });
                 }
             }
             Ok::<_, Failure>(found)

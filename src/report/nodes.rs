@@ -8,7 +8,9 @@ use super::turns::{Out, Phase, Turn};
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
-use crate::views::progress::{HOOKS_RAN, NOT_COMPLETED, NodeProgress, Progress};
+use crate::views::progress::{
+    HOOKS_RAN, HOOKS_UNDONE, NOT_COMPLETED, NodeProgress, Progress, TASK_STOPPED, TASK_UNKNOWN,
+};
 use crate::views::short_seconds;
 
 pub fn role(role: Role) -> &'static str {
@@ -23,7 +25,11 @@ pub fn role(role: Role) -> &'static str {
 pub fn result(node: &NodeProgress, is_in_hand: bool) -> &'static str {
     match node.result {
         NodeResult::Pending if is_in_hand => "in hand",
-        NodeResult::Pending if node.phase == HOOKS_RAN => "prepared by before_node, not changed",
+        NodeResult::Pending if [HOOKS_RAN, HOOKS_UNDONE].contains(&&*node.phase) => {
+            "prepared by before_node, not changed"
+        }
+        NodeResult::Pending if node.phase == TASK_UNKNOWN => "with unknown outcome",
+        NodeResult::Pending if node.phase == TASK_STOPPED => TASK_STOPPED,
         NodeResult::RolledBack if node.phase == NOT_COMPLETED => NOT_COMPLETED,
         NodeResult::Pending => "not touched",
         NodeResult::Skipped => "needed nothing",
@@ -78,7 +84,7 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
                 }
             }
         } @else if let Some(started) = turn.task {
-            p.turn { "Its task began at " (since(scene.began, started)) ", and no restart was seen" }
+            p.turn { "Its task began at " (since(scene.began, started)) ", and no outage was seen" }
         } @else {
             p.turn { "In hand, and never stopped" }
         }

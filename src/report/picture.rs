@@ -21,7 +21,7 @@ use crate::domain::writes::at_most;
 use crate::update::event::NodeResult;
 use crate::update::state::State;
 use crate::views::overview::Overview;
-use crate::views::progress::{HOOKS_RAN, NodeProgress};
+use crate::views::progress::{HOOKS_RAN, HOOKS_UNDONE, NodeProgress};
 use crate::views::short_seconds;
 
 /// The least that is drawn, percent: what took less is still to be seen.
@@ -107,7 +107,10 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
     let is_left_down = scene.progress.not_running.contains(&node.name) && !is_in_hand;
     let turns: Vec<&Turn> = scene.turns.iter().filter(|turn| turn.node == node.name).collect();
     let out: f64 = turns.iter().filter_map(|turn| turn.out.as_ref()).map(|out| out.seconds()).sum();
-    let is_to_come = node.result == NodeResult::Pending && node.phase != HOOKS_RAN && scene.state.end.is_none();
+    let is_to_come = node.result == NodeResult::Pending
+        && node.phase != HOOKS_RAN
+        && node.phase != HOOKS_UNDONE
+        && scene.state.end.is_none();
     let became = match (is_left_down, is_in_hand, is_to_come) {
         (true, ..) => "does not run",
         (_, true, _) => node.phase.as_str(),

@@ -11,7 +11,7 @@ use super::why::{START_ANOTHER, Why, why_in};
 use super::{
     Span, columns, events, in_ec2s_words, is_reversible, members, names, plain, seconds_between, short_seconds, spans,
 };
-use crate::aggregate::{Entry, History, Operation};
+use crate::aggregate::{Entry, History, Operation, Outcome};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
@@ -25,8 +25,17 @@ pub use super::overview::{Overview, Rollback};
 /// The phase of a node whose turn was given up, where the operation has nothing to roll back.
 pub const NOT_COMPLETED: &str = "not completed";
 
-/// The phase of a node for which `before_node` may have run, and which has not been selected.
-pub const HOOKS_RAN: &str = "before_node ran";
+/// The phase of a node that has not been selected, and for which `before_node` has been started and not undone.
+pub const HOOKS_RAN: &str = "before_node started";
+
+/// The same once `after_node` has succeeded.
+pub const HOOKS_UNDONE: &str = "before_node undone";
+
+/// The phase of a node without a result, whose task may or may not have been done.
+pub const TASK_UNKNOWN: &str = "outcome unknown";
+
+/// The phase of a node without a result, whose task was stopped before its end.
+pub const TASK_STOPPED: &str = "stopped early";
 
 /// One node of an update.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -418,9 +427,13 @@ fn node(
     let result = outcome.map_or(NodeResult::Pending, |o| o.result);
     let update = history.update();
     let is_given_up = result == NodeResult::RolledBack && !is_reversible(state);
+    let unfinished = update.last_run(name).map(|run| run.outcome).filter(|_| result == NodeResult::Pending);
     let phase = match hand {
         Some(hand) => doing(hand, state, history),
         None if is_given_up => NOT_COMPLETED.to_owned(),
+        None if unfinished == Some(Outcome::Unknown) => TASK_UNKNOWN.to_owned(),
+        None if unfinished == Some(Outcome::Suspended) => TASK_STOPPED.to_owned(),
+        None if result == NodeResult::Pending && update.before_node_is_undone(name) => HOOKS_UNDONE.to_owned(),
         None if result == NodeResult::Pending && update.before_node_ran(name) => HOOKS_RAN.to_owned(),
         None => result.to_string(),
     };

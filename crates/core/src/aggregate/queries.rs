@@ -102,6 +102,13 @@ impl Update {
         })
     }
 
+    /// Whether `after_node` has undone every `before_node` of this node.
+    pub fn before_node_is_undone(&self, node: &NodeName) -> bool {
+        let is_due = self.hooks.cycle.as_ref().is_some_and(|cycle| cycle.node == *node);
+        let is_skipped = self.warnings.iter().any(|warning| warning.code == HOOK_SKIPPED && warning.node == *node);
+        self.before_node_ran(node) && !is_due && !is_skipped
+    }
+
     /// Whether `before_node` may have run for this node.
     pub fn before_node_ran(&self, node: &NodeName) -> bool {
         self.hooks.drained.contains(node)

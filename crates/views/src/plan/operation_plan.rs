@@ -99,7 +99,12 @@ impl OperationPlan {
         let named = |hook: Hook| Some(format!("{} = {}", hook.key(), self.hooks.get(hook)?));
         let hooks: Vec<String> =
             [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode].into_iter().filter_map(named).collect();
-        let hooks = if hooks.is_empty() { "none in this configuration".into() } else { hooks.join(", ") };
+        let hooks = match hooks.join(", ") {
+            none if none.is_empty() => "none in this configuration".into(),
+            hooks => {
+                format!("{hooks} (they run only if the worker was started with them; the digest does not cover them)")
+            }
+        };
         let probe = match self.spec.spec().probe.map(|probe| probe.max_write_gap_seconds) {
             None => "off".into(),
             Some(None) => "measures write availability".into(),

@@ -27,6 +27,6 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
 pub(super) fn change(request: &UpdateRequested, node: &NodeName, old_type: &InstanceType) -> NodeChange {
     // Nothing that can be seen tells a restart that was asked for from another: here the other run is believed.
     let done = request.resumed(node).is_some_and(|r| r.done);
-    let already = done.then(|| "the run before says that it was restarted".to_owned());
+    let already = done.then(|| "the previous run says that it is done".to_owned());
     NodeChange { new_type: old_type.clone(), return_types: vec![old_type.clone()], already }
 }

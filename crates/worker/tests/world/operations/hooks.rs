@@ -71,6 +71,7 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
         let stream = Stream::read(&rig).await;
         assert_eq!((shell.drained(), shell.runs("refill").len()), (vec![], 1), "{how}\n{stream}");
         assert_eq!((truth.check(), stream.count("HookEnded")), (vec![0; 4], 2), "{how}\n{stream}");
+        assert_eq!(stream.phase(&rig), "before_node undone", "{how}");
         assert_eq!(stream.0.state().end.is_some(), how == "cancel", "{how}\n{stream}");
     }
 }

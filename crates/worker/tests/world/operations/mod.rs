@@ -17,6 +17,7 @@ use esdb_rollout_core::update::event::Reason;
 use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, lines, outline};
 use esdb_rollout_sim::world::SimWorld;
+use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, read_history};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -198,6 +199,12 @@ impl Stream {
 
     fn verdict(&self) -> &'static str {
         esdb_rollout_core::update::react::verdict_word(self.0.state())
+    }
+
+    /// What `status` shows as the phase of the first node.
+    fn phase(&self, rig: &Rig) -> String {
+        let status = json!(Account::in_history(rig.update, &self.0, &Heard::default(), rig.clock.wall()));
+        status["nodes"][0]["phase"].as_str().unwrap().to_owned()
     }
 
     fn warnings(&self) -> Vec<&'static str> {

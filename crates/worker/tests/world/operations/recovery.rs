@@ -37,7 +37,7 @@ async fn the_next_worker_stops_the_scavenge_of_a_cancelled_update() {
     let stream = Stream::ended(&rig).await;
     assert!(rig.world.with(|w| w.facts().scavenges.is_empty()), "{stream}");
     assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Suspended)), "{stream}");
-    assert_eq!(stream.count("TaskStopRequested"), 1, "{stream}");
+    assert_eq!((stream.count("TaskStopRequested"), &*stream.phase(&rig)), (1, "stopped early"), "{stream}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,6 +54,7 @@ async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
     assert_eq!((outcome(&stream), shell.runs("patch").len()), (Some(Outcome::Unknown), 1), "{stream}");
     let Some(End::Cancelled(end)) = &stream.0.state().end else { panic!("{stream}") };
     assert_eq!(end.nodes[0].left_in.as_deref(), Some("outcome of patch unknown"));
+    assert_eq!(stream.phase(&rig), "outcome unknown");
     assert_eq!((stream.count("NodeUpdated"), stream.warnings()), (0, vec!["outcomeUnknown"]), "{stream}");
 }
 
@@ -130,4 +131,17 @@ async fn an_illegal_event_during_a_task_does_not_keep_the_task_from_ending() {
     rig.append(CancelRequested::default().into(), 2).await;
     let stream = Stream::ended(&rig).await;
     assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Succeeded)), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scavenge_that_is_longer_than_its_window_finishes_over_several_windows() {
+    let rig = Rig::new(quick_world(536));
+    let shell = Shell::new(&rig);
+    let window = json!({ "cron": "*/2 * * * *", "minutes": 1, "timeZone": "UTC" });
+    let scavenge = json!({ "throttlePercent": 10 });
+    let request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": scavenge, "nodes": ["esdb-4"], "window": window });
+    append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), stream.count("TaskStarted")), ("completed", 2), "{stream}");
 }
