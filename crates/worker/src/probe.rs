@@ -61,6 +61,8 @@ struct ProbeFindings {
     news: ProbedWrites,
     /// Since when the write that is under way waits.
     waits: Option<(Moment, jiff::Timestamp)>,
+    /// From when on a wait counts: the first acknowledgement, or the end of the time to connect.
+    measures_from: Option<jiff::Timestamp>,
     /// What is still to be found in the stream.
     written: VecDeque<AcknowledgedWrite>,
     /// What the last call met, if it failed.
@@ -143,6 +145,11 @@ impl Probe {
         sight.until(news, self.client.clock.now())
     }
 
+    /// From when on it measures. That is in the future while it may still be connecting.
+    pub(crate) fn measures_from(&self) -> Option<jiff::Timestamp> {
+        self.client.sight().measures_from
+    }
+
     /// What keeps it from writing or reading, if anything does now.
     pub fn trouble(&self) -> Option<String> {
         self.client.sight().trouble.clone()
@@ -177,6 +184,7 @@ impl Client {
     async fn write(self: Arc<Self>) {
         let (now, wall) = (self.clock.now().after(CONNECTS_WITHIN), self.clock.wall() + CONNECTS_WITHIN);
         self.sight().waits = Some((now, wall));
+        self.sight().measures_from = Some(wall);
         // Nothing is written before it is known that little of it is kept.
         while let Err(error) = self.log.set_max_count(&self.stream, KEPT).await {
             self.failed(error).await;
@@ -214,6 +222,7 @@ impl Client {
         let at = self.clock.now();
         let mut sight = self.sight();
         sight.trouble = None;
+        sight.measures_from = sight.measures_from.min(Some(self.clock.wall()));
         let (since, sent) = sight.waits.take().unzip();
         let waited = since.map_or(0.0, |since| at.since(since).as_secs_f64());
         sight.note(|writes| {

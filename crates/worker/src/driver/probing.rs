@@ -84,7 +84,9 @@ impl Driver {
                 unrecorded.by = by;
             }
         }
-        watch.interval = Some(ProbeInterval::new(running.unrecorded_from, self.worker.clock.wall()));
+        let wall = self.worker.clock.wall();
+        let measures_from = running.probe.measures_from().map_or(wall, |from| from.min(wall));
+        watch.interval = Some(ProbeInterval::new(running.unrecorded_from.max(measures_from), wall));
         watch.status = match running.remote.silent() {
             _ if running.probe.seen().acknowledged == 0 => {
                 let (name, error) = (running.name.clone(), running.probe.trouble());
