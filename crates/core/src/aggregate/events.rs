@@ -231,7 +231,7 @@ stored! {
         reason?: String,
     }
 
-    /// This process serves after a command that restarts the machine. Only its replacement counts as that restart.
+    /// This process serves after a command. Only its replacement counts as the declared restart.
     #[non_exhaustive]
     struct RestartAwaited {
         /// The node.

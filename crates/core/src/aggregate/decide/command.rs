@@ -91,7 +91,7 @@ impl Deciding<'_> {
             },
         };
         end.result.restart_pending =
-            restart.filter(|r| r.kind == RestartKind::Machine || !self.has_restarted(task.hand));
+            restart.filter(|r| self.needs_later_restart(task.hand, r) || !self.has_restarted(task.hand));
         self.end_task(task, end)
     }
 
@@ -104,10 +104,11 @@ impl Deciding<'_> {
         let end = report.failure.clone().map_or_else(RunEnd::succeeded, RunEnd::failed);
         let mut end = end.with_output(report.output.clone());
         let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| !report.no_restart_pending);
-        let pending = declared.filter(|r| r.kind == RestartKind::Machine || !self.has_restarted(task.hand));
+        let pending = declared.filter(|r| self.needs_later_restart(task.hand, r) || !self.has_restarted(task.hand));
         (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
         // In the same append, since the machine may go down within a second.
-        let serving = pending.filter(|r| r.kind == RestartKind::Machine).and_then(|_| self.serving_since(node, exited));
+        let serving =
+            pending.filter(|r| self.needs_later_restart(task.hand, r)).and_then(|_| self.serving_since(node, exited));
         Decision::Record([self.task_ended(task, end)].into_iter().chain(serving.map(Into::into)).collect())
     }
 }

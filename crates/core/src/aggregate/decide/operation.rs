@@ -83,6 +83,9 @@ impl Deciding<'_> {
 
     fn task_started(&self, task: &str, hand: &InHand, stop: InstanceStopRequested) -> NewEntry {
         let InstanceStopRequested { node, instance, baseline, process, observed, .. } = stop;
+        // A node that does not answer now may answer again as the same process, which is no restart.
+        let last_seen = || Some(self.observed.watch.node(&node)?.last_own()?.process);
+        let process = process.or_else(last_seen);
         let (attempt, run) = (hand.next_attempt(Step::Rebooting), run_id(self.observed.update, hand));
         let started = TaskStarted { node, attempt, instance, task: task.to_owned(), run, baseline, process, observed };
         NewEntry::Released(Box::new(started.into()), self.configured_terms().map(Extension::TaskStarted))

@@ -6,13 +6,14 @@ use super::Deciding;
 use crate::aggregate::codes::{RESTART_AWAITED, RESTART_NOT_SEEN};
 use crate::aggregate::fold::{PendingRestart, duration, ends_a_turn};
 use crate::aggregate::{
-    Decision, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind, RestartNotSeen, RestartSeen,
+    Decision, DeclaredRestart, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
+    RestartNotSeen, RestartSeen,
 };
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
-use crate::update::state::{INSTANCE_TERMINATED, InHand, round_ms};
+use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
 
 /// Whether the event says that the node is back, or lets it go.
 fn releases_the_node(event: &Event) -> bool {
@@ -39,6 +40,12 @@ impl Deciding<'_> {
         Some(self.await_restart(&command.command, hand, pending, exited.max(pending.since)))
     }
 
+    /// Whether only a restart that begins after the command counts. A node that was down anyway comes back as a new process whatever the command does.
+    pub(super) fn needs_later_restart(&self, hand: &InHand, declared: &DeclaredRestart) -> bool {
+        let was_down = self.update.task.run.as_ref().is_some_and(|run| !run.node_answered);
+        declared.kind == RestartKind::Machine || was_down || hand.marks.contains_key(&Step::Stopped)
+    }
+
     /// The process that serves after that moment. One that is still starting may exit by itself to truncate its log, which is not the restart.
     pub(super) fn serving_since(&self, node: &NodeName, moment: Moment) -> Option<RestartAwaited> {
         let own = self.own_entry_since(node, moment)?;
@@ -48,10 +55,10 @@ impl Deciding<'_> {
 
     fn await_restart(&self, task: &str, hand: &InHand, pending: &PendingRestart, since: Moment) -> Decision {
         let (node, own) = (&hand.node, self.own_entry(&hand.node));
-        let restarted = match (pending.declared.kind, pending.serving) {
-            (RestartKind::Process, _) => own.filter(|_| self.has_restarted(hand)),
-            (RestartKind::Machine, Some(before)) => own.filter(|own| own.process != before),
-            (RestartKind::Machine, None) => match self.serving_since(node, since) {
+        let restarted = match (self.needs_later_restart(hand, &pending.declared), pending.serving) {
+            (false, _) => own.filter(|_| self.has_restarted(hand)),
+            (true, Some(before)) => own.filter(|own| own.process != before),
+            (true, None) => match self.serving_since(node, since) {
                 Some(serving) => return Decision::record(serving),
                 None => None,
             },

@@ -29,6 +29,8 @@ pub(in crate::aggregate) struct TaskRun {
     pub announced: Announcement,
     /// Absent where it is no command, or an older worker announced it.
     pub terms: Option<CommandTerms>,
+    /// Whether the node answered when it was announced.
+    pub node_answered: bool,
     pub scavenge_id: Option<String>,
     pub stop: Option<ScavengeStop>,
     pub ended: Option<Outcome>,
@@ -60,7 +62,15 @@ impl TaskState {
             (Some(Event::TaskStarted(e)), extension, _) => {
                 let terms = if let Some(Extension::TaskStarted(terms)) = extension { Some(*terms) } else { None };
                 let announced = folded.announcement();
-                self.run = Some(TaskRun { id: e.run, announced, terms, scavenge_id: None, stop: None, ended: None });
+                self.run = Some(TaskRun {
+                    id: e.run,
+                    announced,
+                    terms,
+                    node_answered: e.baseline.is_some(),
+                    scavenge_id: None,
+                    stop: None,
+                    ended: None,
+                });
             }
             (Some(Event::TaskEnded(e)), extension, _) => {
                 let result = if let Some(Extension::TaskEnded(result)) = extension { Some(result) } else { None };

@@ -29,7 +29,9 @@ impl Hand<'_> {
         // The process that was told is gone; the new one started with its configured priority.
         let caught_up = self.hand.caught_up.as_ref();
         let restarted = caught_up.map(|c| c.instance_id_of_process) != self.hand.process_before;
-        if let Some(lowered) = self.hand.lowered.filter(|_| self.hand.ran_on()) {
+        // After a task, of a node whose earlier process is unknown, that is not certain.
+        let is_uncertain = self.hand.process_before.is_none() && self.hand.return_types.is_empty();
+        if let Some(lowered) = self.hand.lowered.filter(|_| self.hand.ran_on() || is_uncertain) {
             return self.restore(lowered.original, 1);
         }
         if self.hand.lowered.is_some() && !restarted {

@@ -153,3 +153,21 @@ async fn a_node_that_stays_down_after_its_command_is_not_said_to_have_been_start
     let parked = stream.0.state().parked.as_ref().unwrap();
     assert!(parked.code == "nodeSilent" && !parked.found.contains("another start"), "{stream}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_back() {
+    let rig = Rig::new(quick_world(507));
+    let pending = Arc::new(AtomicUsize::new(0));
+    let counted = pending.clone();
+    let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), move |world, n| {
+        schedule_reboot(world, n, &counted);
+        RunResult::default()
+    });
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    rig.until("TagRequested", 1).await;
+    rig.world.with(|w| w.restart_from_inside(3, seconds(25)));
+    rig.until("NodeUpdated", 1).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((pending.load(Ordering::SeqCst), stream.count("RestartSeen")), (0, 1), "{stream}");
+}

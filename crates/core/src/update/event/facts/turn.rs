@@ -106,7 +106,7 @@ node_facts! {
         run: Uuid,
         /// Positions before it; absent where the node did not answer.
         baseline?: Baseline,
-        /// The process before it; absent where the node did not answer.
+        /// The last process seen before it; absent where the worker has seen none.
         process?: ProcessId,
     }
     /// That has ended.
