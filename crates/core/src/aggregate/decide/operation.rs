@@ -19,7 +19,7 @@ use crate::update::task::run_id;
 impl Deciding<'_> {
     /// The proposal before there is a plan. The acceptance records the spec, and the plan the hooks and the estimate.
     pub(super) fn accept(&self) -> Decision {
-        if !self.proposed().iter().any(|event| matches!(event, Event::UpdateAccepted(_))) {
+        if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
         }
         let hooks = self.configured_hooks();

@@ -145,3 +145,22 @@ async fn a_scavenge_that_is_longer_than_its_window_finishes_over_several_windows
     let stream = Stream::ended(&rig).await;
     assert_eq!((stream.verdict(), stream.count("TaskStarted")), ("completed", 2), "{stream}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
+    let rig = Rig::new(quick_world(537));
+    let shell = Shell::new(&rig);
+    let not_before = rig.clock.wall() + seconds(30);
+    let request =
+        json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-4"], "notBefore": not_before });
+    let name = rig.update.stream();
+    append(&rig, name.as_str(), Expected::NoStream, "UpdateRequested", request.clone()).await;
+    let _worker = shell.worker(&rig, 0, &["refill"]);
+    rig.until("WorkerAssigned", 1).await;
+    let last = Stream::read(&rig).await.0.state().last_revision();
+    let accepted = json!({ "request": request, "clusterId": "lost" });
+    append(&rig, name.as_str(), Expected::after(last), "UpdateAccepted", accepted).await;
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), stream.count("UpdateAccepted")), ("completed", 1), "{stream}");
+    assert_eq!(stream.0.update().hooks().after_node.as_deref(), Some("refill"));
+}
