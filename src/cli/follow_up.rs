@@ -8,7 +8,7 @@ use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{NodeOutcome, NodeResult, ResumedNode, UpdateRequested};
 use crate::update::state::End;
 use crate::update::strategy::wanted_text;
-use crate::views::operation::noun;
+use crate::views::operation::irreversible;
 
 /// A request that retries or undoes an earlier update. It keeps that update's operation and options.
 pub(crate) struct FollowUp {
@@ -133,10 +133,6 @@ pub(super) fn way_back_in_window(
 /// Says that a rollback undoes nothing, and which nodes stay changed. `None` where the operation can be rolled back.
 pub(super) fn nothing_undone(update: &Update) -> Option<String> {
     let operation = Some(&update.spec().operation).filter(|operation| !operation.is_reversible())?;
-    let changed = match update.changed_nodes().map(NodeName::as_str).collect::<Vec<_>>().as_slice() {
-        [] => "no node was changed".to_owned(),
-        [node] => format!("{node} stays changed"),
-        nodes => format!("{} stay changed", nodes.join(", ")),
-    };
-    Some(format!("nothing is undone, since the {} cannot be rolled back: {changed}", noun(operation)))
+    let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();
+    Some(format!("nothing is undone, since {}", irreversible(operation, &changed)))
 }

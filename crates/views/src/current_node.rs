@@ -3,14 +3,11 @@
 use jiff::Timestamp;
 
 use super::events;
-use crate::aggregate::codes::INSTANCE_STOPPED;
+use crate::aggregate::codes::{INSTANCE_STOPPED, NODE_SILENT};
 use crate::aggregate::{Extension, History, Operation, Outcome};
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
 use crate::update::state::{Body, InHand, NODE_NOT_REACHED, Recorded, State, Step, TLS_FAILED};
-
-/// Code of a wait or park for a node that does not answer.
-pub(crate) const NODE_SILENT: &str = "nodeSilent";
 
 /// What the stream says about the process of the current node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

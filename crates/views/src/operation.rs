@@ -1,7 +1,8 @@
 //! How an operation and its options are named.
 
-use super::quoted;
+use super::{names, quoted};
 use crate::aggregate::{Operation, Spec};
+use crate::domain::ids::NodeName;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -32,6 +33,16 @@ pub fn with_arguments(operation: &Operation) -> String {
 /// The word that joins the operation to a cluster or node: a reboot is `of` it, a command runs `on` it.
 pub fn preposition(operation: &Operation) -> &'static str {
     if matches!(operation, Operation::Run(_)) { "on" } else { "of" }
+}
+
+/// Why a rollback undoes nothing, and which nodes stay changed.
+pub fn irreversible(operation: &Operation, changed: &[NodeName]) -> String {
+    let changed = match changed {
+        [] => "no node was changed".to_owned(),
+        [node] => format!("{node} stays changed"),
+        nodes => format!("{} stay changed", names(nodes)),
+    };
+    format!("the {} cannot be rolled back: {changed}", noun(operation))
 }
 
 /// The options of a spec, one phrase each.

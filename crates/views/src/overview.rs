@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 
 use super::old_streams::{estimate_by_text, lacks_added_fields};
-use super::operation::{noun, options, preposition, with_arguments};
+use super::operation::{irreversible, options, preposition, with_arguments};
 use super::progress::Progress;
 use super::task_failure::TaskFailure;
-use super::{events, names, plain, short_seconds};
+use super::{events, plain, short_seconds};
 use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
@@ -190,12 +190,7 @@ impl Overview {
 
     /// Says that a rollback has undone nothing, and which nodes stay changed, if that is so.
     pub fn not_undone_in_words(&self) -> Option<String> {
-        let changed = match self.not_undone.as_deref()? {
-            [] => "no node was changed".to_owned(),
-            [node] => format!("{node} stays changed"),
-            nodes => format!("{} stay changed", names(nodes)),
-        };
-        Some(format!("nothing was undone, since the {} cannot be rolled back: {changed}", noun(self.operation()?)))
+        Some(format!("nothing was undone, since {}", irreversible(self.operation()?, self.not_undone.as_deref()?)))
     }
 
     /// With what its history tells of writes meanwhile: the worst of it is what was worse than the request allows.

@@ -4,7 +4,7 @@ mod added;
 
 use std::fmt;
 
-use super::operation::{options, with_arguments};
+use super::operation::{options, preposition, with_arguments};
 use super::why::Why;
 use super::{in_ec2s_words, names, plain, short_seconds};
 use crate::aggregate::{Extension, History, Operation, Spec};
@@ -148,12 +148,11 @@ fn ticket(used: bool) -> String {
 fn request(e: &UpdateRequested, spec: &Spec) -> String {
     let operation = &spec.operation;
     let what = match operation {
-        Operation::Run(_) => format!("{} on {}", with_arguments(operation), e.cluster),
-        Operation::Scavenge(_) => format!("{} of {}", with_arguments(operation), e.cluster),
-        _ => format!("{} of {}", operation.strategy_name(), e.cluster),
+        Operation::Run(_) | Operation::Scavenge(_) => with_arguments(operation),
+        _ => operation.strategy_name().to_owned(),
     };
     join([
-        what,
+        format!("{what} {} {}", preposition(operation), e.cluster),
         told(&e.target_instance_type, |t| format!("to {t}")),
         told(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
         join(options(spec)),

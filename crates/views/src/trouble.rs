@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::current_node::{self, Condition, NODE_SILENT, out_since};
+use super::current_node::{self, Condition, out_since};
 use super::gate::gate_name;
 use super::operation::noun;
 use super::overview::Overview;
@@ -14,7 +14,7 @@ use super::progress::Progress;
 use super::why::{NO_WORKER, START_ANOTHER, Why, held_by_a_person};
 use super::{events, names, plain, seconds_between, short_seconds};
 use crate::aggregate::History;
-use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, RESTART_NOT_SEEN};
+use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, NODE_SILENT, RESTART_NOT_SEEN};
 use crate::domain::ids::{Address, NodeName, UpdateId};
 use crate::lease::Elders;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};

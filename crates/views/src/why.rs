@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 
-use super::current_node::{Condition, NODE_SILENT, down_since, is_in_task};
+use super::current_node::{Condition, down_since, is_in_task};
 use super::old_streams::{lacks_added_fields, without_rollback_advice};
 use super::operation::noun;
 use super::{is_reversible, seconds_between, short_seconds};
-use crate::aggregate::codes::{HOOK_RUNS, RESTART_AWAITED};
-use crate::aggregate::{History, Operation, RestartKind};
+use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
+use crate::aggregate::{History, Operation};
 use crate::domain::ids::UpdateId;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
@@ -220,7 +220,7 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
     }
     let (code, detail) = match (condition, update.awaited_restart()) {
         (Condition::AwaitsRestart, Some(restart)) => {
-            let what = if restart.kind == RestartKind::Machine { "machine" } else { "process" };
+            let what = restart.kind.name();
             let limit = short_seconds(restart.wait_seconds);
             let detail =
                 format!("waiting for the {what} of {node} to restart after {task} ({so_far} of up to {limit})");

@@ -29,7 +29,7 @@ pub(super) async fn told<T>(node: &Address, answer: impl Future<Output = Result<
     None
 }
 
-async fn node(call: impl Future<Output = Result<(), NodeError>>) -> CallOutcome {
+pub(super) async fn node(call: impl Future<Output = Result<(), NodeError>>) -> CallOutcome {
     node_call(call).await.err().unwrap_or(CallOutcome::Accepted { request_id: None })
 }
 

@@ -18,5 +18,5 @@ pub const INSTANCE_STOPPED: &str = "instanceStopped";
 pub const TASK_FAILED: &str = "taskFailed";
 /// The worker's configuration lacks the command.
 pub const COMMAND_UNKNOWN: &str = "commandUnknown";
-/// A task's outcome is unknown, and it is run again with the same id.
-pub const INTERRUPTED: &str = crate::update::state::INTERRUPTED;
+/// A node does not answer. The node lifecycle uses the same code.
+pub const NODE_SILENT: &str = crate::update::react::NODE_SILENT;

@@ -458,6 +458,16 @@ impl Extension {
     }
 }
 
+impl RestartKind {
+    /// Its name in the configuration and in messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Process => "process",
+            Self::Machine => "machine",
+        }
+    }
+}
+
 impl DeclaredRestart {
     /// A restart that is waited for this long.
     pub fn new(kind: RestartKind, wait: std::time::Duration, on_timeout: OnRestartTimeout) -> Self {

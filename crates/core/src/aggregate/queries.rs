@@ -82,8 +82,7 @@ impl Update {
 
     /// The `before_node` or `after_node` hook that has been started and has not ended, and when it was started.
     pub fn running_hook(&self) -> Option<(&HookStarted, jiff::Timestamp)> {
-        let cycle = self.hooks.cycle.as_ref()?;
-        cycle.after.open.as_ref().or(cycle.before.open.as_ref()).map(|(announced, started)| (started, announced.at))
+        self.hooks.open_attempt().map(|(announced, started)| (started, announced.at))
     }
 
     /// The node whose hook the update is parked for.

@@ -16,7 +16,7 @@ use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;
 
 /// An answer of `while_out` is unknown after this: three polls.
-pub(super) const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
+const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
 
 /// Fewer consecutive failures of `while_out` are what one node's restart may cause.
 pub(super) const HEALTH_FAILURES_MAX: u32 = 3;
@@ -153,7 +153,7 @@ pub(super) fn with_last_line(failure: &str, output: &[String]) -> String {
 
 /// The answers of `while_out`.
 #[derive(Debug, Default)]
-pub struct HealthWatch(pub(super) Option<HealthAnswer>);
+pub struct HealthWatch(Option<HealthAnswer>);
 
 #[derive(Debug)]
 pub(super) struct HealthAnswer {
@@ -165,12 +165,16 @@ pub(super) struct HealthAnswer {
 }
 
 impl HealthWatch {
+    /// The latest answer, unless it is stale.
+    pub(super) fn fresh(&self, now: Moment) -> Option<&HealthAnswer> {
+        self.0.as_ref().filter(|answer| now.since(answer.at) <= HEALTH_MAX_AGE)
+    }
+
     /// The hook has answered a poll for this node.
     pub fn observe(&mut self, at: Moment, node: NodeName, report: &CommandReport) {
         let reason = report.failure.as_ref().map(|failure| with_last_line(failure, &report.output));
         // A failure after a time without polls may be the last of many.
-        let previous = self.0.as_ref().filter(|previous| at.since(previous.at) <= HEALTH_MAX_AGE);
-        let failures = previous.map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
+        let failures = self.fresh(at).map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
         self.0 = Some(HealthAnswer { at, node, failures: if reason.is_some() { failures } else { 0 }, reason });
     }
 }

@@ -311,12 +311,17 @@ impl ClusterWatch {
     /// For how long a node has not answered while others did. Whoever heard nobody, because it was cut off or did not run itself, knows
     /// nothing of this one: that time does not count. Of a node that is alone all of it does.
     pub fn silent_for(&self, name: &NodeName, now: Moment) -> Duration {
-        let silent = self.nodes.get(name).and_then(|t| t.silent_since).map_or(Duration::ZERO, |at| now.since(at));
+        let silent = self.polls_failed_for(name, now);
         let heard = match self.heard {
             Some((since, last)) if now.since(last) <= ANSWER_MAX_AGE => now.since(since),
             Some(_) | None => Duration::ZERO,
         };
         if self.nodes.len() > 1 { silent.min(heard) } else { silent }
+    }
+
+    /// For how long every poll of a node has failed. Unlike [`Self::silent_for`] it includes the time in which no other node answered either.
+    pub(crate) fn polls_failed_for(&self, name: &NodeName, now: Moment) -> Duration {
+        self.nodes.get(name).and_then(|t| t.silent_since).map_or(Duration::ZERO, |at| now.since(at))
     }
 
     /// A living member that is none of these, and who sees it.

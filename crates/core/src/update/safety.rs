@@ -155,8 +155,7 @@ impl<'a> Scene<'a> {
 
     /// Whether a node is down: one lost answer does not say so.
     pub fn is_down(&self, node: &NodeName) -> bool {
-        let silent = self.watch.node(node).and_then(|t| t.silent_since);
-        silent.is_some_and(|since| self.now.since(since) >= SILENT_FOR)
+        self.watch.polls_failed_for(node, self.now) >= SILENT_FOR
     }
 
     /// Another member that sees the node alive, whether or not it answers this worker.

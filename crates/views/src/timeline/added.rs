@@ -1,10 +1,7 @@
 //! The lines of the event types and fields that were added after `Event` was released.
 
 use super::{join, told, tried};
-use crate::aggregate::{
-    CapacityReserved, DeclaredRestart, Extension, Hook, HookEnded, Operation, Outcome, RestartKind, StopReason,
-    TaskResult,
-};
+use crate::aggregate::{CapacityReserved, Extension, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult};
 use crate::gate::gate_name;
 use crate::operation::{options, with_arguments};
 use crate::short_seconds;
@@ -56,7 +53,7 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
             if hooks.is_empty() { released } else { format!("{released}; hooks: {hooks}") }
         }
         (_, Extension::TaskStarted(terms)) => {
-            let restart = told(&terms.restart, |restart| format!("restarts the {}", restarted(restart)));
+            let restart = told(&terms.restart, |restart| format!("restarts the {}", restart.kind.name()));
             join([released, format!("timeout {}", short_seconds(terms.timeout_seconds)), restart])
         }
         (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
@@ -75,10 +72,6 @@ fn hook(hook: Hook, command: &str) -> String {
 
 fn because(reason: &Option<String>) -> String {
     told(reason, |reason| format!(": {reason}"))
-}
-
-fn restarted(restart: &DeclaredRestart) -> &'static str {
-    if restart.kind == RestartKind::Machine { "machine" } else { "process" }
 }
 
 fn outcome(outcome: Outcome) -> &'static str {
@@ -106,7 +99,7 @@ fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
         None => told(&e.observed.last(), |line| line.what.clone()),
     };
     let restart = told(&result.restart_pending, |restart| {
-        format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restarted(restart))
+        format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restart.kind.name())
     });
     join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
 }

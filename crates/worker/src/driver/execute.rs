@@ -9,7 +9,7 @@ use crate::aggregate::{CommandJob, CommandReport, EffectReport, Execution, Hook,
 use crate::commands::{AroundNode, Job, RunResult};
 use crate::domain::capacity::Reservation;
 use crate::domain::time::Moment;
-use crate::perform::{ec2, node_call};
+use crate::perform::{self, ec2, node_call};
 use crate::resolve::resolve_spec;
 use crate::update::action::CallOutcome;
 
@@ -77,8 +77,7 @@ impl Driver {
                 id.map_or_else(EffectReport::Call, EffectReport::Scavenge)
             }
             SideEffect::StopScavenge { node, id } => {
-                let refusal = node_call(admin.stop_scavenge(node, id)).await.err();
-                EffectReport::Call(refusal.unwrap_or(CallOutcome::Accepted { request_id: None }))
+                EffectReport::Call(perform::node(admin.stop_scavenge(node, id)).await)
             }
             SideEffect::Reserve(place) => EffectReport::Call(ec2(fleet.reserve(place)).await),
             SideEffect::Release(reservations) => EffectReport::Call(self.release(reservations, deadline).await),

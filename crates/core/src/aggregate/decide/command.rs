@@ -90,8 +90,7 @@ impl Deciding<'_> {
                 Err(waits) => return *waits,
             },
         };
-        end.result.restart_pending =
-            restart.filter(|r| self.needs_later_restart(task.hand, r) || !self.has_restarted(task.hand));
+        end.result.restart_pending = restart.filter(|r| self.is_restart_pending(task.hand, r));
         self.end_task(task, end)
     }
 
@@ -104,7 +103,7 @@ impl Deciding<'_> {
         let end = report.failure.clone().map_or_else(RunEnd::succeeded, RunEnd::failed);
         let mut end = end.with_output(report.output.clone());
         let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| !report.no_restart_pending);
-        let pending = declared.filter(|r| self.needs_later_restart(task.hand, r) || !self.has_restarted(task.hand));
+        let pending = declared.filter(|r| self.is_restart_pending(task.hand, r));
         (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
         // In the same append, since the machine may go down within a second.
         let serving =

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Deciding;
 use super::gates::Gates;
 use crate::aggregate::codes::{HOOK_FAILED, HOOK_RUNS};
-use crate::aggregate::signals::{HEALTH_FAILURES_MAX, HEALTH_MAX_AGE};
+use crate::aggregate::signals::HEALTH_FAILURES_MAX;
 use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
 use crate::domain::ids::NodeName;
 
@@ -21,7 +21,7 @@ impl Deciding<'_> {
     }
 
     pub(super) fn health_change(&self) -> Option<NewEntry> {
-        let answer = self.signals.health.0.as_ref().filter(|answer| self.now.since(answer.at) <= HEALTH_MAX_AGE)?;
+        let answer = self.signals.health.fresh(self.now)?;
         let (healthy, command) = (answer.reason.is_none(), self.hook_name(Hook::WhileOut)?);
         let changed = HealthChanged { node: answer.node.clone(), command, healthy, reason: answer.reason.clone() };
         (self.update.hooks.healthy != Some(healthy)).then(|| changed.into())
@@ -33,8 +33,7 @@ impl Deciding<'_> {
         if self.state.goes_back() || self.is_overridden(GateName::WhileOut) {
             return None;
         }
-        let Some(answer) = self.signals.health.0.as_ref().filter(|answer| self.now.since(answer.at) <= HEALTH_MAX_AGE)
-        else {
+        let Some(answer) = self.signals.health.fresh(self.now) else {
             return Some(self.wait(
                 Some(node),
                 HOOK_RUNS,

@@ -46,6 +46,11 @@ impl Deciding<'_> {
         declared.kind == RestartKind::Machine || was_down || hand.marks.contains_key(&Step::Stopped)
     }
 
+    /// Whether a declared restart is still to come when its command ends.
+    pub(super) fn is_restart_pending(&self, hand: &InHand, declared: &DeclaredRestart) -> bool {
+        self.needs_later_restart(hand, declared) || !self.has_restarted(hand)
+    }
+
     /// The process that serves after that moment. One that is still starting may exit by itself to truncate its log, which is not the restart.
     pub(super) fn serving_since(&self, node: &NodeName, moment: Moment) -> Option<RestartAwaited> {
         let own = self.own_entry_since(node, moment)?;
@@ -67,7 +72,7 @@ impl Deciding<'_> {
             return Decision::record(RestartSeen { node: node.clone(), process: own.process });
         }
         let (waited, limit) = (self.now.since(since), duration(pending.declared.wait_seconds));
-        let what = if pending.declared.kind == RestartKind::Machine { "machine" } else { "process" };
+        let what = pending.declared.kind.name();
         if waited < limit {
             let detail =
                 format!("{task} has ended; waiting up to {} for the {what} of {node} to restart", lasting(limit));

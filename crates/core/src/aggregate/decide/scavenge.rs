@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Deciding;
 use super::intent::EffectStatus;
 use super::task::{OpenTask, RunEnd};
+use crate::aggregate::codes::NODE_SILENT;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{
     Decision, EffectReport, Execution, Query, ScavengePoll, ScavengeStarted, SideEffect, StopReason, TaskStopRequested,
@@ -28,8 +29,6 @@ const STOP_ATTEMPTS_MAX: u32 = 5;
 
 /// Refusals that no retry cures: a missing permission, or a disabled admin endpoint.
 const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
-
-const NODE_SILENT: &str = "nodeSilent";
 
 impl Deciding<'_> {
     pub(super) fn due_scavenge_stop(&self) -> Option<Execution> {
@@ -123,8 +122,7 @@ impl Deciding<'_> {
 
     fn unresponsive(&self, task: OpenTask<'_>) -> Decision {
         let node = &task.hand.node;
-        let since = self.observed.watch.node(node).and_then(|track| track.silent_since);
-        let silent = since.map_or(Duration::ZERO, |since| self.now.since(since));
+        let silent = self.observed.watch.polls_failed_for(node, self.now);
         let found = format!("{node} does not answer during its scavenge");
         if silent > DELAY_CALLS_AFTER {
             let remedy = "check the node's log, and start its process if it has ended; the update continues by itself";

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Deciding;
 use super::intent::EffectStatus;
-use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::fold::TaskRun;
 use crate::aggregate::{
     CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
@@ -14,7 +13,7 @@ use crate::domain::time::Moment;
 use crate::update::event::{Evidence, NodeResult, TaskEnded};
 use crate::update::observed::InstanceSeen;
 use crate::update::react::{Next, is_put_off};
-use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
+use crate::update::state::{INTERRUPTED, InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
 
 /// Backoff before a task that was refused for now is announced again.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);

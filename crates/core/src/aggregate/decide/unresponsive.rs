@@ -1,6 +1,7 @@
 //! Puts nodes that do not answer into the stream, so that readers need neither their own polls nor the text of a delay.
 
 use super::Deciding;
+use crate::aggregate::codes::NODE_SILENT;
 use crate::aggregate::{Decision, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::watch::ClusterWatch;
@@ -25,7 +26,7 @@ impl Deciding<'_> {
             return decision;
         }
         let when = if hand.has_a_task() { "during" } else { "after" };
-        self.delay(None, "nodeSilent", format!("{} does not answer {when} {}", hand.node, run.command))
+        self.delay(None, NODE_SILENT, format!("{} does not answer {when} {}", hand.node, run.command))
     }
 }
 

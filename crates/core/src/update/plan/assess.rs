@@ -94,7 +94,7 @@ pub(crate) fn plan_for(
     since: Moment,
     now: Moment,
 ) -> Planning {
-    let assess = |spec, request| assess_for(spec, request, survey, waivers, observed, since, now);
+    let assess = |spec: &ResolvedSpec, request| spec.assess(request, survey, waivers, observed, since, now);
     if spec.operation().stops_the_instance() || request.plan_digest.is_none() {
         return assess(spec, request).into_planning();
     }
@@ -119,50 +119,53 @@ pub fn assess(
     since: Moment,
     now: Moment,
 ) -> Assessment {
-    assess_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, since, now)
+    ResolvedSpec::of_request(request).assess(request, survey, waivers, observed, since, now)
 }
 
-/// Makes every check that applies to this operation.
-pub(super) fn assess_for(
-    spec: &ResolvedSpec,
-    request: &UpdateRequested,
-    survey: &Survey,
-    waivers: &[Waiver],
-    observed: &Observed<'_>,
-    since: Moment,
-    now: Moment,
-) -> Assessment {
-    let mut missing = survey.missing.clone();
-    let mut scene = scene(spec, request, survey, observed, since, now, &mut missing);
-    let mut checks = request_checks(&scene);
-    checks.extend(make(|_| true, &scene, waivers, &mut missing));
-    if survey.voters.is_none() && survey.reasons.is_empty() {
-        missing.push("the number of voters".into());
+impl ResolvedSpec {
+    /// Makes every check that applies, and the plan. `since`: since when the cluster has been observed.
+    pub fn assess(
+        &self,
+        request: &UpdateRequested,
+        survey: &Survey,
+        waivers: &[Waiver],
+        observed: &Observed<'_>,
+        since: Moment,
+        now: Moment,
+    ) -> Assessment {
+        let mut missing = survey.missing.clone();
+        let mut scene = scene(self, request, survey, observed, since, now, &mut missing);
+        let mut checks = request_checks(&scene);
+        checks.extend(make(|_| true, &scene, waivers, &mut missing));
+        if survey.voters.is_none() && survey.reasons.is_empty() {
+            missing.push("the number of voters".into());
+        }
+        for member in &mut scene.members {
+            let taken =
+                |c: &&PlannedCheck| c.code == "fence" && c.node.as_ref() == Some(&member.node) && c.waived_by.is_some();
+            let left_behind = checks.iter().find(taken).and_then(|_| survey.members.get(&member.node));
+            member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
+        }
+        checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
+        let digest =
+            digest(self.operation(), request, &scene.members, &order::by_role(request, &scene.members), &checks);
+        if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
+            checks.push(refused(&reason("planDigestDiffers", format!("digest {digest}, and {wanted} in the request"))));
+        }
+        let reasons = checks.iter().filter_map(as_reason).collect();
+        let mut cluster: Vec<String> = scene.members.iter().map(|m| m.address.to_string()).collect();
+        cluster.sort();
+        let steps = steps(&scene);
+        let CheckInput { members, order, .. } = scene;
+        let plan = survey.voters.filter(|_| !members.is_empty()).map(|voters| UpdatePlanned {
+            voters,
+            members,
+            order,
+            checks: checks.clone(),
+            digest,
+        });
+        Assessment { checks, reasons, missing, plan, steps, cluster_id: cluster.join(",") }
     }
-    for member in &mut scene.members {
-        let taken =
-            |c: &&PlannedCheck| c.code == "fence" && c.node.as_ref() == Some(&member.node) && c.waived_by.is_some();
-        let left_behind = checks.iter().find(taken).and_then(|_| survey.members.get(&member.node));
-        member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
-    }
-    checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
-    let digest = digest(spec.operation(), request, &scene.members, &order::by_role(request, &scene.members), &checks);
-    if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
-        checks.push(refused(&reason("planDigestDiffers", format!("digest {digest}, and {wanted} in the request"))));
-    }
-    let reasons = checks.iter().filter_map(as_reason).collect();
-    let mut cluster: Vec<String> = scene.members.iter().map(|m| m.address.to_string()).collect();
-    cluster.sort();
-    let steps = steps(&scene);
-    let CheckInput { members, order, .. } = scene;
-    let plan = survey.voters.filter(|_| !members.is_empty()).map(|voters| UpdatePlanned {
-        voters,
-        members,
-        order,
-        checks: checks.clone(),
-        digest,
-    });
-    Assessment { checks, reasons, missing, plan, steps, cluster_id: cluster.join(",") }
 }
 
 /// Makes the checks again that may fail while an update runs. What refuses the next node, and what EC2 has yet to answer.

@@ -61,7 +61,7 @@ pub(super) fn digest(
     for n in order {
         hash.update(format!("{n}\n"));
     }
-    // `plan` may not know what a command restarts, and must find the worker's digest all the same.
+    // `plan` may not know what a command restarts, and must still compute the worker's digest.
     let is_command = matches!(operation, Operation::Run(_));
     let is_digested = |check: &Check| check.digested && (!is_command || check.applies == Applies::Always);
     let wrong = |c: &&PlannedCheck| {

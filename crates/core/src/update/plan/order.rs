@@ -40,7 +40,7 @@ impl Standing {
             level: level(track, watch.samples(), max_delay, now),
             // A leader that restarted no longer leads, and one that was elected since still costs an election.
             restarted: role == Role::Follower && is_young && !track.is_begun_by_the_update(),
-            is_down: track.silent_since.is_some_and(|since| now.since(since) >= SILENT_FOR),
+            is_down: watch.polls_failed_for(node, now) >= SILENT_FOR,
         }
     }
 

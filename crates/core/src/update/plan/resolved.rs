@@ -1,13 +1,9 @@
 //! A spec together with what the configuration says about its command: all that validation, checks and digest know of an operation.
 
-use super::assess::{Assessment, assess_for};
 use super::catalogue::reason;
 use super::digest;
 use super::request::check_request;
-use super::waiver::Waiver;
-use crate::domain::time::Moment;
 use crate::update::event::{Reason, UpdateRequested};
-use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
 
 /// What an operation does to a node, from the least to the most.
@@ -85,18 +81,5 @@ impl ResolvedSpec {
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
         let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
         Some(reason("planDigestDiffers", format!("digest {foreign} is not of this operation with these arguments")))
-    }
-
-    /// Makes every check that applies, and the plan. `since`: since when the cluster has been observed.
-    pub fn assess(
-        &self,
-        request: &UpdateRequested,
-        survey: &Survey,
-        waivers: &[Waiver],
-        observed: &Observed<'_>,
-        since: Moment,
-        now: Moment,
-    ) -> Assessment {
-        assess_for(self, request, survey, waivers, observed, since, now)
     }
 }

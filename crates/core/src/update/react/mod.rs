@@ -46,6 +46,7 @@ pub(crate) use end::unwanted_end;
 pub use foreign::change_in_words;
 pub use request::{cancelled_before_plan, not_wanted};
 pub use select::types_to_start;
+pub(crate) use silent::NODE_SILENT;
 pub use silent::serves_unheard;
 pub use start::next_start_after;
 pub use task::is_put_off;

@@ -21,7 +21,7 @@ use crate::domain::time::{Moment, lasting};
 use crate::domain::watch::{ClusterWatch, FirstSeen};
 
 /// Code of a node that runs and does not answer.
-pub(super) const NODE_SILENT: &str = "nodeSilent";
+pub(crate) const NODE_SILENT: &str = "nodeSilent";
 
 /// What is said of a node whose process may still begin to answer.
 pub(super) const BOOTING: &str = "the instance runs, and the node does not answer yet";
@@ -80,18 +80,13 @@ impl Hand<'_> {
             return next;
         }
         // After a task the node may serve for a while before it restarts.
-        let since = if self.hand.ran_on() { since.min(self.silent_for()) } else { since };
+        let unanswered = self.observed.watch.polls_failed_for(&self.hand.node, self.now);
+        let since = if self.hand.ran_on() { since.min(unanswered) } else { since };
         let refused = self.hand.reboot_refused.is_some() && !self.hand.ran_on() || self.hand.stop_refused.is_some();
         if since > self.observed.policy.first_answer_timeout || refused {
             return self.silent(seen, since);
         }
         self.wait("nodeBooting", BOOTING, vec![number("seconds", since.as_secs_f64())])
-    }
-
-    /// For how long the node has not answered this worker.
-    fn silent_for(&self) -> Duration {
-        let since = self.observed.watch.node(&self.hand.node).and_then(|track| track.silent_since);
-        since.map_or(Duration::ZERO, |since| self.now.since(since))
     }
 
     /// Its instance runs and its process has been silent for too long: one reboot where the request allows it, back to what it was where nobody wants
