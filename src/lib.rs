@@ -1,6 +1,6 @@
 //! Event-sourced rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
 //!
-//! Pure inside, I/O at the rim; dependencies point inwards. `ARCHITECTURE.md` has the map, `tests/architecture.rs` keeps it true.
+//! Pure inside, I/O at the rim; dependencies point inwards. `ARCHITECTURE.md` has the map, `tests/world/architecture.rs` keeps it true.
 
 use esdb_rollout_core::aggregate;
 pub use esdb_rollout_core::{codec, domain, lease, ports, update};

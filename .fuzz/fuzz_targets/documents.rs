@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../../tests/fuzzed/documents.rs"]
+#[path = "../../tests/world/fuzzed/documents.rs"]
 mod documents;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| documents::read(bytes));

@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../../tests/fuzzed/fold.rs"]
+#[path = "../../tests/world/fuzzed/fold.rs"]
 mod fold;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fold::fold_and_look(bytes));

@@ -432,7 +432,7 @@ mod tests {
             assert!(error.to_string().contains(&shown), "{error}");
         }
         let marked = dir.path().join("marked.pem");
-        let pem = include_str!("../../../tests/recorded/test-ca.pem");
+        let pem = include_str!("../../../tests/fixtures/recorded/test-ca.pem");
         let load = |bytes: Vec<u8>| {
             std::fs::write(&marked, bytes).unwrap();
             tls::Roots::load(Some(&marked)).map(drop).map_err(|e| e.to_string())

@@ -193,7 +193,7 @@ mod tests {
     async fn a_client_takes_the_roots_that_were_checked() {
         let config = crate::StoreConfig {
             connection: format!("esdb://127.0.0.1:{}", closed_port()),
-            ca_file: Some(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/recorded/test-ca.pem").into()),
+            ca_file: Some(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/recorded/test-ca.pem").into()),
             ..Default::default()
         };
         let target = Target::of(&config).unwrap();

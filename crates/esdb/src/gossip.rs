@@ -277,8 +277,8 @@ pub(super) fn parse_scavenge(text: &[u8]) -> Option<Option<String>> {
 mod tests {
     use super::*;
 
-    const V23: &str = include_str!("../../../tests/recorded/gossip-23.10.5.json");
-    const V26: &str = include_str!("../../../tests/recorded/gossip-26.1.0.json");
+    const V23: &str = include_str!("../../../tests/fixtures/recorded/gossip-23.10.5.json");
+    const V26: &str = include_str!("../../../tests/fixtures/recorded/gossip-26.1.0.json");
 
     #[test]
     fn scavenges() {
@@ -352,7 +352,7 @@ mod tests {
 
     #[test]
     fn replication_statistics() {
-        let json = include_str!("../../../tests/recorded/replication-23.10.5.json");
+        let json = include_str!("../../../tests/fixtures/recorded/replication-23.10.5.json");
         let found = parse_replication(json.as_bytes()).unwrap();
         assert_eq!(found.len(), 3);
         assert_eq!(found[0].endpoint, Address::new("127.0.1.4", 1112));
@@ -368,8 +368,8 @@ mod tests {
             parse_usage(answer["body"].to_string().as_bytes()).unwrap()
         };
         let told = [
-            (include_str!("../../../tests/recorded/stats-23.10.5.json"), 5.54, 417_161_216),
-            (include_str!("../../../tests/recorded/stats-24.10.14.json"), 5.48, 445_874_176),
+            (include_str!("../../../tests/fixtures/recorded/stats-23.10.5.json"), 5.54, 417_161_216),
+            (include_str!("../../../tests/fixtures/recorded/stats-24.10.14.json"), 5.48, 445_874_176),
         ];
         for (json, load, memory) in told {
             let usage = recorded(json);

@@ -1,6 +1,6 @@
 //! Released types and functions that the program no longer uses. Each converts into the current form and delegates.
 //!
-//! They are re-exported at their released paths. Nothing else may import them: `tests/architecture.rs` checks that.
+//! They are re-exported at their released paths. Nothing else may import them: `tests/world/architecture.rs` checks that.
 
 pub(super) mod entry_points;
 pub mod today;

@@ -241,12 +241,12 @@ fn files(folder: &str, extension: &str) -> Vec<(String, String)> {
 #[test]
 fn the_frozen_events_are_as_their_schemas_say() {
     let definitions = definitions();
-    let (released, added) = (files("tests/events", ".json"), files("tests/events/added", ".json"));
+    let (released, added) = (files("tests/fixtures/events", ".json"), files("tests/fixtures/events/added", ".json"));
     let events = stored_types(&definitions, "Event").into_iter().chain(stored_types(&definitions, "AdmissionEvent"));
     for (name, _, data) in events {
         let of_type = released.iter().chain(&added).filter(|(file, _)| file.split('.').next() == Some(name));
         let examples: Vec<Value> = of_type.map(|(_, text)| serde_json::from_str(text).expect("JSON")).collect();
-        examples.iter().for_each(|example| assert_valid(&definitions, name, example, "tests/events"));
+        examples.iter().for_each(|example| assert_valid(&definitions, name, example, "tests/fixtures/events"));
         // Every field has an example; and what the schema asks for cannot be left out.
         let schema = &definitions[data];
         for field in fields(schema).into_iter().flat_map(Map::keys) {
@@ -274,7 +274,8 @@ fn the_frozen_events_are_as_their_schemas_say() {
 #[test]
 fn what_workers_wrote_is_valid() {
     let definitions = definitions();
-    let streams = [files("tests/projections", ".jsonl"), files("tests/streams/725c8da", ".jsonl")].concat();
+    let streams =
+        [files("tests/fixtures/projections", ".jsonl"), files("tests/fixtures/streams/725c8da", ".jsonl")].concat();
     assert!(streams.len() > 20, "{} streams", streams.len());
     for (name, text) in streams {
         for line in text.lines() {

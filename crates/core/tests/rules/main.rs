@@ -1,7 +1,7 @@
 //! The rules by themselves: what decides, what audits it, and what real clusters did. No world, no time: run these all day.
 
 mod audit;
-#[path = "../../../../tests/golden/mod.rs"]
+#[path = "../../../../tests/support/golden.rs"]
 mod golden;
 #[path = "../../../worker/tests/world/hostile/instance.rs"]
 mod instance;

@@ -1,4 +1,4 @@
-//! The rules for *caught up* and for *agreement*, replayed over recordings of real clusters (`tests/recorded/`).
+//! The rules for *caught up* and for *agreement*, replayed over recordings of real clusters (`tests/fixtures/recorded/`).
 //!
 //! The recordings hold no `timeStamp` of gossip entries, so something has to stand in for a refresh:
 //! a change of any value of the node's own entry. The restarts were taken under write load, where every refresh moves the writer position. A
@@ -52,7 +52,7 @@ fn recorded(file: &str) -> String {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/recorded")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/recorded")
 }
 
 /// Recordings whose name starts with `prefix`, as `version/file`.

@@ -1,4 +1,4 @@
-//! The messages and services of `proto/*.proto`, generated. `tests/wire_codegen.rs` keeps them in step.
+//! The messages and services of `proto/*.proto`, generated. `tests/wire/codegen.rs` keeps them in step.
 
 #![allow(
     missing_docs,

@@ -1,4 +1,4 @@
-//! The stored JSON of every type, frozen (`tests/events/*.json`). These files are the storage contract: they are changed by hand, by adding,
+//! The stored JSON of every type, frozen (`tests/fixtures/events/*.json`). These files are the storage contract: they are changed by hand, by adding,
 //! never by renaming. `Type.json` has every field; `Type.minimal.json` has none that may be absent.
 //! `added/` has the types and fields that the released `Event` cannot hold.
 
@@ -39,7 +39,7 @@ const RECORDS: [&str; 5] = ["UpdateAdmitted", "UpdateReleased", HEARTBEAT, CHECK
 const DEFAULTED: [(&str, &str); 1] = [("UpdateRequested", "strategy")];
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/events")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events")
 }
 
 /// All files: name without `.json`, and text.

@@ -29,7 +29,7 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
 /// Every frozen example: stored type and data.
 fn vocabulary() -> Vec<(String, Value)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/events");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events");
     let mut found: Vec<(String, Value)> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

@@ -5,7 +5,7 @@ mod crash;
 mod endings;
 mod events;
 mod fence;
-#[path = "../../../../tests/golden/mod.rs"]
+#[path = "../../../../tests/support/golden.rs"]
 mod golden;
 mod hostile;
 mod idle;

@@ -17,7 +17,7 @@ const WON: Result<Appended, AppendError> = Ok(Appended { last: Revision(1) });
 
 /// Every kind of fact, by its frozen example.
 fn facts() -> Vec<Event> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/events");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events");
     let of_facts = Event::TYPES.iter().filter(|t| Event::kind_of(t) == Some(Kind::Fact));
     let facts: Vec<Event> = of_facts
         .map(|type_name| {

@@ -1,4 +1,4 @@
-//! Streams that the worker of an earlier release wrote (`tests/streams/`) open whole, and today's worker finishes them.
+//! Streams that the worker of an earlier release wrote (`tests/fixtures/streams/`) open whole, and today's worker finishes them.
 
 #[path = "upgrade/replay.rs"]
 mod replay;
@@ -50,7 +50,7 @@ fn streams() -> [(&'static str, Value); 10] {
 
 /// The events of a recorded stream, and the summary of its release's fold after each.
 fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/streams/725c8da/{name}.jsonl"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/fixtures/streams/725c8da/{name}.jsonl"));
     let read = |(line, revision): (&str, u64)| {
         let line: Value = serde_json::from_str(line).unwrap();
         let text = |value: &Value| value.as_str().unwrap().to_owned();

@@ -1,7 +1,7 @@
 //! What stands in the streams.
 //!
 //! **A storage contract.** Type names, field names and meanings are stored for good and scripted against by others: new fields may come,
-//! nothing is renamed or reused. `tests/events/` holds the stored JSON of each type, frozen.
+//! nothing is renamed or reused. `tests/fixtures/events/` holds the stored JSON of each type, frozen.
 
 /// Declares commands, and facts that answer them: they end with who asks, and why.
 macro_rules! asked {

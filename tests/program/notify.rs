@@ -1,0 +1,410 @@
+//! Each form of call, judged by a server of our own as the vendors document it; the command that tries them; and a worker's process that tells.
+//!
+//! PagerDuty: `reference/events-v2/openapiv3.json` of `PagerDuty/api-schema`, and `docs/events-API-v2` of `PagerDuty/developer-docs`.
+//! Slack: the reference pages on text objects and on formatting text, and "Changes to errors for incoming webhooks".
+//! Teams: `schemas/1.5.0/adaptive-card.json` of `microsoft/AdaptiveCards`, and issue 8965 there: Power Automate posts no version above 1.4.
+//! ntfy: `docs/publish.md` of `binwiederhier/ntfy`, on templates, parameters and limits.
+
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+
+use crate::processes::stage::Stage;
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+/// A call as it arrived: its path, headers and body.
+type Call = (String, HeaderMap, Value);
+type Calls = Arc<Mutex<Vec<Call>>>;
+
+/// What PagerDuty objects to in an event.
+fn pagerduty_objects(event: &Value) -> Vec<&'static str> {
+    let text = |value: &Value, max: usize| value.as_str().is_some_and(|t| !t.is_empty() && t.chars().count() <= max);
+    let one_of = |value: &Value, all: &[&str]| value.as_str().is_some_and(|t| all.contains(&t));
+    let known = |value: &Value, all: &[&str]| {
+        value.as_object().is_some_and(|map| map.keys().all(|k| all.contains(&k.as_str())))
+    };
+    let payload = &event["payload"];
+    let triggers = event["event_action"] == "trigger";
+    let rules = [
+        ("routing_key", event["routing_key"].as_str().is_some_and(|key| key.len() == 32)),
+        ("event_action", one_of(&event["event_action"], &["trigger", "acknowledge", "resolve"])),
+        ("dedup_key", text(&event["dedup_key"], 255)),
+        (
+            "an unknown key",
+            known(
+                event,
+                &["payload", "routing_key", "event_action", "dedup_key", "client", "client_url", "links", "images"],
+            ),
+        ),
+        ("summary", !triggers || text(&payload["summary"], 1024)),
+        ("source", !triggers || text(&payload["source"], usize::MAX)),
+        ("severity", !triggers || one_of(&payload["severity"], &["critical", "error", "warning", "info"])),
+        ("timestamp", !triggers || payload["timestamp"].as_str().is_some_and(|t| t.parse::<jiff::Timestamp>().is_ok())),
+        (
+            "an unknown key of the payload",
+            !triggers
+                || known(
+                    payload,
+                    &["summary", "source", "severity", "timestamp", "component", "group", "class", "custom_details"],
+                ),
+        ),
+        ("custom_details", !triggers || payload["custom_details"].is_object()),
+    ];
+    rules.into_iter().filter(|(_, holds)| !holds).map(|(rule, _)| rule).collect()
+}
+
+/// What Slack objects to in a message, and what would be read as a link or a mention in it.
+fn slack_objects(message: &Value) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut text = |what: &str, text: &Value| match text.as_str() {
+        Some(text) if text.is_empty() || text.chars().count() > 3000 => found.push(format!("{what}: its length")),
+        // Only what is escaped may stand there: nothing of ours is a link.
+        Some(text) if text.contains(['<', '>']) => found.push(format!("{what}: a link or mention")),
+        Some(text) if text.replace("&amp;", "").replace("&lt;", "").replace("&gt;", "").contains('&') => {
+            found.push(format!("{what}: a bare &"));
+        }
+        Some(_) => {}
+        None => found.push(format!("{what}: no text")),
+    };
+    text("text", &message["text"]);
+    for block in message["blocks"].as_array().expect("blocks") {
+        assert_eq!((&block["type"], &block["text"]["type"]), (&json!("section"), &json!("mrkdwn")), "{block}");
+        assert_eq!(block["text"]["verbatim"], true, "{block}");
+        text("block", &block["text"]["text"]);
+    }
+    found
+}
+
+/// What Teams' Workflows object to in a message, and the Adaptive Card's schema.
+fn teams_objects(message: &Value) -> Vec<String> {
+    let card = &message["attachments"][0]["content"];
+    let is_a = |value: &Value, of: &str, all: &[(&str, &[&str])]| {
+        value["type"] == of
+            && value.as_object().is_some_and(|map| {
+                map.iter().filter(|(key, _)| *key != "type").all(|(key, value)| {
+                    let known = all.iter().find(|(known, _)| known == key);
+                    known.is_some_and(|(_, of)| of.is_empty() || value.as_str().is_some_and(|v| of.contains(&v)))
+                })
+            })
+    };
+    let mut found = Vec::new();
+    let mut expect = |holds: bool, what: String| found.extend(Some(what).filter(|_| !holds));
+    expect(message["type"] == "message", "type".into());
+    expect(message["attachments"].as_array().is_some_and(|all| all.len() == 1), "attachments".into());
+    let content_type = &message["attachments"][0]["contentType"];
+    expect(content_type == "application/vnd.microsoft.card.adaptive", "contentType".into());
+    expect(
+        is_a(card, "AdaptiveCard", &[("$schema", &[]), ("version", &["1.2", "1.3", "1.4"]), ("body", &[])]),
+        "card".into(),
+    );
+    expect(message.to_string().len() < 28 * 1024, "its length".into());
+    for block in card["body"].as_array().into_iter().flatten() {
+        // The one element whose text is never markup.
+        expect(is_a(block, "RichTextBlock", &[("inlines", &[])]), format!("block {block}"));
+        for run in block["inlines"].as_array().into_iter().flatten() {
+            let keys: [(&str, &[&str]); 4] = [
+                ("text", &[]),
+                ("weight", &["lighter", "default", "bolder"]),
+                ("size", &["small", "default", "medium", "large", "extraLarge"]),
+                ("fontType", &["default", "monospace"]),
+            ];
+            expect(is_a(run, "TextRun", &keys) && run["text"].is_string(), format!("run {run}"));
+        }
+    }
+    found
+}
+
+/// What ntfy makes of a template: those of our examples, with the fields that are there.
+fn ntfy_text(template: &str, body: &Value) -> Option<String> {
+    let inner = template.strip_prefix("{{")?.strip_suffix("}}")?;
+    let (max, field) = match inner.strip_prefix(r#"printf "%."#) {
+        Some(rest) => rest.split_once(r#"s" ."#).and_then(|(max, field)| Some((max.parse().ok()?, field)))?,
+        None => (usize::MAX, inner.strip_prefix('.')?),
+    };
+    Some(body[field].as_str()?.chars().take(max).collect())
+}
+
+fn ntfy_objects(headers: &HeaderMap, body: &Value) -> Vec<&'static str> {
+    let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let text = |name: &str| ntfy_text(header(name), body).unwrap_or_default();
+    let rules = [
+        ("template", ["yes", "1"].contains(&header("x-template"))),
+        ("title", !text("x-title").is_empty()),
+        ("message", !text("x-message").is_empty() && text("x-message").len() <= 4096),
+        ("priority", ["min", "low", "default", "high", "max", "urgent"].contains(&header("x-priority"))),
+        ("authorization", header("authorization") == "Bearer tk_topsecret"),
+    ];
+    rules.into_iter().filter(|(_, holds)| !holds).map(|(rule, _)| rule).collect()
+}
+
+async fn take(State(calls): State<Calls>, method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
+    let value: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let path = uri.path().trim_start_matches('/');
+    calls.lock().unwrap().push((path.to_owned(), headers.clone(), value.clone()));
+    if method == Method::GET {
+        return "OK".into_response();
+    }
+    if headers.get("content-type").is_none_or(|of| of != "application/json") {
+        return (StatusCode::BAD_REQUEST, "no JSON").into_response();
+    }
+    match path {
+        "v2/enqueue" => match pagerduty_objects(&value) {
+            none if none.is_empty() => {
+                let answer =
+                    json!({ "status": "success", "message": "Event processed", "dedup_key": value["dedup_key"] });
+                (StatusCode::ACCEPTED, answer.to_string()).into_response()
+            }
+            errors => {
+                let answer =
+                    json!({ "status": "invalid event", "message": "Event object is invalid", "errors": errors });
+                (StatusCode::BAD_REQUEST, answer.to_string()).into_response()
+            }
+        },
+        "services/T0/B0/topsecret" => match slack_objects(&value) {
+            none if none.is_empty() => "ok".into_response(),
+            _ => (StatusCode::BAD_REQUEST, "invalid_payload").into_response(),
+        },
+        "workflows/topsecret" => match teams_objects(&value) {
+            none if none.is_empty() => StatusCode::ACCEPTED.into_response(),
+            errors => (StatusCode::BAD_REQUEST, errors.join(", ")).into_response(),
+        },
+        "YOUR-TOPIC" => match ntfy_objects(&headers, &value) {
+            none if none.is_empty() => r#"{"event":"message"}"#.into_response(),
+            errors => (StatusCode::BAD_REQUEST, errors.join(", ")).into_response(),
+        },
+        "gone" => (StatusCode::GONE, "channel_is_archived").into_response(),
+        _ => StatusCode::NO_CONTENT.into_response(),
+    }
+}
+
+/// A server on loopback, and what was called there.
+struct Server {
+    at: String,
+    calls: Calls,
+    runtime: Runtime,
+}
+
+impl Server {
+    fn start() -> Self {
+        let runtime = Runtime::new().unwrap();
+        let calls = Calls::default();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let at = format!("http://{}", listener.local_addr().unwrap());
+        let routes = Router::new().fallback(take).with_state(calls.clone());
+        runtime.spawn(async { axum::serve(listener, routes).await });
+        Self { at, calls, runtime }
+    }
+
+    fn to(&self, path: &str) -> Vec<(HeaderMap, Value)> {
+        let calls = self.calls.lock().unwrap();
+        calls.iter().filter(|(to, _, _)| to == path).map(|(_, headers, body)| (headers.clone(), body.clone())).collect()
+    }
+}
+
+/// A block of the manual's page that says this.
+fn example(form: &str, says: &str) -> String {
+    let page = include_str!("../../docs/notify.md");
+    let begin = format!("```{form}\n");
+    let mut blocks = page.split(&begin).skip(1).filter_map(|rest| rest.split("```").next());
+    blocks.find(|block| block.contains(says)).expect("an example").to_owned()
+}
+
+/// A relay for mail on loopback. Gives its address, and each mail with the lines before it.
+fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let (at, mails) = (listener.local_addr().unwrap().to_string(), Arc::new(Mutex::new(Vec::new())));
+    let taken = mails.clone();
+    runtime.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (read, mut write) = stream.into_split();
+            let (mut lines, mut mail, mut is_data) = (BufReader::new(read).lines(), String::new(), false);
+            write.write_all(b"220 relay\r\n").await.unwrap();
+            while let Ok(Some(line)) = lines.next_line().await {
+                mail += &format!("{line}\n");
+                let answer = match line.as_str() {
+                    "." => {
+                        taken.lock().unwrap().push(std::mem::take(&mut mail));
+                        is_data = false;
+                        "250 taken"
+                    }
+                    _ if is_data => continue,
+                    line if line.eq_ignore_ascii_case("data") => {
+                        is_data = true;
+                        "354 go on"
+                    }
+                    line if line.eq_ignore_ascii_case("quit") => "221 bye",
+                    _ => "250 ok",
+                };
+                write.write_all(format!("{answer}\r\n").as_bytes()).await.unwrap();
+            }
+        }
+    });
+    (at, mails)
+}
+
+fn notify_test(config: &Path, more: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
+    command.args(["notify", "test"]).args(more).env("ESDB_ROLLOUT_CONFIG", config);
+    command
+        .env("NO_PROXY", "127.0.0.1")
+        .env("ESDB_ROLLOUT_STORE_PASSWORD", "topsecret")
+        .env("ESDB_ROLLOUT_STORE_USER", "x");
+    command.stdin(Stdio::null()).output().unwrap()
+}
+
+#[test]
+fn each_receiver_is_sent_its_own_form_and_says_what_it_answered() {
+    let server = Server::start();
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let at = &server.at;
+    write("slack.url", &format!("{at}/services/T0/B0/topsecret\n"));
+    write("teams.url", &format!("{at}/workflows/topsecret\n"));
+    write("pagerduty.key", KEY);
+    write("hook.secret", "topsecret\n");
+    write("ntfy.token", "tk_topsecret\n");
+    write("mail.py", &example("python", "smtplib"));
+    let (relay, mails) = relay(&server.runtime);
+    write("page.sh", "cat > \"$1\"; env | grep ESDB_ROLLOUT > \"$1.env\"\n");
+    let sections = format!(
+        r#"
+[clusters."a<!here>&b"]
+seeds = ["127.0.0.1:1"]
+[[notify]]
+command = ["sh", "{dir}/page.sh", "{dir}/message.json"]
+[[notify]]
+name = "bearer"
+webhook = "{at}/bearer"
+headers = {{ X-Team = "db" }}
+secret_file = "hook.secret"
+[[notify]]
+name = "placed"
+webhook = "{at}/in/{{secret}}"
+headers = {{ X-Api-Key = "key {{secret}}" }}
+secret_file = "hook.secret"
+[[notify]]
+slack_url_file = "slack.url"
+[[notify]]
+pagerduty_key_file = "pagerduty.key"
+pagerduty_url = "{at}/v2/enqueue"
+[[notify]]
+name = "mail"
+command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@example.com"]
+{teams}
+{ntfy}
+"#,
+        dir = dir.path().display(),
+        teams = example("toml", "teams_url_file"),
+        ntfy = example("toml", "ntfy.sh").replace("https://ntfy.sh", at),
+    );
+    write("x.toml", &sections);
+    let file = dir.path().join("x.toml");
+    let output = notify_test(&file, &["--output", "json"]);
+    let (shown, said) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    assert_eq!(output.status.code(), Some(0), "{shown}{said}");
+    let answers: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let names: Vec<&str> = answers.iter().map(|answer| answer["receiver"].as_str().unwrap()).collect();
+    assert_eq!(names, ["sh", "bearer", "placed", "slack", "pagerduty", "mail", "teams", "phone"]);
+    assert!(answers.iter().all(|answer| answer["taken"] == true), "{shown}");
+    assert!(answers[4]["answer"].as_str().unwrap().contains("202 Accepted"), "{shown}");
+    assert!(said.contains("No worker can be asked: no store is named"), "{said}");
+    let mail = mails.lock().unwrap().pop().expect("a mail");
+    for part in ["<oncall@example.com>", "\nSubject: a<!here>&b: a test of ", "\nesdb-rollout list\n"] {
+        assert!(mail.contains(part), "{part}\n{mail}");
+    }
+
+    let message: Value = serde_json::from_slice(&std::fs::read(dir.path().join("message.json")).unwrap()).unwrap();
+    assert_eq!((&message["test"], &message["moment"]), (&json!(true), &json!("needsPerson")), "{message}");
+    let env = std::fs::read_to_string(dir.path().join("message.json.env")).unwrap();
+    assert!(env.contains("ESDB_ROLLOUT_MOMENT=needsPerson\n") && !env.contains("topsecret"), "{env}");
+
+    let (headers, body) = server.to("bearer").pop().unwrap();
+    assert_eq!(
+        (&headers["authorization"], &headers["x-team"]),
+        (&"Bearer topsecret".parse().unwrap(), &"db".parse().unwrap())
+    );
+    assert_eq!(
+        (headers["idempotency-key"].to_str().unwrap(), &body["test"]),
+        (body["id"].as_str().unwrap(), &json!(true))
+    );
+    let (headers, _) = server.to("in/topsecret").pop().unwrap();
+    assert_eq!((headers["x-api-key"].to_str().unwrap(), headers.get("authorization")), ("key topsecret", None));
+
+    let slack = server.to("services/T0/B0/topsecret").pop().unwrap().1;
+    assert!(slack["text"].as_str().unwrap().starts_with("a&lt;!here&gt;&amp;b: "), "{slack}");
+    let events: Vec<Value> = server.to("v2/enqueue").into_iter().map(|(_, event)| event).collect();
+    let actions: Vec<&Value> = events.iter().map(|event| &event["event_action"]).collect();
+    assert_eq!(actions, ["trigger", "resolve"], "nobody is left with an incident");
+    assert_eq!(events[0]["dedup_key"], events[1]["dedup_key"]);
+
+    // What fails says so, and tells no secret.
+    write("slack.url", &format!("{at}/gone"));
+    write("teams.url", "xoxb-topsecret");
+    write("pagerduty.key", "short");
+    std::fs::remove_file(dir.path().join("hook.secret")).unwrap();
+    let output = notify_test(&file, &["slack", "pagerduty", "bearer", "teams"]);
+    let shown = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{shown}");
+    for told in [
+        "410 Gone: channel_is_archived",
+        "400 Bad Request",
+        "routing_key",
+        "hook.secret: No such file",
+        "teams.url: expected an address",
+    ] {
+        assert!(shown.contains(told), "{told}\n{shown}");
+    }
+    assert!(!shown.contains("topsecret") && shown.lines().count() == 5, "{shown}");
+
+    write("x.toml", "");
+    assert_eq!(notify_test(&file, &[]).status.code(), Some(2), "nobody to tell");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the processes under test live in real time")]
+fn a_worker_s_process_tells_and_gives_signs_of_life() {
+    let server = Server::start();
+    let stage = Stage::new();
+    let sections =
+        format!("\n[[notify]]\nwebhook = \"{at}/hook\"\n[heartbeat]\nurl = \"{at}/ping/{{worker}}\"\n", at = server.at);
+    let config = std::fs::read_to_string(stage.file()).unwrap();
+    std::fs::write(stage.file(), config + &sections).unwrap();
+    let _worker = stage.worker(1);
+    let update = stage.try_run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]).unwrap();
+    let limit = std::time::Instant::now() + Duration::from_secs(120);
+    while server.to("hook").is_empty() || server.to("ping/w1").is_empty() {
+        assert!(std::time::Instant::now() < limit, "{}", stage.log("worker-1.log"));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let (_, told) = server.to("hook").remove(0);
+    assert_eq!((&told["moment"], told["update"].as_str()), (&json!("started"), Some(update.trim())), "{told}");
+
+    // The worker sends the test, but for a receiver that was configured after it had started.
+    let config = std::fs::read_to_string(stage.file()).unwrap();
+    std::fs::write(stage.file(), config + &format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.at))
+        .unwrap();
+    let tested = stage.command().args(["notify", "test", "--output", "json"]).output().unwrap();
+    let (shown, said) = (String::from_utf8(tested.stdout).unwrap(), String::from_utf8(tested.stderr).unwrap());
+    let outcomes: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let outcomes: Vec<_> =
+        outcomes.iter().map(|o| (o["receiver"].as_str().unwrap(), &o["taken"], &o["worker"])).collect();
+    let (yes, w1, nobody) = (json!(true), json!("w1"), Value::Null);
+    let host = server.at.trim_start_matches("http://").replace(':', "-");
+    assert_eq!(outcomes, [(&*host, &yes, &w1), ("new", &yes, &nobody), ("heartbeat", &yes, &w1)], "{said}");
+    assert!(said.contains("w1 did not know new when it was started"), "{said}");
+    let sent: Vec<Value> =
+        server.to("hook").into_iter().map(|(_, sent)| sent).filter(|sent| sent["test"] == true).collect();
+    assert_eq!((sent.len(), &sent[0]["worker"]), (1, &w1), "{sent:?}");
+}

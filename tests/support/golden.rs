@@ -1,0 +1,15 @@
+//! Texts that are kept.
+
+/// Compares a text with the one that is kept in `tests/fixtures/golden`, or keeps it from now on.
+pub fn golden(name: &str, found: &str) {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/golden").join(name);
+    if std::env::var_os("ESDB_ROLLOUT_REFRESH_GOLDEN").is_some() {
+        std::fs::write(&path, found).unwrap();
+    }
+    let kept = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    let differs = kept.lines().zip(found.lines()).enumerate().find(|(_, (kept, found))| kept != found);
+    assert!(
+        kept == found,
+        "{name} is not as kept: {differs:?}; if that is meant: ESDB_ROLLOUT_REFRESH_GOLDEN=1\n{found}"
+    );
+}

@@ -1,0 +1,355 @@
+//! Whoever tells of a trouble says the same, for as long as it lasts: who is called, the metrics, `status`, the page and the report. The faults that
+//! `rehearse` knows are played in virtual time.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::cli::heard::told;
+use esdb_rollout::config::notify::Occasion;
+use esdb_rollout::config::{Config, parse};
+use esdb_rollout::domain::ids::{Revision, StreamName};
+use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::serve::{Access, beside};
+use esdb_rollout::sim::model::{Fault, WorldConfig};
+use esdb_rollout::views::trouble::Account;
+use esdb_rollout::worker::{StartPoint, Stop, Worker};
+use esdb_rollout_rig::{Rig, lines, request, world};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::support::free_addresses;
+
+const TARGET: &str = "m6i.xlarge";
+
+/// Rest between two looks: a start that is tried in vain takes longer.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// What a worker shows may be so old.
+const AS_NEW: Duration = Duration::from_secs(2);
+
+/// So long a trouble is watched that nobody mends.
+const WATCHED_FOR: Duration = Duration::from_secs(5 * 60);
+
+/// By then somebody was called.
+const CALLED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The same where the store, or a worker, is not heard: whoever looks is told at once, and whoever sleeps once it has lasted a minute.
+const CALLED_IF_UNHEARD_WITHIN: Duration = Duration::from_secs(90);
+
+/// The faults that need a person, if only for a while.
+const NEED_A_PERSON: [&str; 10] = [
+    "capacity-both-ways",
+    "credentials-expire",
+    "foreign-stop",
+    "foreign-type",
+    "kms",
+    "no-rejoin",
+    "scheduled-stop",
+    "stop-hangs",
+    "store-hangs",
+    "store-lost",
+];
+
+fn configured() -> Config {
+    let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
+    parse("x.toml".as_ref(), text).unwrap()
+}
+
+/// What a trouble comes to, whoever tells of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Said {
+    node: Option<String>,
+    code: String,
+    remedy: Option<String>,
+}
+
+impl Said {
+    fn by_status(account: &Account) -> Option<Self> {
+        let trouble = account.trouble.as_ref()?;
+        let node = trouble.node.as_ref().map(ToString::to_string);
+        Some(Self { node, code: trouble.why.code.clone(), remedy: trouble.why.remedy.clone() })
+    }
+
+    fn by_json(trouble: &Value) -> Option<Self> {
+        let text = |field: &str| trouble[field].as_str().map(str::to_owned);
+        Some(Self { node: text("node"), code: text("code")?, remedy: text("remedy") })
+    }
+}
+
+/// What `status` says now.
+async fn status(rig: &Rig) -> (Revision, Account) {
+    loop {
+        // The store has no leader for a moment now and then.
+        if let Ok(told) = told(&*rig.log, &*rig.clock, &configured(), rig.update).await {
+            return (told.followed.history.last().unwrap().revision, told.account(&*rig.clock));
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Somebody who is called, and looks at `status` at once.
+struct Called {
+    rig: Rig,
+    heard: Arc<Mutex<Vec<Message>>>,
+}
+
+#[async_trait]
+impl Receiver for Called {
+    async fn take(&self, message: &Message) -> Result<String, NotTaken> {
+        if message.moment == "needsPerson" {
+            let (_, account) = status(&self.rig).await;
+            let said = Said::by_status(&account).unwrap_or_else(|| panic!("{}\n{account}", message.text));
+            let told = (message.code.clone().unwrap(), message.remedy.clone());
+            assert_eq!(told, (said.code, said.remedy), "{}\n{account}", message.text);
+            let names_it = said.node.is_none_or(|node| message.subject.contains(&node) || message.down.is_empty());
+            assert!(names_it, "{}\n{}\n{account}", message.subject, message.text);
+        }
+        self.heard.lock().unwrap().push(message.clone());
+        Ok("ok".to_owned())
+    }
+}
+
+/// Calls somebody, beside this worker.
+fn notifier(rig: &Rig, worker: &Worker, heard: &Arc<Mutex<Vec<Message>>>) -> Notifier {
+    let addressee = Addressee {
+        name: "ann".into(),
+        clusters: BTreeSet::new(),
+        on: Occasion::ALL.into(),
+        receiver: Arc::new(Called { rig: rig.share(), heard: heard.clone() }),
+    };
+    Notifier {
+        writer: worker.writer.clone(),
+        clusters: vec!["prod".into()],
+        log: rig.log.clone(),
+        clock: rig.clock.clone(),
+        addressees: vec![addressee],
+        heartbeat: None,
+    }
+}
+
+/// The text of a page, without its tags.
+fn read(html: &str) -> String {
+    let text: String = html.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text).collect();
+    text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&").to_lowercase()
+}
+
+struct Page {
+    at: SocketAddr,
+    client: reqwest::Client,
+}
+
+impl Page {
+    async fn get(&self, path: &str) -> String {
+        let answer = self.client.get(format!("http://{}{path}", self.at)).send().await.unwrap();
+        answer.error_for_status().unwrap().text().await.unwrap()
+    }
+
+    /// Where the page, the metrics or the report say something else than `status`.
+    async fn contradicts(&self, rig: &Rig, account: &Account) -> Vec<String> {
+        let mut wrong = Vec::new();
+        let mut is_so = |is_so: bool, found: &str| {
+            if !is_so {
+                wrong.push(found.to_owned());
+            }
+        };
+        let said = Said::by_status(account);
+        let clusters: Value = serde_json::from_str(&self.get("/api/clusters").await).unwrap();
+        let cluster = &clusters["clusters"][0];
+        is_so(Said::by_json(&cluster["update"]["trouble"]) == said, &format!("the page: {}", cluster["update"]));
+        let down = cluster["outOfService"].as_array().unwrap();
+        is_so(down.iter().all(|down| down["comesBack"] == said.is_none()), &format!("the page: {down:?}"));
+
+        let metrics = self.get("/metrics").await;
+        let is_parked = metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"} 1\n");
+        let is_told = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
+        let series: Vec<&str> = metrics.lines().filter(is_told).collect();
+        let wanted = said.iter().map(|Said { node, code, .. }| {
+            let node = node.as_deref().unwrap_or_default();
+            format!("esdb_rollout_trouble{{cluster=\"prod\",node=\"{node}\",code=\"{code}\"}} 1")
+        });
+        is_so(is_parked == said.is_some() && series == wanted.collect::<Vec<_>>(), &format!("the metrics: {series:?}"));
+        if let Some(trouble) = &account.trouble {
+            let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
+            for part in [Some(&trouble.title), trouble.why.remedy.as_ref()].into_iter().flatten() {
+                is_so(report.contains(&part.to_lowercase()), &format!("the report lacks: {part}"));
+            }
+        }
+        wrong
+    }
+}
+
+/// An application that writes to the same store every second, and when that was acknowledged.
+#[derive(Clone, Default)]
+struct Application(Arc<Mutex<Vec<jiff::Timestamp>>>);
+
+impl Application {
+    async fn run(self, rig: Rig) {
+        let stream = StreamName::from("orders-1");
+        for number in 0_u64.. {
+            let (data, metadata) = (json!({ "number": number }), Value::Null);
+            let event = NewEvent {
+                id: Uuid::from_u128(0xace_0000 + u128::from(number)),
+                event_type: "Ordered".into(),
+                data,
+                metadata,
+            };
+            let expected = Expected::after(number.checked_sub(1).map(Revision));
+            // The same event again is taken once.
+            while rig.log.append(&stream, expected, vec![event.clone()]).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            self.0.lock().unwrap().push(rig.clock.wall());
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// From when to when it waited longest.
+    fn longest_wait(&self) -> (jiff::Timestamp, jiff::Timestamp) {
+        let written = self.0.lock().unwrap();
+        written.windows(2).map(|two| (two[0], two[1])).max_by_key(|(from, to)| to.duration_since(*from)).unwrap()
+    }
+}
+
+/// Plays a fault to the end of the update, or until nobody has come for long. Says whether a person was needed.
+async fn play(name: &str) -> bool {
+    let mut config = WorldConfig { load_bytes_per_second: 50_000, initial_log_bytes: 10_000_000, ..world(31) };
+    if name.starts_with("store-") {
+        // The store is there again once our node is. Until then somebody is to be called.
+        config.ec2_start = Duration::from_secs(60);
+    }
+    let faults = Fault::by_name(name, &config, TARGET).into_iter().collect();
+    let rig = Rig::new(WorldConfig { faults, ..config });
+    let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
+    let worker = beside(rig.worker(0), &configured(), at, Access::new(at, None).unwrap());
+    let page = Page { at, client: reqwest::Client::new() };
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let (_end, ending) = watch::channel(false);
+    let (_stop, stopped) = watch::channel(Stop::No);
+    let telling = tokio::spawn(notifier(&rig, &worker, &calls).run(ending));
+    rig.append(request(TARGET).into(), 1).await;
+    let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    let application = Application::default();
+    let writing = tokio::spawn(application.clone().run(rig.share()));
+
+    let mut needed = false;
+    let mut before: Option<Account> = None;
+    let mut since = rig.clock.now();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let before_that = status(&rig).await;
+        tokio::time::sleep(AS_NEW).await;
+        let (revision, account) = status(&rig).await;
+        let wrong = page.contradicts(&rig, &account).await;
+        let (after, still) = status(&rig).await;
+        let key = |account: &Account| account.trouble.as_ref().map(|trouble| trouble.key.clone());
+        // Whoever looks while something happens may see what was before it.
+        let held_still = before_that.0 == revision && key(&before_that.1) == key(&account);
+        let holds_still = held_still && revision == after && key(&account) == key(&still);
+        assert!(!holds_still || wrong.is_empty(), "{name}\n{}\n{account}", wrong.join("\n"));
+        if account.progress.waiting.is_none() {
+            break;
+        }
+        let now = rig.clock.now();
+        let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", calls.lock().unwrap());
+        if let Some(before) = before.filter(|before| before.trouble.is_some()) {
+            // Whatever is tried meanwhile, somebody is needed until the node is back; or until the store is, which was why.
+            let was_heard = before.trouble.as_ref().is_some_and(|trouble| trouble.is_heard());
+            let still_down = before.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
+            assert!(
+                was_heard || !still_down || account.trouble.is_some(),
+                "{}\n{}",
+                shown(),
+                lines(&rig.history().await)
+            );
+            if key(&before) != key(&account) {
+                since = now;
+            }
+        } else {
+            since = now;
+        }
+        if let Some(trouble) = &account.trouble {
+            needed = true;
+            let lasted = now.since(since);
+            let is_told = |message: &Message| message.moment == "needsPerson";
+            let within = if trouble.is_heard() { CALLED_IF_UNHEARD_WITHIN } else { CALLED_WITHIN };
+            assert!(lasted < within || calls.lock().unwrap().iter().any(is_told), "{}", shown());
+            assert!(!trouble.title.is_empty());
+            if lasted > WATCHED_FOR {
+                break;
+            }
+        }
+        before = Some(account);
+    }
+    telling.abort();
+    working.abort();
+    writing.abort();
+    let told = calls.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
+    assert_eq!(told, needed, "{name}: {:?}", calls.lock().unwrap());
+    if ["store-lost", "store-hangs"].contains(&name) {
+        let report = read(&page.get(&format!("/api/updates/{}/report", rig.update)).await);
+        tells_the_outage(&report, application.longest_wait());
+    }
+    needed
+}
+
+/// Whoever asks why orders were not taken at night finds the time in the report.
+fn tells_the_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
+    let (_, told) = report.split_once("the store took no writes in time from ").unwrap_or_else(|| panic!("{report}"));
+    let (told, _) = told.split_once(" utc").unwrap();
+    let day = from.strftime("%Y-%m-%d");
+    let told = told.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());
+    for (told, is) in told.zip([from, to]) {
+        assert!(told.duration_since(is).abs().as_secs() <= 15, "{told}, and it was {from} to {to}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_who_tell_of_a_trouble_say_the_same_for_as_long_as_it_lasts() {
+    let mut needed = BTreeSet::new();
+    for (name, _) in Fault::NAMES {
+        if play(name).await {
+            needed.insert(*name);
+        }
+    }
+    assert_eq!(needed, BTreeSet::from(NEED_A_PERSON));
+}
+
+/// It never lives for as long as it takes to touch a node that serves, and whoever starts it again does not say so.
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_ends_again_and_again_is_told_of_and_a_person_is_called() {
+    for lives in [7, 11] {
+        let rig = Rig::new(world(32));
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        rig.append(request(TARGET).into(), 1).await;
+        let mut told = Vec::new();
+        for number in 0..60 {
+            let worker = rig.worker(number);
+            let (_end, ending) = watch::channel(false);
+            let (_stop, stopped) = watch::channel(Stop::No);
+            let telling = tokio::spawn(notifier(&rig, &worker, &calls).run(ending));
+            let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+            tokio::time::sleep(Duration::from_secs(lives)).await;
+            telling.abort();
+            working.abort();
+            let (_, account) = status(&rig).await;
+            told.push(account.trouble.map(|trouble| trouble.why.code));
+        }
+        let code = Some("workerKeepsEnding".to_owned());
+        assert!(told[10..].iter().all(|told| *told == code), "lives {lives} s: {told:?}");
+        assert!(told.iter().all(|told| told.is_none() || *told == code), "lives {lives} s: {told:?}");
+        let (_, account) = status(&rig).await;
+        assert!(account.to_string().contains("worker w1 was started "), "{account}");
+        let calls = calls.lock().unwrap();
+        let called = calls.iter().filter(|message| message.moment == "needsPerson");
+        assert_eq!(
+            called.map(|message| message.code.clone()).collect::<Vec<_>>(),
+            [code],
+            "lives {lives} s: {calls:#?}"
+        );
+    }
+}

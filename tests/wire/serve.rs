@@ -1,0 +1,784 @@
+//! What a worker serves: the API as its own document says, who is let in, what a look costs the store, and the alerts and the dashboard on what it tells.
+//!
+//! Updates run in virtual time; then the clock goes on as everybody's, and the worker is asked over a socket.
+
+mod operations;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::codec::{Writer, encode_admission, encode_command, encode_facts};
+use esdb_rollout::config::{Config, parse};
+use esdb_rollout::domain::ids::{ClusterName, Incarnation, Revision, UpdateId, WorkerName};
+use esdb_rollout::ports::Expected;
+use esdb_rollout::serve::{Access, beside};
+use esdb_rollout::update::event::{
+    Admission, AdmissionEvent, Event, Gate, RollbackRequested, UpdateCompleted, UpdateRequested,
+};
+use esdb_rollout::worker::{StartPoint, Stop, Worker};
+use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
+use esdb_rollout_rig::{Rig, quick_world, request};
+use reqwest::header::{CONTENT_TYPE, HOST, LOCATION};
+use reqwest::{Client, Method, RequestBuilder, Response};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::support::free_addresses;
+
+const LIMIT: Duration = Duration::from_secs(2 * 3600);
+const TOKENS: &str = "\
+ada steer,start,waive,approve-others 0123456789abcdef
+bob Approve_Others 00112233445566778899
+alarms start 99887766554433221100
+eve start,run 11223344556677889900
+prometheus look fedcba9876543210
+";
+const ADA: &str = "0123456789abcdef";
+const BOB: &str = "00112233445566778899";
+const ALARMS: &str = "99887766554433221100";
+const EVE: &str = "11223344556677889900";
+const PROMETHEUS: &str = "fedcba9876543210";
+
+/// A worker that is looked at.
+struct Served {
+    at: SocketAddr,
+    client: Client,
+    token: Option<&'static str>,
+}
+
+impl Served {
+    /// Serves what this worker knows. Gives the worker to run.
+    fn start(worker: Worker, tokens: Option<&'static str>) -> (Worker, Served) {
+        let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("tokens");
+        std::fs::write(&file, tokens.unwrap_or_default()).unwrap();
+        let access = Access::new(at, tokens.map(|_| file.as_path())).unwrap();
+        let worker = beside(worker, &config(), at, access);
+        (worker, Served { at, client: Client::new(), token: tokens.map(|_| ADA) })
+    }
+
+    fn ask(&self, method: Method, path: &str) -> RequestBuilder {
+        let request = self.client.request(method, format!("http://{}{path}", self.at));
+        match self.token {
+            Some(token) => request.bearer_auth(token),
+            None => request,
+        }
+    }
+
+    async fn get(&self, path: &str) -> Response {
+        // The socket is there a moment after the worker.
+        loop {
+            match self.ask(Method::GET, path).send().await {
+                Ok(answer) => return answer,
+                Err(error) => assert!(error.is_connect(), "{path}: {error}"),
+            }
+        }
+    }
+
+    async fn json(&self, path: &str) -> Value {
+        let answer = self.get(path).await;
+        assert_eq!(answer.status(), 200, "{path}");
+        answer.json().await.unwrap()
+    }
+
+    /// Asks until it is so: the first look may take longer than anybody waits for an answer.
+    async fn until(&self, path: &str, so: impl Fn(&Value) -> bool) -> Value {
+        loop {
+            let found = self.json(path).await;
+            if so(&found) {
+                return found;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn send(&self, method: Method, path: &str, body: &Value) -> (u16, Value) {
+        let answer = self.ask(method, path).json(body).send().await.unwrap();
+        (answer.status().as_u16(), answer.json().await.unwrap())
+    }
+
+    async fn steer(&self, update: UpdateId, command: &str, body: Value) -> (u16, Value) {
+        self.send(Method::POST, &format!("/api/updates/{update}/{command}"), &body).await
+    }
+
+    async fn start_once(&self, update: UpdateId, request: &Value) -> (u16, Value) {
+        self.send(Method::PUT, &format!("/api/updates/{update}"), request).await
+    }
+}
+
+fn config() -> Config {
+    let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
+    parse("x.toml".as_ref(), text).unwrap()
+}
+
+/// One update that has completed, and one whose worker died with a node down.
+async fn two_updates() -> (Rig, Rig, Served) {
+    let rig = Rig::new(quick_world(71));
+    rig.run(request("m6i.xlarge"), LIMIT).await;
+    let second = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
+    second.append(request("m6i.2xlarge").into(), 500).await;
+    let (worker, served) = Served::start(second.worker(1), Some(TOKENS));
+    let (_stop, stopped) = watch::channel(Stop::No);
+    let worker = tokio::spawn(worker.run(StartPoint::Checkpoint, stopped));
+    second.until("InstanceStopped", 1).await;
+    worker.abort();
+    assert!(worker.await.unwrap_err().is_cancelled());
+    tokio::time::resume();
+    (rig, second, served)
+}
+
+/// The document, with what a test asks of it.
+struct Document(Value);
+
+impl Document {
+    fn read() -> Self {
+        Self(serde_json::from_str(include_str!("../../src/serve/openapi.json")).unwrap())
+    }
+
+    fn resolve<'a>(&'a self, schema: &'a Value) -> &'a Value {
+        match schema["$ref"].as_str() {
+            Some(path) => self.0.pointer(path.trim_start_matches('#')).unwrap_or_else(|| panic!("{path}")),
+            None => schema,
+        }
+    }
+
+    /// What is wrong with a value by its schema: the parts of JSON Schema that the document uses.
+    fn check(&self, schema: &Value, value: &Value, at: &str, wrong: &mut Vec<String>) {
+        let schema = self.resolve(schema);
+        if let Some(any) = schema["anyOf"].as_array() {
+            let fits = |one: &Value| {
+                let mut wrong = Vec::new();
+                self.check(one, value, at, &mut wrong);
+                wrong
+            };
+            let found: Vec<Vec<String>> = any.iter().map(fits).collect();
+            if found.iter().all(|wrong| !wrong.is_empty()) {
+                wrong.extend(found.into_iter().flatten());
+            }
+            return;
+        }
+        let kind = match value {
+            Value::Null => "null",
+            Value::Bool(_) => "boolean",
+            Value::Number(n) if n.is_u64() => "integer",
+            Value::Number(_) => "number",
+            Value::String(_) => "string",
+            Value::Array(_) => "array",
+            Value::Object(_) => "object",
+        };
+        let is_kind = |wanted: &Value| wanted == kind || wanted == "number" && kind == "integer";
+        let kinds = &schema["type"];
+        if !(is_kind(kinds) || kinds.as_array().is_some_and(|kinds| kinds.iter().any(is_kind))) {
+            wrong.push(format!("{at}: expected {kinds}, found {value}"));
+        }
+        if let (Some(words), Value::String(_)) = (schema["enum"].as_array(), value)
+            && !words.contains(value)
+        {
+            wrong.push(format!("{at}: {value} is none of {words:?}"));
+        }
+        for (n, item) in value.as_array().into_iter().flatten().enumerate() {
+            self.check(&schema["items"], item, &format!("{at}/{n}"), wrong);
+        }
+        if let (Some(properties), Value::Object(found)) = (schema["properties"].as_object(), value) {
+            let required = schema["required"].as_array().unwrap();
+            let missing = required.iter().filter(|name| !found.contains_key(name.as_str().unwrap()));
+            wrong.extend(missing.map(|name| format!("{at}: {name} is missing")));
+            for (name, inner) in found {
+                match properties.get(name) {
+                    Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), wrong),
+                    None => wrong.push(format!("{at}: {name} is not told of")),
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_api_is_as_its_document_says() {
+    let (first, second, mut served) = two_updates().await;
+    served.until("/api/updates", |found| found["complete"] == true).await;
+    let document = Document::read();
+    assert_eq!(served.json("/api/openapi.json").await, document.0);
+
+    let routes = include_str!("../../src/serve/routes.rs").split(".route(").skip(1);
+    let told = |path: &str| {
+        path.split('/')
+            .map(|part| part.strip_prefix(':').map_or(part.into(), |p| format!("{{{p}}}")))
+            .collect::<Vec<_>>()
+            .join("/")
+    };
+    let served_at: BTreeSet<String> = routes.filter_map(|rest| rest.split('"').nth(1)).map(told).collect();
+    let documented: BTreeSet<String> = document.0["paths"].as_object().unwrap().keys().cloned().collect();
+    assert_eq!(documented, served_at);
+
+    let mut wrong = Vec::new();
+    let json_of = |answer: &Value| answer["content"]["application/json"]["schema"].clone();
+    for (path, methods) in document.0["paths"].as_object().unwrap() {
+        let Some(responses) = methods["get"]["responses"].as_object() else { continue };
+        let schema = json_of(&responses["200"]);
+        for update in [first.update, second.update].iter().filter(|_| !schema.is_null() && path != "/api/openapi.json")
+        {
+            let answer = served.json(&path.replace("{id}", &update.to_string())).await;
+            document.check(&schema, &answer, path, &mut wrong);
+        }
+        for (unknown, status) in
+            [(Uuid::nil().to_string(), "404"), ("x".into(), "400")].iter().filter(|_| path.contains("{id}"))
+        {
+            let answer = served.get(&path.replace("{id}", unknown)).await;
+            assert_eq!(answer.status().as_str(), *status, "{path}");
+            document.check(&json_of(&responses[*status]), &answer.json().await.unwrap(), path, &mut wrong);
+        }
+    }
+
+    // Whoever may only look is refused by each of the others.
+    served.token = Some(PROMETHEUS);
+    for (path, methods) in document.0["paths"].as_object().unwrap() {
+        let at = path.replace("{id}", &second.update.to_string()).replace("{command}", "pause");
+        for (method, told) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "get") {
+            let method = method.to_uppercase().parse().unwrap();
+            let (status, problem) = served.send(method, &at, &json!({ "why": "x" })).await;
+            assert_eq!(status, 403, "{path}: {problem}");
+            document.check(&json_of(&told["responses"]["403"]), &problem, path, &mut wrong);
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
+    let (first, second, served) = two_updates().await;
+    let found = served.until("/api/updates", |found| found["complete"] == true).await;
+    let told: Vec<(&Value, &Value)> =
+        found["updates"].as_array().unwrap().iter().map(|u| (&u["update"], &u["verdict"])).collect();
+    let (one, two) = (json!(first.update), json!(second.update));
+    assert_eq!(told, [(&two, &json!("running")), (&one, &json!("completed"))]);
+    let clusters = served.json("/api/clusters").await;
+    let cluster = &clusters["clusters"][0];
+    let down = cluster["outOfService"][0]["node"].as_str().expect("a node is down");
+    assert_eq!(cluster["update"]["inHand"], down);
+    let does = &cluster["update"]["does"];
+    let finished = format!("{down} is finished first. No other node is touched until somebody resumes.");
+    assert_eq!(does["pause"], finished);
+    let cancel = does["cancel"].as_str().unwrap();
+    assert!(
+        cancel.starts_with(&format!("{down} is ")) && cancel.ends_with(" stay as they are. Then the update ends."),
+        "{does}"
+    );
+    let back = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
+    assert!(back.contains(" get m6i.large back, one after the other. A new update does that."), "{back}");
+    let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();
+    assert_eq!((&node["state"], &node["serves"]), (&Value::Null, &json!(false)));
+    let leaders = cluster["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "Leader").count();
+    assert_eq!((leaders, cluster["nodes"].as_array().unwrap().len()), (1, 4), "{cluster}");
+
+    // Its events go on from where they were lost, and what a person asks for is the next.
+    let last = second.history().await.last().unwrap().revision;
+    let events = format!("/api/updates/{}/events", second.update);
+    let mut stream = served.ask(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
+    assert_eq!(stream.headers()["x-accel-buffering"], "no", "nginx would keep events until it has many");
+    let why = "month-end run <b>&amp;</b>";
+    let (status, written) = served.steer(second.update, "pause", json!({ "why": why })).await;
+    assert_eq!((status, &written["revision"]), (202, &json!(last.next())));
+    let event = String::from_utf8(stream.chunk().await.unwrap().unwrap().to_vec()).unwrap();
+    assert!(event.contains(&format!("id: {}\n", last.next())) && event.contains("event: fact\n"), "{event}");
+    let data = event.lines().find_map(|line| line.strip_prefix("data: ")).unwrap();
+    let fact: Value = serde_json::from_str(data).unwrap();
+    assert_eq!((&fact["type"], &fact["data"]), (&json!("PauseRequested"), &json!({ "by": "ada", "why": why })));
+
+    // What is not so is not asked for.
+    let refused = [
+        ("approve", json!({ "why": "x", "answers": 3 }), 409),
+        ("retry", json!({ "why": "x" }), 409),
+        ("cancel", json!({ "why": "  " }), 422),
+        ("cancel", json!({}), 422),
+        ("pause", json!({ "why": "x", "by": "eve" }), 422),
+        ("reboot", json!({ "why": "x" }), 404),
+    ];
+    for (command, body, status) in refused {
+        let (found, problem) = served.steer(second.update, command, body).await;
+        assert_eq!(found, status, "{command}: {problem}");
+        assert!(problem["error"].is_string() && problem["remedy"].is_string(), "{problem}");
+    }
+    assert_eq!(served.steer(first.update, "cancel", json!({ "why": "x" })).await.0, 409, "it has ended");
+    assert_eq!(served.steer(first.update, "retry", json!({ "why": "x" })).await.0, 409, "it has completed");
+    // Its nodes get their old type back by a new one.
+    let (status, started) = served.steer(first.update, "rollback", json!({ "why": "slower" })).await;
+    assert_eq!(status, 201, "{started}");
+    let anew = served.json(started["status"].as_str().unwrap()).await;
+    assert_eq!([&anew["targetInstanceType"], &anew["by"], &anew["why"]], ["m6i.large", "ada", "slower"]);
+    let pause = format!("/api/updates/{}/pause", second.update);
+    let form = served.ask(Method::POST, &pause).header(CONTENT_TYPE, "text/plain").body(r#"{"why":"x"}"#);
+    assert_eq!(form.send().await.unwrap().status(), 415, "any site can make a browser send that");
+    assert_eq!(second.history().await.last().unwrap().revision, last.next());
+
+    // An update that has ended is told to its end, and then whoever asks is told that there is no more.
+    let events = format!("/api/updates/{}/events", first.update);
+    let whole = served.get(&events).await.text().await.unwrap();
+    let history = first.history().await;
+    assert_eq!(whole.matches("event: fact\n").count(), history.len());
+    let last = history.last().unwrap().revision;
+    let none = served.ask(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
+    assert_eq!(none.status(), 204);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_is_saved_and_tells_the_time_where_its_reader_is() {
+    let (first, _second, served) = two_updates().await;
+    let report = format!("/api/updates/{}/report", first.update);
+    let answer = served.get(&format!("{report}?timeZone=Europe%2FMadrid")).await;
+    assert_eq!(answer.status(), 200);
+    let name = format!("attachment; filename=\"update-{}.html\"", first.update);
+    assert_eq!(answer.headers()["content-disposition"], name.as_str());
+    let html = answer.text().await.unwrap();
+    assert!(html.contains("All 4 nodes of prod run as m6i.xlarge.") && html.contains(" in Europe/Madrid"), "{html}");
+    assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));
+    assert_eq!(served.get(&format!("{report}?timeZone=Nowhere")).await.status(), 400);
+    // The page shows the same time line, by the clocks where it is looked at.
+    let drawn = format!("/api/updates/{}/timeline", first.update);
+    let drawn = served.get(&format!("{drawn}?timeZone=Europe%2FMadrid")).await.text().await.unwrap();
+    assert!(drawn.starts_with("<figure class=\"timeline\">") && drawn.contains("<p>Europe/Madrid</p>"), "{drawn}");
+    let rows = |html: &str| html.matches("<svg class=\"track\"").count();
+    assert_eq!((rows(&drawn), rows(&html)), (4, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_may_start_sees_the_plan_before_and_who_may_steer_freezes_the_cluster() {
+    let rig = Rig::new(quick_world(79));
+    let (_worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::resume();
+    served.get("/").await;
+    let window = json!({ "cron": "0 2 * * SAT", "minutes": 180, "timeZone": "Europe/Madrid" });
+    let wanted = json!({ "targetInstanceType": "m6i.xlarge", "window": window, "gates": ["beforeLeader"] });
+    let (status, plan) = served.send(Method::POST, "/api/plan", &wanted).await;
+    assert!(status == 200 && plan["verdict"] != "refused", "{plan}");
+    let opens: Vec<&str> = plan["opens"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
+    assert!(opens.len() == 3 && opens[0] == "Sat 3 Jan 02:00 (Europe/Madrid)", "{opens:?}");
+    let size = &plan["sizes"][0];
+    assert_eq!(
+        [&size["load"], &size["now"]["vcpus"], &size["then"]["vcpus"]],
+        [&json!(1.0), &json!(2), &json!(4)],
+        "{size}"
+    );
+    assert_eq!(served.json("/api/updates").await["updates"], json!([]), "nothing was asked for");
+    let exactly = |digest: Value| json!({ "targetInstanceType": "m6i.xlarge", "planDigest": digest });
+    let refused = served.send(Method::POST, "/api/plan", &exactly(json!("0"))).await.1;
+    assert_eq!(refused["verdict"], "refused", "{refused}");
+
+    let frozen = |found: &Value| found["clusters"][0]["frozen"].clone();
+    let freeze = |until: &str| json!({ "until": until, "why": "sales" });
+    for (path, until, status) in [("prod", "2020-01-01T00:00:00Z", 422), ("staging", "2040-01-01T00:00:00Z", 404)] {
+        let (found, problem) = served.send(Method::POST, &format!("/api/clusters/{path}/freeze"), &freeze(until)).await;
+        assert!(found == status && problem["remedy"].is_string(), "{problem}");
+    }
+    let (at, until) = ("/api/clusters/prod/freeze", "2040-01-01T00:00:00Z");
+    served.token = Some(ALARMS);
+    assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 403);
+    served.token = Some(ADA);
+    assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 200);
+    let found = served.until("/api/clusters", |found| !frozen(found).is_null()).await;
+    assert_eq!(frozen(&found), json!({ "until": until, "by": "ada", "why": "sales" }));
+    let plan = served.send(Method::POST, "/api/plan", &json!({ "strategy": "Scavenge" })).await.1;
+    let told = [&plan["strategy"], &plan["verdict"], &plan["reasons"][0]["code"], &plan["freeze"]["until"]];
+    assert_eq!(told, ["Scavenge", "refused", "frozen", until]);
+    assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
+    served.until("/api/clusters", |found| frozen(found).is_null()).await;
+}
+
+#[tokio::test]
+async fn who_is_let_in() {
+    let rig = Rig::new(quick_world(72));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let (_worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
+    let page = served.get("/").await;
+    let policy = page.headers()["content-security-policy"].to_str().unwrap().to_owned();
+    assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self'"), "{policy}");
+    let page = page.text().await.unwrap();
+    for file in
+        page.split(['"', '\'']).filter(|word| word.ends_with(".css") || word.ends_with(".js") || word.ends_with(".svg"))
+    {
+        assert_eq!(served.get(&format!("/{file}")).await.status(), 200, "{file}");
+    }
+    assert!(!page.contains("://") && !page.contains("style=") && !page.contains("onclick"), "nothing from elsewhere");
+
+    for (token, statuses) in
+        [(None, [401, 401]), (Some("0123456789abcdeF"), [401, 401]), (Some(PROMETHEUS), [200, 403])]
+    {
+        served.token = token;
+        let read = served.get("/metrics").await.status().as_u16();
+        let steered = served.steer(rig.update, "cancel", json!({ "why": "x" })).await.0;
+        assert_eq!([read, steered], statuses, "{token:?}");
+    }
+
+    let (_worker, open) = Served::start(rig.worker(0), None);
+    assert_eq!(open.get("/api/clusters").await.status(), 200);
+    assert_eq!(open.steer(rig.update, "cancel", json!({ "why": "x" })).await.0, 403, "nobody has a name");
+    for path in ["/", "/api/clusters", "/metrics"] {
+        let by_another_name = open.ask(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
+        assert_eq!(by_another_name.status(), 403, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn whoever_sends_a_request_again_starts_one_update() {
+    let rig = Rig::new(quick_world(74));
+    assert!(rig.history().await.is_empty(), "the store answers");
+    let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
+    tokio::time::resume();
+    served.get("/").await;
+    let request =
+        json!({ "targetInstanceType": "m6i.xlarge", "why": "busy", "by": "eve", "waive": ["stopProtection@esdb-2"] });
+    let (one, two) = tokio::join!(served.start_once(rig.update, &request), served.start_once(rig.update, &request));
+    assert_eq!((one.0, &one), (201, &two));
+    let document = Document::read();
+    let mut wrong = Vec::new();
+    document.check(&document.0["components"]["schemas"]["Started"], &one.1, "started", &mut wrong);
+    assert!(wrong.is_empty(), "{wrong:?}");
+
+    let (_worker, mut served) = Served::start(rig.worker(1), Some(TOKENS));
+    served.get("/").await;
+    assert_eq!(served.start_once(rig.update, &request).await, one, "the worker was started anew");
+    let told = served.json(&format!("/api/updates/{}/history", rig.update)).await;
+    let told: Vec<(&Value, &Value)> = told.as_array().unwrap().iter().map(|e| (&e["type"], &e["data"]["by"])).collect();
+    assert_eq!(told, [(&json!("UpdateRequested"), &json!("ada")), (&json!("CheckWaived"), &json!("ada"))]);
+
+    let type_of = |target: &str| json!({ "targetInstanceType": target });
+    let with = |field: &str, value: Value| {
+        let mut request = type_of("m6i.xlarge");
+        request[field] = value;
+        request
+    };
+    for (token, request, status, said) in [
+        (ADA, type_of("m6i.2xlarge"), 409, "another request"),
+        (ALARMS, request, 403, "`waive`"),
+        (ALARMS, with("supersedes", json!(rig.update)), 403, "`steer`"),
+        (BOB, type_of("m6i.xlarge"), 403, "`start`"),
+    ] {
+        served.token = Some(token);
+        let (found, problem) = served.start_once(rig.update, &request).await;
+        assert!(found == status && problem["error"].as_str().unwrap().contains(said), "{problem}, expected {said}");
+    }
+    // What runs on each node takes a right of its own.
+    let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
+    for (token, request, status) in [
+        (ADA, &command, 403),
+        (EVE, &command, 201),
+        (ADA, &json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 50 } }), 201),
+        (ADA, &json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 101 } }), 422),
+    ] {
+        served.token = Some(token);
+        let (found, told) = served.send(Method::POST, "/api/updates", request).await;
+        assert_eq!(found, status, "{told}");
+        if let Some(update) = told["update"].as_str() {
+            let told = served.json(&format!("/api/updates/{update}/history")).await;
+            let data = &told[0]["data"];
+            let field = if token == EVE { "run" } else { "scavenge" };
+            assert_eq!([&data["strategy"], &data[field]], [&request["strategy"], &request[field]], "{told}");
+        }
+    }
+    served.token = Some(ADA);
+    for (request, status, said) in [
+        (json!({}), 409, "targetTypeMissing"),
+        (with("dwellSeconds", json!(-1)), 409, "badNumber"),
+        (json!({ "targetInstanceType": "m6i.xlarge", "why": "x", "waive": ["votersDiffer"] }), 409, "notWaivable"),
+        (with("waive", json!(["stopProtection"])), 409, "whyMissing"),
+        (with("waive", json!(["stopProtection@"])), 422, "`waive`"),
+        (with("cluster", json!("test")), 422, "no cluster `test`"),
+        (with("targetType", json!("x")), 422, "no field `targetType`"),
+        (with("gates", json!(["never"])), 422, "never"),
+        (json!([]), 422, "invalid type"),
+    ] {
+        let (found, problem) = served.send(Method::POST, "/api/updates", &request).await;
+        assert!(found == status && problem["error"].as_str().unwrap().contains(said), "{problem}, expected {said}");
+        assert!(!problem["remedy"].as_str().unwrap().is_empty(), "{problem}");
+    }
+    let answer = served.ask(Method::POST, "/api/updates").json(&type_of("m6i.xlarge")).send().await.unwrap();
+    let at = answer.headers()[LOCATION].to_str().unwrap().to_owned();
+    assert_eq!((answer.status().as_u16(), served.json(&at).await["by"].as_str()), (201, Some("ada")));
+
+    // Behind a proxy that shows all this under a path.
+    let below = |request: RequestBuilder| request.header("X-Forwarded-Prefix", "/rollout/");
+    let answer = below(served.ask(Method::POST, "/api/updates")).json(&type_of("m6i.xlarge")).send().await.unwrap();
+    let at = answer.headers()[LOCATION].to_str().unwrap().to_owned();
+    let told: Value = answer.json().await.unwrap();
+    assert_eq!(at, format!("/rollout/api/updates/{}", told["update"].as_str().unwrap()));
+    assert_eq!([&told["status"], &told["events"]], [&json!(at), &json!(format!("{at}/events"))]);
+    let nothing: Value = below(served.ask(Method::GET, "/old")).send().await.unwrap().json().await.unwrap();
+    assert_eq!(nothing["remedy"], "open /rollout/");
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_starts_an_update_while_another_is_active_is_told() {
+    let rig = Rig::new(quick_world(77));
+    let later = "2040-01-01T00:00:00Z".parse().ok();
+    rig.append(UpdateRequested { not_before: later, ..request("m6i.xlarge") }.into(), 1).await;
+    let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
+    let (_stop, stopped) = watch::channel(Stop::No);
+    tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    rig.until("WorkerAssigned", 1).await;
+    tokio::time::resume();
+    served.get("/").await;
+    let (update, wanted) = (UpdateId(Uuid::from_u128(7)), json!({ "targetInstanceType": "m6i.2xlarge" }));
+    let refused = served.start_once(update, &wanted).await;
+    let (error, remedy) = (refused.1["error"].as_str().unwrap(), refused.1["remedy"].as_str().unwrap());
+    assert!(refused.0 == 409 && error.contains("clusterBusy") && remedy.contains("another id"), "{refused:?}");
+    assert_eq!(served.start_once(update, &wanted).await, refused, "whoever asks again is answered the same");
+
+    // So is whoever looks later, and did not ask.
+    let listed = served.until("/api/updates", |found| found["updates"][0]["verdict"] == "rejected").await;
+    let told = &listed["updates"][0];
+    assert_eq!([&told["update"], &told["reasons"][0]["code"]], [&json!(update), &json!("clusterBusy")], "{listed}");
+    let series = "esdb_rollout_request_refused_timestamp_seconds{cluster=\"prod\",code=\"clusterBusy\"} ";
+    let metrics = served.get("/metrics").await.text().await.unwrap();
+    assert!(metrics.contains(series), "{metrics}");
+    // What is refused while somebody looks is heard as well.
+    let another = UpdateId(Uuid::from_u128(8));
+    assert_eq!(served.start_once(another, &wanted).await.0, 409);
+    served.until("/api/updates", |found| found["updates"][0]["update"] == json!(another)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_is_called_one_among_the_earlier_updates() {
+    let rig = Rig::new(quick_world(78));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let (_worker, _stop) = rig.spawn(0);
+    rig.until("NodeUpdated", 1).await;
+    rig.append(RollbackRequested::default().into(), 2).await;
+    rig.ended(LIMIT).await;
+    let next = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
+    next.append(request("m6i.2xlarge").into(), 500).await;
+    next.until("WorkerAssigned", 1).await;
+    let (_worker, served) = Served::start(rig.worker(1), None);
+    tokio::time::resume();
+    let found = served.until("/api/updates", |found| found["complete"] == true).await;
+    let first = &found["updates"][1];
+    assert_eq!([&first["verdict"], &first["standing"]], ["cancelled", "rolled back"], "{found}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_asked_for_an_update_does_not_approve_it() {
+    let rig = Rig::new(quick_world(75));
+    let gates = Some(vec![Gate::AfterFirst]);
+    let asked = UpdateRequested { gates, by: Some("Ada".into()), ..request("m6i.xlarge") };
+    rig.append(asked.into(), 1).await;
+    let (worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
+    let (_stop, stopped) = watch::channel(Stop::No);
+    let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    rig.until("ApprovalAwaited", 1).await;
+    worker.abort();
+    assert!(worker.await.unwrap_err().is_cancelled());
+    tokio::time::resume();
+
+    let path = format!("/api/updates/{}", rig.update);
+    let update = served.until(&path, |update| update["awaits"].is_u64()).await;
+    let approval = json!({ "why": "it runs well", "answers": update["awaits"] });
+    assert_eq!(update["commands"], json!(["pause", "rollback", "cancel"]));
+    let (status, problem) = served.steer(rig.update, "approve", approval.clone()).await;
+    assert!(status == 403 && problem["error"].as_str().unwrap().contains("ada asked for this update"), "{problem}");
+    served.token = Some(BOB);
+    assert_eq!(served.json(&path).await["commands"], json!(["approve"]));
+    assert_eq!(served.json("/api/clusters").await["may"], json!(["look", "approve-others"]));
+    assert_eq!(served.steer(rig.update, "approve", approval).await.0, 202);
+}
+
+/// The example of `docs/api.md`, with an event as CloudWatch sends it to a function.
+#[tokio::test(start_paused = true)]
+async fn an_alarm_that_is_delivered_twice_starts_one_update() {
+    let python = std::env::var("ESDB_ROLLOUT_PYTHON").unwrap_or_else(|_| "python3".into());
+    if Command::new(&python).arg("--version").output().is_err() {
+        assert!(std::env::var_os("CI").is_none(), "there is no {python}");
+        eprintln!("skipped: there is no {python}");
+        return;
+    }
+    let rig = Rig::new(quick_world(76));
+    assert!(rig.history().await.is_empty(), "the store answers");
+    let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
+    tokio::time::resume();
+    served.get("/").await;
+    let event = include_str!("../python/alarm_event.json");
+    let delivered = |event: String| {
+        let mut function = Command::new(&python);
+        function.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/alarm.py"));
+        // Nobody listens at the first.
+        let workers = format!("http://{} http://{}", free_addresses(1)[0], served.at);
+        function.env("ESDB_ROLLOUT_WORKERS", workers).env("ESDB_ROLLOUT_TOKEN", ALARMS);
+        function.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        tokio::task::spawn_blocking(move || {
+            let mut running = function.spawn().unwrap();
+            running.stdin.take().unwrap().write_all(event.as_bytes()).unwrap();
+            let output = running.wait_with_output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        })
+    };
+    let status = delivered(event.to_owned()).await.unwrap();
+    assert_eq!(delivered(event.to_owned()).await.unwrap(), status);
+    assert_eq!(delivered(event.replace("\"ALARM\"", "\"OK\"")).await.unwrap(), "None", "it is over");
+    let history = served.json(&format!("{status}/history")).await;
+    let [request] = history.as_array().unwrap().as_slice() else { panic!("{history}") };
+    assert_eq!((&request["type"], &request["data"]["by"]), (&json!("UpdateRequested"), &json!("alarms")));
+    assert!(
+        request["data"]["why"].as_str().unwrap().starts_with("alarm eventstore-cpu: Threshold Crossed"),
+        "{request}"
+    );
+}
+
+/// Counts what is asked of the store.
+#[derive(Default)]
+struct Reads(AtomicUsize);
+
+#[async_trait]
+impl Tap for Reads {
+    async fn before(&self, kind: Kind, _to: &str) -> usize {
+        self.0.fetch_add(usize::from(kind == Kind::Read), Ordering::Relaxed)
+    }
+
+    async fn after(&self, _number: usize) {}
+}
+
+/// Updates that have ended, as they stand in the store.
+async fn ended(rig: &Rig, count: u128) {
+    let writer = Writer { worker: WorkerName::from("w1"), incarnation: Incarnation(Uuid::from_u128(1)) };
+    let (cluster, at) = (ClusterName::from("prod"), rig.clock.wall());
+    let end: Event = UpdateCompleted { seconds: 60.0, nodes: vec![], elections: 1, not_running: vec![] }.into();
+    let mut last = None;
+    for n in 0..count {
+        let update = UpdateId(Uuid::from_u128(0xa00_0000 + n));
+        let asked = encode_command(&request("m6i.xlarge").into(), Uuid::from_u128(0xb00_0000 + n), json!({})).unwrap();
+        let first = (Revision(0), asked.id);
+        let mut events = vec![asked];
+        events.extend(encode_facts(update, std::slice::from_ref(&end), Some(first), &writer, at).unwrap());
+        while rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.is_err() {}
+        for event in [AdmissionEvent::UpdateAdmitted, AdmissionEvent::UpdateReleased] {
+            let event = encode_admission(&cluster, &event(Admission { update }), last, &writer, at).unwrap();
+            let stream = cluster.admission_stream();
+            last = loop {
+                if let Ok(appended) = rig.log.append(&stream, Expected::after(last), vec![event.clone()]).await {
+                    break Some(appended.last);
+                }
+            };
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_that_have_ended_are_read_once_and_nothing_while_nobody_looks() {
+    const MANY: usize = 300;
+    let rig = Rig::new(quick_world(73));
+    ended(&rig, MANY as u128).await;
+    let reads = Arc::new(Reads::default());
+    let (_worker, served) = Served::start(tapped(&rig, reads.clone()).worker(0), None);
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    assert_eq!(reads.0.load(Ordering::Relaxed), 0, "nobody has asked");
+    tokio::time::resume();
+    let found = served.until("/api/updates?limit=1000", |found| found["complete"] == true).await;
+    let updates = found["updates"].as_array().unwrap();
+    assert!(
+        updates.len() == MANY && updates.iter().all(|u| u["verdict"] == "completed" && u["by"] == "test"),
+        "{found}"
+    );
+    let first = reads.0.load(Ordering::Relaxed);
+    assert!(first < 2 * MANY, "{first} reads");
+    let metrics = served.get("/metrics").await.text().await.unwrap();
+    assert!(metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"} 300\n"), "{metrics}");
+    // One more look, however much was there: the admissions, and this worker's heartbeat.
+    let again = reads.0.load(Ordering::Relaxed) - first;
+    assert!(again <= 6, "{again} reads");
+}
+
+/// An alert rests on it: a store that nobody can read must not look as if it had just been read.
+#[tokio::test(start_paused = true)]
+async fn a_look_that_failed_does_not_count_as_the_last_one() {
+    let away = Arc::new(Away::default());
+    let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), away.clone()).worker(0), None);
+    tokio::time::resume();
+    let last_read = async || {
+        let metrics = served.get("/metrics").await.text().await.unwrap();
+        let value = metrics.lines().find_map(|line| line.strip_prefix("esdb_rollout_last_read_timestamp_seconds "));
+        value.map(|value| value.parse::<f64>().unwrap())
+    };
+    served.until("/api/updates", |found| found["complete"] == true).await;
+    away.0.store(true, Ordering::SeqCst);
+    served.until("/api/updates", |found| found["complete"] == false).await;
+    let before = last_read().await.expect("it was read once");
+    tokio::time::sleep(Duration::from_millis(2500)).await;
+    assert_eq!(last_read().await, Some(before));
+    away.0.store(false, Ordering::SeqCst);
+    served.until("/api/updates", |found| found["complete"] == true).await;
+    assert!(last_read().await > Some(before));
+}
+
+/// Names of metrics in a text, without what a histogram adds to its own.
+fn metrics_in(text: &str) -> BTreeSet<&str> {
+    let words =
+        text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("esdb_rollout_"));
+    words.map(|word| ["_bucket", "_count"].iter().find_map(|part| word.strip_suffix(part)).unwrap_or(word)).collect()
+}
+
+/// Runs Prometheus's own tool, where `ESDB_ROLLOUT_PROMTOOL` says that there is one.
+fn promtool(line: &[&str], input: &str) {
+    let Some(tool) = std::env::var_os("ESDB_ROLLOUT_PROMTOOL") else {
+        eprintln!("not checked by promtool: ESDB_ROLLOUT_PROMTOOL does not say where it is");
+        return;
+    };
+    let piped =
+        |command: &mut Command| command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut running = piped(Command::new(tool).args(line)).expect("promtool runs");
+    running.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = running.wait_with_output().unwrap();
+    let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    assert!(output.status.success() && said[1].is_empty(), "{line:?}\n{}", said.join("\n"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn alerts_and_dashboard_rest_on_what_is_told() {
+    let (_first, _second, served) = two_updates().await;
+    served.until("/api/updates", |found| found["complete"] == true).await;
+    let text = served.get("/metrics").await.text().await.unwrap();
+    let told: BTreeMap<&str, &str> =
+        text.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.rsplit_once(' ')).collect();
+    for (series, value) in [
+        ("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"}", "1"),
+        ("esdb_rollout_updates{cluster=\"prod\",state=\"running\"}", "1"),
+        ("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"}", "0"),
+        ("esdb_rollout_nodes_out_of_service{cluster=\"prod\"}", "1"),
+        ("esdb_rollout_elections_total{cluster=\"prod\"}", "1"),
+    ] {
+        assert_eq!(told.get(series), Some(&value), "{series}\n{text}");
+    }
+    // The port has an answer of its own where nobody asks: whoever counts the calls must pass this one on as well.
+    assert!(text.contains("{call=\"projections\",outcome=\"ok\"}"), "{text}");
+    promtool(&["check", "metrics"], &text);
+
+    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/prometheus/esdb-rollout");
+    promtool(&["test", "rules", &format!("{rules}.test.yml")], "");
+    let dashboard: Value = serde_json::from_str(include_str!("../../packaging/grafana/esdb-rollout.json")).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap();
+    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
+    let asked: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
+    assert!(asked.len() > 8, "{asked:?}");
+    let known = metrics_in(&text);
+    for expression in asked.iter().copied().chain([include_str!("../../packaging/prometheus/esdb-rollout.rules.yml")]) {
+        let unknown: Vec<&str> = metrics_in(expression).into_iter().filter(|name| !known.contains(name)).collect();
+        assert!(unknown.is_empty(), "nobody tells {unknown:?}, which is asked for: {expression}");
+    }
+    // Rules are the form in which the tool reads expressions.
+    let rule = |expression: &str| {
+        let expression = expression.replace("$__rate_interval", "1m").replace("$cluster", ".*");
+        json!({ "record": format!("x:{:x}", Uuid::new_v5(&Uuid::nil(), expression.as_bytes()).as_u128()), "expr": expression })
+    };
+    let group =
+        json!({ "groups": [{ "name": "dashboard", "rules": asked.into_iter().map(rule).collect::<Vec<_>>() }] });
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("dashboard.yml");
+    std::fs::write(&file, group.to_string()).unwrap();
+    promtool(&["check", "rules", file.to_str().unwrap()], "");
+}

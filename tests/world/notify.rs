@@ -1,0 +1,628 @@
+//! People are told of updates: whole updates in virtual time, with receivers that hang and workers that die around each call.
+#![cfg(feature = "esdb")]
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::codec::Writer;
+use esdb_rollout::config::notify::Occasion;
+use esdb_rollout::domain::ids::WorkerName;
+use esdb_rollout::domain::inspection::ScheduledEvent;
+use esdb_rollout::lease::LEASE;
+use esdb_rollout::notify::{
+    Addressee, Incident, Message, NotTaken, Notifier, Receiver, TrialOutcome, ask_workers, look_out_for_aws,
+};
+use esdb_rollout::sim::model::Fault;
+use esdb_rollout::sim::world::World;
+use esdb_rollout::update::event::{UpdateRequested, Window};
+use esdb_rollout::update::state::{Body, End, Recorded};
+use esdb_rollout::worker::{StartPoint, Stop, events_of_aws};
+use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
+use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
+use serde_json::json;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+const LIMIT: Duration = Duration::from_secs(2 * 3600);
+
+/// Longer than one that lives is waited for before another tells.
+const QUIET: Duration = Duration::from_secs(130);
+
+/// What is due at once is told within this time.
+const AT_ONCE: Duration = Duration::from_secs(10);
+
+/// The streams in which it stands what was told.
+const TOLD: &str = "updateWorkerNotified-";
+
+fn with(seed: u64, fault: Fault) -> Rig {
+    let mut config = quick_world(seed);
+    config.faults.push(fault);
+    Rig::new(config)
+}
+
+/// EC2 takes nobody's credentials for a while: a node is down, a person is called, and then it goes on by itself.
+fn trouble(seed: u64) -> Rig {
+    with(seed, Fault::CredentialsExpire { for_: Duration::from_secs(300) })
+}
+
+/// What arrived at a receiver, and from whom.
+#[derive(Clone, Default)]
+struct Mailbox(Arc<Mutex<Vec<(WorkerName, Message)>>>);
+
+impl Mailbox {
+    fn messages(&self) -> Vec<Message> {
+        self.0.lock().unwrap().iter().map(|(_, message)| message.clone()).collect()
+    }
+
+    fn moments(&self) -> Vec<&'static str> {
+        self.messages().iter().map(|message| message.moment).collect()
+    }
+
+    fn senders(&self) -> BTreeSet<String> {
+        self.0.lock().unwrap().iter().map(|(from, _)| from.to_string()).collect()
+    }
+
+    /// What arrived, without repeats, and how many of these there were. That another worker took over is told as well, and is not counted.
+    fn told(&self) -> (Vec<&'static str>, usize) {
+        let mut seen = BTreeSet::new();
+        let mut messages = self.messages();
+        messages.retain(|message| !message.subject.contains("fell silent"));
+        let first: Vec<&Message> = messages.iter().filter(|message| seen.insert(message.id)).collect();
+        (first.iter().map(|message| message.moment).collect(), messages.len() - first.len())
+    }
+
+    /// What a tool that keeps incidents has left.
+    fn open_incidents(&self) -> Vec<Uuid> {
+        let mut open = Vec::new();
+        for message in self.messages() {
+            open.extend(message.opens);
+            open.retain(|incident| !message.closes.contains(incident));
+        }
+        open
+    }
+
+    fn shown(&self) -> String {
+        let messages = self.0.lock().unwrap();
+        let shown = |(from, m): &(WorkerName, Message)| {
+            format!("--- {} {} by {from}\n{}\n{}\n", m.at, m.moment, m.subject, m.text)
+        };
+        messages.iter().map(shown).collect()
+    }
+
+    async fn until(&self, moment: &str) -> Message {
+        for _ in 0..LIMIT.as_secs() {
+            if let Some(found) = self.messages().into_iter().find(|message| message.moment == moment) {
+                return found;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        panic!("{moment} is not told\n{}", self.shown());
+    }
+}
+
+/// A receiver that takes everything.
+struct Takes {
+    mailbox: Mailbox,
+    from: WorkerName,
+    mine: Arc<Mine>,
+}
+
+#[async_trait]
+impl Receiver for Takes {
+    async fn take(&self, message: &Message) -> Result<String, NotTaken> {
+        self.mine.step().await;
+        self.mailbox.0.lock().unwrap().push((self.from.clone(), message.clone()));
+        Ok("ok".to_owned())
+    }
+}
+
+/// A receiver that never answers.
+struct Hangs;
+
+#[async_trait]
+impl Receiver for Hangs {
+    async fn take(&self, _message: &Message) -> Result<String, NotTaken> {
+        std::future::pending().await
+    }
+}
+
+/// A receiver that takes nothing for a while.
+struct Refuses {
+    times: AtomicUsize,
+    mailbox: Mailbox,
+}
+
+#[async_trait]
+impl Receiver for Refuses {
+    async fn take(&self, message: &Message) -> Result<String, NotTaken> {
+        if self.times.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+            return Err(NotTaken::Later { found: "503".into(), after: None });
+        }
+        self.mailbox.0.lock().unwrap().push((WorkerName::from("any"), message.clone()));
+        Ok("ok".to_owned())
+    }
+}
+
+/// A receiver that never takes a call for a person, and notes when it is asked to.
+struct Unmoved(Arc<Mutex<Vec<Instant>>>);
+
+#[async_trait]
+impl Receiver for Unmoved {
+    async fn take(&self, message: &Message) -> Result<String, NotTaken> {
+        if message.moment != "needsPerson" {
+            return Ok("ok".to_owned());
+        }
+        self.0.lock().unwrap().push(Instant::now());
+        Err(NotTaken::Later { found: "403".into(), after: None })
+    }
+}
+
+/// Counts calls to the receiver and what is written of them, and lets the process die before one of these: what was before has had its effect,
+/// and nobody who lives knows of it.
+struct Mine {
+    count: AtomicUsize,
+    at: Option<usize>,
+    gone: Notify,
+}
+
+impl Mine {
+    fn new(at: Option<usize>) -> Arc<Self> {
+        Arc::new(Self { count: AtomicUsize::new(0), at, gone: Notify::new() })
+    }
+
+    async fn step(&self) {
+        if self.at == Some(self.count.fetch_add(1, Ordering::SeqCst)) {
+            self.gone.notify_one();
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+#[async_trait]
+impl Tap for Mine {
+    async fn before(&self, kind: Kind, to: &str) -> usize {
+        if kind == Kind::Append && to.starts_with(TOLD) {
+            self.step().await;
+        }
+        0
+    }
+
+    async fn after(&self, _number: usize) {}
+}
+
+fn addressee(name: &str, receiver: Arc<dyn Receiver>) -> Addressee {
+    Addressee { name: name.to_owned(), clusters: BTreeSet::new(), on: Occasion::ALL.into(), receiver }
+}
+
+/// A worker's process: the worker, and who tells people beside it. It ends when this is dropped.
+struct Process {
+    parts: JoinSet<()>,
+    _stop: watch::Sender<Stop>,
+    _end: watch::Sender<bool>,
+}
+
+fn notifier(rig: &Rig, writer: &Writer, addressees: Vec<Addressee>) -> Notifier {
+    Notifier {
+        writer: writer.clone(),
+        clusters: vec!["prod".into()],
+        log: rig.log.clone(),
+        clock: rig.clock.clone(),
+        addressees,
+        heartbeat: None,
+    }
+}
+
+impl Process {
+    fn start(rig: &Rig, name: &str, number: u128, addressees: impl FnOnce(&WorkerName) -> Vec<Addressee>) -> Self {
+        let mut worker = rig.worker(number);
+        worker.writer.worker = WorkerName::from(name);
+        let (stop, stopped) = watch::channel(Stop::No);
+        let (end, ending) = watch::channel(false);
+        let mut parts = JoinSet::new();
+        parts.spawn(notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run(ending));
+        parts.spawn(async move { worker.run(StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
+        Self { parts, _stop: stop, _end: end }
+    }
+
+    async fn kill(mut self) {
+        self.parts.shutdown().await;
+    }
+}
+
+/// One process, whose receiver is mined.
+fn mined(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox, mine: &Arc<Mine>) -> Process {
+    Process::start(&tapped(rig, mine.clone()), name, number, |from| {
+        let (mailbox, from, mine) = (mailbox.clone(), from.clone(), mine.clone());
+        vec![addressee("a", Arc::new(Takes { mailbox, from, mine }))]
+    })
+}
+
+fn sound(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
+    mined(rig, name, number, mailbox, &Mine::new(None))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_in_bed_learns_what_is_down_since_when_why_and_what_to_do() {
+    let (code, for_) = ("InsufficientInstanceCapacity".to_owned(), Duration::from_secs(600));
+    let rig = with(31, Fault::EveryStartFails { code, for_ });
+    let mailbox = Mailbox::default();
+    let _worker = sound(&rig, "w1", 0, &mailbox);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let needed = mailbox.until("needsPerson").await;
+    let (history, _) = rig.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    println!("{}", mailbox.shown());
+    // It tries again and again meanwhile, and parks each time.
+    assert!(outline(&history).matches("UpdateParked").count() > 2);
+    assert_eq!(mailbox.moments(), ["started", "needsPerson", "ended"], "{}", lines(&history));
+    let incidents: Vec<_> = mailbox.messages().iter().map(|message| message.incident).collect();
+    assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
+    assert_eq!(incidents, [None, Some(Incident::Trigger), Some(Incident::Resolve)]);
+
+    let down = &needed.down[0];
+    assert_eq!((needed.down.len(), needed.code.as_deref()), (1, Some("instanceWillNotStart")));
+    assert_eq!(needed.subject, format!("prod: {} is DOWN, and the update to m6i.xlarge needs you", down.node));
+    let (instance, since) = (down.instance.as_ref().unwrap(), down.since.unwrap());
+    let told = [
+        format!("{} ({instance}) has been down for ", down.node),
+        format!("since {}", since.strftime("%Y-%m-%d %H:%M:%S UTC")),
+        "Why: instanceWillNotStart: ".to_owned(),
+        "InsufficientInstanceCapacity".to_owned(),
+        "What to do: ".to_owned(),
+        "asked for by test".to_owned(),
+    ];
+    for part in &told {
+        assert!(needed.text.contains(part), "{part}\n{}", needed.text);
+    }
+    assert_eq!(needed.text.lines().last(), Some(needed.command.as_str()));
+    assert_eq!(needed.command, format!("esdb-rollout status {}", rig.update));
+}
+
+#[tokio::test(start_paused = true)]
+async fn whoever_is_called_for_trouble_alone_is_called_for_a_node_that_lost_its_data() {
+    let rig = with(43, Fault::ComesBackEmpty { node: 0 });
+    let mailbox = Mailbox::default();
+    let _worker = Process::start(&rig, "w1", 0, |from| {
+        let receiver = Takes { mailbox: mailbox.clone(), from: from.clone(), mine: Mine::new(None) };
+        vec![Addressee { on: [Occasion::NeedsPerson].into(), ..addressee("phone", Arc::new(receiver)) }]
+    });
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    rig.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    let last = mailbox.messages().pop().expect("somebody is called");
+    assert_eq!((last.code.as_deref(), last.incident), (Some("dataLost"), Some(Incident::Trigger)), "{}", last.text);
+    assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "until somebody has looked");
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody_out_of_bed() {
+    let rig = Rig::new(quick_world(44));
+    let mailbox = Mailbox::default();
+    let (mut first, mut second) = (rig.worker(0), rig.worker(1));
+    (first.writer.worker, second.writer.worker) = ("w1".into(), "w2".into());
+    for worker in [&first, &second] {
+        let (mailbox, from) = (mailbox.clone(), worker.writer.worker.clone());
+        let receiver = Takes { mailbox, from, mine: Mine::new(None) };
+        tokio::spawn(look_out_for_aws(worker.clone(), vec![addressee("a", Arc::new(receiver))]));
+    }
+    tokio::time::sleep(QUIET).await;
+    assert_eq!(mailbox.messages().len(), 0, "{}", mailbox.shown());
+    let retired = |w: &mut World| {
+        let not_before = Some("2026-01-15T02:00:00Z".parse().unwrap());
+        let (code, description) = ("instance-retirement".to_owned(), "degraded hardware".to_owned());
+        w.facts_mut().instances[1].events = vec![ScheduledEvent { code, description, not_before }];
+    };
+    rig.world.with(retired);
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    let told = mailbox.messages();
+    assert_eq!((told.len(), told[0].incident, told[0].code.as_deref()), (1, None, Some("scheduledEvent")));
+    assert!(told[0].subject.contains("AWS retires the machine of esdb-2"), "{}", mailbox.shown());
+    assert_eq!(told[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
+    let known = events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await.unwrap();
+    assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
+    // That command moves it, and nothing is left to tell.
+    let moves = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-2"] });
+    let (history, state) = rig.run(serde_json::from_value(moves).unwrap(), LIMIT).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    assert_eq!(events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await, Ok(vec![]));
+    assert_eq!(mailbox.messages().len(), 1, "{}", mailbox.shown());
+}
+
+/// What arrived where a worker died at one of these points, and another process went on. None if there are no so many.
+async fn dies_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
+    let rig = trouble(32);
+    let (mailbox, mine) = (Mailbox::default(), Mine::new(Some(at)));
+    let dying = mined(&rig, "w1", 0, &mailbox, &mine);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    // The first one has it in hand.
+    rig.until("WorkerAssigned", 1).await;
+    let beside = is_there.then(|| sound(&rig, next, 1, &mailbox));
+    let whole = async {
+        mailbox.until("ended").await;
+        tokio::time::sleep(AT_ONCE).await;
+    };
+    tokio::select! {
+        () = mine.gone.notified() => {}
+        () = whole => return None,
+    }
+    dying.kill().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let _next = beside.unwrap_or_else(|| sound(&rig, next, 1, &mailbox));
+    rig.ended(LIMIT).await;
+    // A repeat of the end comes once the first worker counts as silent.
+    mailbox.until("ended").await;
+    tokio::time::sleep(2 * LEASE).await;
+    Some(mailbox)
+}
+
+/// Gives the number of points, and of repeats.
+async fn dies_at_each(next: &str, is_there: bool) -> (usize, usize) {
+    let (mut at, mut repeated) = (0, 0);
+    while let Some(mailbox) = dies_at(at, next, is_there).await {
+        let (told, repeats) = mailbox.told();
+        let which = format!("died at point {at}, {next} goes on\n{}", mailbox.shown());
+        for moment in Occasion::ALL.map(Occasion::name) {
+            assert!(told.contains(&moment), "{moment} was never told: {which}");
+        }
+        assert!(repeats <= 1, "{repeats} repeats: {which}");
+        repeated += repeats;
+        at += 1;
+    }
+    (at, repeated)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_dies_around_a_call_leaves_none_out_and_repeats_one_at_most() {
+    let (points, repeats) = dies_at_each("w1", false).await;
+    // Where it begins; and of four messages that one is sent, the call, and that it was sent. Dying before the last of these repeats it.
+    assert_eq!((points, repeats), (13, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_worker_goes_on_where_one_died_around_a_call() {
+    // The update is handed over while EC2 answers nobody, so that not each message is the first worker's.
+    let (points, repeats) = dies_at_each("w2", true).await;
+    assert!(points >= 4 && repeats >= 1, "{points} points, {repeats} repeats");
+}
+
+/// A plan may wait for Saturday.
+#[tokio::test(start_paused = true)]
+async fn that_it_begins_is_told_when_the_first_node_is_taken_and_not_when_it_is_planned() {
+    let rig = Rig::new(quick_world(42));
+    let mailbox = Mailbox::default();
+    let _worker = sound(&rig, "w1", 0, &mailbox);
+    let window = Window { cron: "10 0 * * *".into(), minutes: 60, time_zone: "UTC".into() };
+    rig.append(UpdateRequested { window: Some(window), ..request("m6i.xlarge") }.into(), 1).await;
+    rig.until("UpdatePlanned", 1).await;
+    let told = mailbox.until("started").await;
+    let history = rig.history().await;
+    let is_taken =
+        |recorded: &&Recorded| matches!(&recorded.body, Body::Event(event) if event.type_name() == "NodeSelected");
+    let taken = history.iter().find(is_taken).unwrap_or_else(|| panic!("{}", lines(&history))).at;
+    let opens: jiff::Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
+    assert!(taken >= opens, "{}", lines(&history));
+    assert!(told.at >= taken && told.at.duration_since(taken).unsigned_abs() < AT_ONCE, "{taken}\n{}", mailbox.shown());
+    assert_eq!(mailbox.moments(), ["started"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_several_workers_the_holder_tells() {
+    let rig = trouble(33);
+    let mailbox = Mailbox::default();
+    let _workers: Vec<Process> =
+        ["w1", "w2", "w3"].iter().zip(0..).map(|(name, number)| sound(&rig, name, number, &mailbox)).collect();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    rig.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
+    for (from, message) in mailbox.0.lock().unwrap().iter() {
+        assert_eq!(message.worker.as_ref(), Some(from), "{}", message.text);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_receiver_that_hangs_or_refuses_holds_up_neither_another_nor_the_update() {
+    let (quick, slow) = (trouble(34), trouble(34));
+    let undisturbed = quick.run(request("m6i.xlarge"), LIMIT).await.0;
+    let (mailbox, late) = (Mailbox::default(), Mailbox::default());
+    let _worker = Process::start(&slow, "w1", 0, |from| {
+        let takes = Takes { mailbox: mailbox.clone(), from: from.clone(), mine: Mine::new(None) };
+        let refuses = Refuses { times: AtomicUsize::new(4), mailbox: late.clone() };
+        vec![
+            addressee("hangs", Arc::new(Hangs)),
+            addressee("refuses", Arc::new(refuses)),
+            addressee("takes", Arc::new(takes)),
+        ]
+    });
+    slow.append(request("m6i.xlarge").into(), 1).await;
+    let (history, _) = slow.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
+    assert_eq!(late.told(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", late.shown());
+    let last = |history: &[esdb_rollout::update::state::Recorded]| {
+        history.last().unwrap().at.duration_since(history[0].at).as_secs_f64()
+    };
+    assert_eq!(outline(&history), outline(&undisturbed));
+    assert!((last(&history) - last(&undisturbed)).abs() < 30.0, "{} s, {} s", last(&history), last(&undisturbed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_is_called_every_five_minutes_for_as_long_as_the_call_is_not_taken() {
+    let rig = with(41, Fault::CredentialsExpire { for_: Duration::from_secs(4 * 3600) });
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let _worker = Process::start(&rig, "w1", 0, |_| vec![addressee("unmoved", Arc::new(Unmoved(calls.clone())))]);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
+    let calls = calls.lock().unwrap().clone();
+    let gaps: Vec<u64> = calls.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
+    assert!(gaps.len() > 30 && gaps.iter().all(|gap| *gap <= 310), "{gaps:?}");
+    assert!(calls.last().unwrap().elapsed().as_secs() <= 310, "it was given up\n{gaps:?}");
+}
+
+/// The worst case: the store may be the very cluster in hand.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_down_while_the_store_is_away_is_told_of_from_memory() {
+    let world = Rig::new(quick_world(35));
+    let away = Arc::new(Away::default());
+    let rig = tapped(&world, away.clone());
+    let mailbox = Mailbox::default();
+    let _workers = (sound(&rig, "w1", 0, &mailbox), sound(&rig, "w2", 1, &mailbox));
+    world.append(request("m6i.xlarge").into(), 1).await;
+    world.until("InstanceStopRequested", 1).await;
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    away.0.store(true, Ordering::SeqCst);
+    let began = world.clock.now();
+    let needed = mailbox.until("needsPerson").await;
+    let after = world.clock.now().since(began);
+    assert!(after < Duration::from_secs(90), "{after:?}\n{}", needed.text);
+    assert_eq!((needed.code.as_deref(), needed.incident), (Some("storeAway"), Some(Incident::Trigger)));
+    assert!(needed.command.starts_with("aws ec2 start-instances --instance-ids i-"), "{}", needed.text);
+    // Nobody can know who else has told it: each does, once.
+    tokio::time::sleep(2 * QUIET).await;
+    let told = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();
+    assert_eq!((told("needsPerson"), mailbox.senders().len()), (2, 2), "{}", mailbox.shown());
+    away.0.store(false, Ordering::SeqCst);
+    world.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    println!("{}", mailbox.shown());
+    assert!(told("needsPerson") == 2 && told("ended") == 1, "{}", mailbox.shown());
+    let resolved = mailbox.messages().iter().any(|message| message.incident == Some(Incident::Resolve));
+    assert!(resolved && mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
+}
+
+/// Whoever has acknowledged the first incident is called for the second.
+#[tokio::test(start_paused = true)]
+async fn a_worse_trouble_has_an_incident_of_its_own() {
+    let world = trouble(39);
+    let away = Arc::new(Away::default());
+    let rig = tapped(&world, away.clone());
+    let mailbox = Mailbox::default();
+    let _worker = sound(&rig, "w1", 0, &mailbox);
+    world.append(request("m6i.xlarge").into(), 1).await;
+    mailbox.until("needsPerson").await;
+    away.0.store(true, Ordering::SeqCst);
+    tokio::time::sleep(QUIET).await;
+    let codes: Vec<_> = mailbox.messages().into_iter().filter_map(|message| message.code).collect();
+    assert_eq!((codes.len(), codes.last().map(String::as_str)), (2, Some("storeAway")), "{}", mailbox.shown());
+    assert_eq!(mailbox.open_incidents().len(), 2, "{}", mailbox.shown());
+    away.0.store(false, Ordering::SeqCst);
+    world.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_worker_that_runs_sends_a_test() {
+    let rig = Rig::new(quick_world(41));
+    let ask = async |number: u128| {
+        let writer = rig.worker(number).writer;
+        let began = rig.clock.now();
+        let asked = ask_workers(&*rig.log, &*rig.clock, &writer, vec!["a".to_owned(), "b".to_owned()]).await.unwrap();
+        (asked, rig.clock.now().since(began))
+    };
+    let ((workers, outcomes), took) = ask(90).await;
+    assert!(workers.is_empty() && outcomes.is_empty() && took < Duration::from_secs(15), "{workers:?}, {took:?}");
+    let mailbox = Mailbox::default();
+    let _workers = (sound(&rig, "w1", 0, &mailbox), sound(&rig, "w2", 1, &mailbox));
+    tokio::time::sleep(AT_ONCE).await;
+    assert_eq!(mailbox.moments(), [""; 0], "nobody waits for the first test any more");
+    let ((workers, outcomes), took) = ask(91).await;
+    assert!(workers.len() == 2 && took < Duration::from_secs(5), "{workers:?}, {took:?}");
+    let by: Vec<_> = outcomes
+        .iter()
+        .map(|TrialOutcome { receiver, taken, worker, .. }| (&**receiver, *taken, worker.clone()))
+        .collect();
+    assert_eq!(by, [("a", true, Some("w1".into())), ("a", true, Some("w2".into()))]);
+    assert!(
+        mailbox.messages().iter().all(|message| message.test) && mailbox.senders().len() == 2,
+        "{}",
+        mailbox.shown()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another() {
+    let rig = Rig::new(quick_world(36));
+    let mailbox = Mailbox::default();
+    let dies = sound(&rig, "w1", 0, &mailbox);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    rig.until("InstanceStopRequested", 1).await;
+    mailbox.until("started").await;
+    dies.kill().await;
+    // One that cannot take the update over, and can tell.
+    let mut writer = rig.worker(1).writer;
+    writer.worker = WorkerName::from("w2");
+    let takes = Takes { mailbox: mailbox.clone(), from: writer.worker.clone(), mine: Mine::new(None) };
+    let (_end, ending) = watch::channel(false);
+    let tells = tokio::spawn(notifier(&rig, &writer, vec![addressee("a", Arc::new(takes))]).run(ending));
+    let needed = mailbox.until("needsPerson").await;
+    assert_eq!(needed.code.as_deref(), Some("noWorker"), "{}", needed.text);
+    assert!(needed.text.contains("worker w1") && needed.down.len() == 1, "{}", needed.text);
+    tells.abort();
+    // And one that takes it over.
+    let _other = sound(&rig, "w3", 2, &mailbox);
+    rig.ended(LIMIT).await;
+    tokio::time::sleep(QUIET).await;
+    println!("{}", mailbox.shown());
+    assert_eq!(mailbox.told(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", mailbox.shown());
+    let took_over = |message: &&Message| message.subject.starts_with("prod: worker w1 fell silent, and w3 took ");
+    assert_eq!(mailbox.messages().iter().filter(took_over).count(), 1, "{}", mailbox.shown());
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_before_anybody_was_to_be_told_is_told_to_nobody() {
+    let rig = Rig::new(quick_world(37));
+    rig.run(request("m6i.xlarge"), LIMIT).await;
+    let mailbox = Mailbox::default();
+    let _worker = sound(&rig, "w1", 1, &mailbox);
+    tokio::time::sleep(QUIET).await;
+    assert_eq!(mailbox.moments(), [""; 0]);
+}
+
+#[test]
+fn the_examples_of_the_documentation_are_configurations() {
+    let page = include_str!("../../docs/notify.md");
+    let blocks: Vec<&str> = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    assert!(blocks.len() > 3);
+    for block in blocks {
+        let text = format!("{block}\n[clusters.prod]\nseeds = [\"a\"]\n");
+        esdb_rollout::config::parse("x.toml".as_ref(), &text).unwrap_or_else(|e| panic!("{e}\n{block}"));
+    }
+}
+
+/// Calls to the store of who tells people alone.
+#[derive(Default)]
+struct Counted(AtomicUsize);
+
+#[async_trait]
+impl Tap for Counted {
+    async fn before(&self, _kind: Kind, _to: &str) -> usize {
+        self.0.fetch_add(1, Ordering::SeqCst)
+    }
+
+    async fn after(&self, _number: usize) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_nothing_happens_one_small_read_a_minute_is_made() {
+    let rig = Rig::new(quick_world(38));
+    rig.run(request("m6i.xlarge"), LIMIT).await;
+    let counted = Arc::new(Counted::default());
+    let (mailbox, writer) = (Mailbox::default(), rig.worker(1).writer);
+    let takes = Takes { mailbox, from: writer.worker.clone(), mine: Mine::new(None) };
+    let tells = notifier(&tapped(&rig, counted.clone()), &writer, vec![addressee("a", Arc::new(takes))]);
+    let (_end, ending) = watch::channel(false);
+    tokio::spawn(tells.run(ending));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let before = counted.0.load(Ordering::SeqCst);
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    let calls = counted.0.load(Ordering::SeqCst) - before;
+    assert!((9..=11).contains(&calls), "{calls} in ten minutes");
+}

@@ -1,0 +1,197 @@
+//! Reports of recorded updates: what they say, that every event is in them, and that what others wrote stays text.
+#![cfg(feature = "esdb")]
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use esdb_rollout::codec::{decode, written_at};
+use esdb_rollout::domain::ids::{Revision, StreamName, UpdateId};
+use esdb_rollout::domain::time::Moment;
+use esdb_rollout::ports::StoredEvent;
+use esdb_rollout::report::html;
+use esdb_rollout::update::state::{Recorded, fold};
+use esdb_rollout::views::progress::Progress;
+use esdb_rollout::views::timeline::Line;
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+const STREAM: &str = "clusterUpdate-00000000-0000-0000-0000-000000000abc";
+
+fn file(name: &str) -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
+}
+
+/// The events of a recorded update, each with its type, data and metadata.
+fn recorded(name: &str) -> Vec<Value> {
+    let text = std::fs::read_to_string(file(&format!("projections/{name}.jsonl"))).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// As it is read from the store. A command that does not say when it was written was written soon after the event before.
+fn history(events: &[Value]) -> Vec<Recorded> {
+    let mut created = "2026-01-01T00:00:00Z".parse().unwrap();
+    let read = events.iter().enumerate().map(|(revision, event)| {
+        let stored = StoredEvent {
+            stream: StreamName::from(STREAM),
+            revision: Revision(revision as u64),
+            position: None,
+            id: Uuid::from_u128(revision as u128 + 1),
+            event_type: event["type"].as_str().unwrap().to_owned(),
+            data: event["data"].clone(),
+            metadata: event["metadata"].clone(),
+            is_json: true,
+            created,
+        };
+        created = written_at(&stored);
+        decode(&stored, Moment::default())
+    });
+    read.collect()
+}
+
+fn report(events: &[Value]) -> String {
+    let history = history(events);
+    let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
+    let at = history.last().unwrap().at + jiff::SignedDuration::from_secs(5);
+    let progress = Progress::of(update, &fold(&history), &history, at);
+    html(&progress, &history, at, Some(&TimeZone::get("Europe/Madrid").unwrap()))
+}
+
+fn tags(html: &str) -> Vec<&str> {
+    html.split('<').skip(1).map(|part| part.split_once('>').expect("a tag ends").0).collect()
+}
+
+fn unescaped(text: &str) -> String {
+    text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&")
+}
+
+/// What is to be read in a part of a file: a line for each block.
+fn read(html: &str) -> String {
+    let inline = ["bdi", "code", "i", "q", "strong", "time"];
+    let mut text = String::new();
+    for part in html.split('<') {
+        let (tag, rest) = part.split_once('>').unwrap_or(("", part));
+        let name = tag.trim_start_matches('/').split(' ').next().unwrap_or_default();
+        match name {
+            "q" => text.push('"'),
+            "" => {}
+            name if inline.contains(&name) => {}
+            _ => text.push('\n'),
+        }
+        text.push_str(rest);
+    }
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    unescaped(&lines.map(|line| format!("{line}\n")).collect::<String>())
+}
+
+/// The part of a report that follows `from`, up to `to`.
+fn between<'a>(html: &'a str, from: &str, to: &str) -> &'a str {
+    let (_, rest) = html.split_once(from).unwrap_or_else(|| panic!("there is no {from}"));
+    rest.split_once(to).unwrap_or_else(|| panic!("there is no {to}")).0
+}
+
+#[test]
+fn what_reports_say_is_as_kept() {
+    let mut said = String::new();
+    let under_way = recorded("completed")[..21].to_vec();
+    let histories = [
+        "completed",
+        "rolled-back-on-request",
+        "held-and-retried",
+        "changed-by-others",
+        "paused-and-cancelled",
+        "data-lost",
+        "superseded",
+        "rejected",
+        "steered",
+    ];
+    let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", under_way)]);
+    for (name, events) in histories {
+        let html = report(&events);
+        // The checks are much the same in each, and the events are compared elsewhere.
+        let end = if html.contains("<h2 id=\"checks\">") { "<h2 id=\"checks\">" } else { "<h2 id=\"events\">" };
+        said.push_str(&format!("==== {name}\n{}\n", read(between(&html, "</header>", end))));
+    }
+    let path = file("golden/reports.txt");
+    if std::env::var_os("ESDB_ROLLOUT_REFRESH_GOLDEN").is_some() {
+        std::fs::write(&path, &said).unwrap();
+    }
+    let kept = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    let differs = kept.lines().zip(said.lines()).find(|(kept, said)| kept != said);
+    assert!(kept == said, "reports say something else: {differs:?}; if that is meant: ESDB_ROLLOUT_REFRESH_GOLDEN=1");
+}
+
+#[test]
+fn every_event_is_in_it() {
+    for name in ["completed", "rebooted", "held-and-retried", "rejected"] {
+        let events = recorded(name);
+        let html = report(&events);
+        let rows = between(&html, "<table class=\"events\">", "</table>").split("<tr><td>").skip(1);
+        let rows: Vec<String> = rows.map(|row| read(&row.replace("</td>", "|</td>")).replace("|\n", "|")).collect();
+        let history = history(&events);
+        assert_eq!(rows.len(), history.len(), "{name}");
+        for (row, line) in rows.iter().zip(history.iter().map(Line::of)) {
+            let (at, node) = (line.at.strftime("%H:%M:%S"), line.node.map(|node| node.0).unwrap_or_default());
+            assert!(row.starts_with(&format!("{at}|{}|", line.revision)), "{row}");
+            assert!(row.contains(&format!("|{node}|")) && row.contains(&line.essence), "{row}\n{}", line.essence);
+        }
+    }
+}
+
+/// The same history with `words` wherever people and machines write freely, and in the names of nodes and of the cluster.
+fn with_words(value: &Value, words: &str) -> Value {
+    match value {
+        Value::String(text) => {
+            json!(text.replace("esdb-", &format!("esdb-{words}")).replace("prod", &format!("prod{words}")))
+        }
+        Value::Array(all) => all.iter().map(|one| with_words(one, words)).collect(),
+        Value::Object(map) => {
+            let free = ["by", "why", "found", "wanted", "remedy", "detail", "because", "leftIn"];
+            let change = |(key, value): (&String, &Value)| {
+                let is_free = free.contains(&key.as_str()) && value.is_string();
+                (key.clone(), if is_free { json!(words) } else { with_words(value, words) })
+            };
+            Value::Object(map.iter().map(change).collect())
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
+    }
+}
+
+#[test]
+fn what_others_wrote_stays_text() {
+    let hostile = "</td><script>alert('a')</script>\"&amp;<b onclick=\"x\">\u{202e}-->";
+    for name in ["held-and-retried", "changed-by-others", "paused-and-cancelled", "rejected", "data-lost"] {
+        let told = |words: &str| {
+            let mut events = recorded(name);
+            events[0]["data"]["why"] = json!("x");
+            report(&events.iter().map(|event| json!({ "type": event["type"], "metadata": event["metadata"], "data": with_words(&event["data"], words) })).collect::<Vec<_>>())
+        };
+        let (harmless, attacked) = (told("x"), told(hostile));
+        assert_eq!(tags(&attacked), tags(&harmless), "{name}");
+        let shown = read(&attacked);
+        assert!(shown.contains(&hostile.replace('\u{202e}', "·")), "{name}: {shown}");
+        assert!(!attacked.contains('\u{202e}'), "{name}");
+    }
+}
+
+#[test]
+fn nothing_but_its_own_style_is_obeyed_and_nothing_is_loaded() {
+    let html = report(&recorded("completed"));
+    let style = between(&html, "<style>", "</style>");
+    let policy = between(&html, "http-equiv=\"Content-Security-Policy\" content=\"", "\"");
+    let hash = STANDARD.encode(Sha256::digest(style));
+    assert_eq!(policy, format!("default-src 'none'; style-src 'sha256-{hash}'; base-uri 'none'; form-action 'none'"));
+    for way_out in ["<script", "<link", "<img", " src=", " href=", " style=", "url(", "@import"] {
+        assert!(!html.contains(way_out), "{way_out}");
+    }
+    // Its colours are the page's, which has others in the dark.
+    let named = |before: &'static str| {
+        style.split(before).skip(1).filter_map(|rest| rest.split([')', ':', ',']).next()).collect::<BTreeSet<_>>()
+    };
+    let defined = named("\n  --");
+    let used = named("var(--");
+    assert!(!used.is_empty() && used.iter().all(|name| defined.contains(name) || *name == "fill"), "{used:?}");
+}
