@@ -142,6 +142,7 @@ function remedy(text) {
   if (!found) return [el('p', {}, sentence(text))];
   const command = found[0].trim();
   const before = text.slice(0, found.index).replace(/[`:\s]+$/, '');
+  const after = text.slice(found.index + found[0].length).replace(/^[`;,.\s]+/, '');
   const copy = el('button', { type: 'button' }, 'Copy');
   copy.addEventListener('click', async () => {
     await navigator.clipboard.writeText(command);
@@ -151,6 +152,7 @@ function remedy(text) {
     el('p', {}, before ? `${sentence(before).slice(0, -1)}:` : 'Run:'),
     // Browsers have a clipboard only where the page is on this machine, or came over TLS.
     el('div', { class: 'command' }, el('code', {}, command), navigator.clipboard && copy),
+    ...after ? remedy(after) : [],
   ];
 }
 
@@ -158,6 +160,12 @@ const ended = ['completed', 'failed', 'cancelled', 'rejected'];
 
 /** What an update waits for while a node is out of service and all goes well. */
 const steps = ['stopAwaited', 'typeAwaited', 'startAwaited', 'answerAwaited', 'catchUpAwaited'];
+
+/** Approval gates that a request can set. Any other gate, such as `dataUnknown`, indicates a problem. */
+const requestedGates = ['beforeLeader', 'afterFirst', 'eachNode'];
+
+/** For each waiting code, the command that its remedy recommends. */
+const continuesWith = { paused: 'resume', approvalAwaited: 'approve' };
 
 // What is so ------------------------------------------------------------------------------------------------------------------------------
 
@@ -178,7 +186,7 @@ function verdict(cluster) {
   const mute = nodes.filter(node => silent.get(`${cluster.name} ${node.address}`) >= 3 && !ours.includes(node.name)).map(node => node.name);
   const under = update && !ended.includes(update.verdict);
   const trouble = update?.trouble;
-  if (trouble?.code === 'approvalAwaited' && !trouble.detail.includes('dataUnknown')) {
+  if (trouble?.code === 'approvalAwaited' && requestedGates.includes(update.awaitedGate)) {
     return { asks: true, short: 'needs you', title: `${sentence(trouble.title)} Every node runs.` };
   }
   if (trouble) {
@@ -251,13 +259,13 @@ function lead(cluster, update, isPast, said) {
 /** What to do about it. `offered` are the commands that have a button for whoever is signed in, `you`. */
 function remedies(update, said, offered, you) {
   if (!update) return [];
-  const isOffered = text => offered.includes(/^to (?:go on|grant it): esdb-rollout (\w+)/.exec(text)?.[1]);
+  const hasButton = offered.includes(continuesWith[update.waiting?.code]);
   const isHeld = said.alarm || said.asks || update.paused || update.verdict === 'parked';
   // The command line would not ask whether they may.
   const isForOthers = Boolean(you) && update.waiting?.code === 'approvalAwaited' && !offered.includes('approve');
   const waiting = isForOthers ? 'somebody else has to grant it: you may not approve this update' : update.waiting?.remedy;
   return [
-    isHeld && !isOffered(waiting) && waiting,
+    isHeld && !hasButton && waiting,
     update.remedy,
     ...update.reasons?.map(reason => `found ${reason.found}, wanted ${reason.wanted}; ${reason.remedy}`) ?? [],
     ...update.waivers?.map(({ check, node, by, why }) => `waived: ${check}${node ? ` of ${node}` : ''}, by ${by ?? 'somebody unnamed'}: ${why ?? 'no reason given'}`) ?? [],
