@@ -56,7 +56,7 @@ async function ask(path, options = {}) {
   const headers = token ? { ...options.headers, authorization: `Bearer ${token}` } : options.headers;
   const answer = await fetch(path, { ...options, headers });
   if (answer.ok) return answer;
-  const said = await answer.json().catch(() => ({ error: `The worker answered ${answer.status}` }));
+  const said = await answer.json().catch(() => ({ error: `The worker responded with HTTP status ${answer.status}` }));
   throw new Refused(answer.status, said);
 }
 
@@ -126,14 +126,14 @@ function clock(at, withDay) {
 
 const list = words => words.length < 2 ? words.join('') : `${words.slice(0, -1).join(', ')} and ${words.at(-1)}`;
 const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`;
-const roles = { Leader: 'leads', Follower: 'follows', ReadOnlyReplica: 'read-only replica', ResigningLeader: 'hands over the lead' };
+const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica', ResigningLeader: 'resigning leader' };
 const plain = type => sentence(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase()).slice(0, -1);
 
 function goal(update) {
   const { name, command, arguments: given, throttlePercent } = update.operation ?? {};
-  if (name === 'command') return `the command “${[command, ...Object.entries(given ?? {}).map(pair => pair.join('='))].join(' ')}”`;
-  if (name && name !== 'resize') return `a ${name}${throttlePercent ? ` (throttle ${throttlePercent}%)` : ''}`;
-  return update.targetInstanceType ?? 'something that cannot be read';
+  if (name === 'command') return `command “${[command, ...Object.entries(given ?? {}).map(pair => pair.join('='))].join(' ')}”`;
+  if (name && name !== 'resize') return `${name}${throttlePercent ? ` (throttle ${throttlePercent}%)` : ''}`;
+  return update.targetInstanceType ? `resize to ${update.targetInstanceType}` : 'unreadable request';
 }
 
 /** What to do, with the command in it ready to be copied. */
@@ -187,12 +187,12 @@ function verdict(cluster) {
   const under = update && !ended.includes(update.verdict);
   const trouble = update?.trouble;
   if (trouble?.code === 'approvalAwaited' && requestedGates.includes(update.awaitedGate)) {
-    return { asks: true, short: 'needs you', title: `${sentence(trouble.title)} Every node runs.` };
+    return { asks: true, short: 'needs approval', title: `${sentence(trouble.title)} All nodes are running.` };
   }
   if (trouble) {
     const isDown = update.notRunning.length > 0;
-    const rest = isDown || outOfService.length > 0 ? '' : ' Every node runs.';
-    return { alarm: true, short: isDown ? `${trouble.node} down` : 'needs you', title: sentence(trouble.title) + rest };
+    const rest = isDown || outOfService.length > 0 ? '' : ' All nodes are running.';
+    return { alarm: true, short: isDown ? `${trouble.node} down` : 'needs attention', title: sentence(trouble.title) + rest };
   }
   const untrusted = nodes.filter(node => node.tlsError);
   if (untrusted.length > 0) {
@@ -200,42 +200,42 @@ function verdict(cluster) {
       alarm: true,
       short: 'TLS error',
       title: `TLS error with ${list(untrusted.map(node => node.name))}.`,
-      lead: `${sentence(untrusted[0].tlsError)} Check that the cluster’s ca_file holds the CA that signed the node’s certificate.`,
+      lead: `${sentence(untrusted[0].tlsError)} Check that the cluster’s ca_file contains the CA that signed the node’s certificate.`,
     };
   }
   if (mute.length > 0) {
     return {
       alarm: true,
-      short: `${list(mute)} silent`,
-      title: `${list(mute)} ${mute.length === 1 ? 'does' : 'do'} not answer.`,
-      lead: 'No update has stopped it. See whether its instance runs, and what its log says.',
+      short: `${list(mute)} unresponsive`,
+      title: `${list(mute)} ${mute.length === 1 ? 'is' : 'are'} not responding.`,
+      lead: 'No update caused this. Check the instance state and the server log.',
     };
   }
   const done = update?.nodes.filter(node => node.result !== 'pending').length;
   if (update?.waiting?.code === 'restartAwaited' && outOfService.length > 0) {
-    return { short: `${outOfService[0].node} to restart`, title: `Waiting for ${outOfService[0].node} to restart.` };
+    return { short: `${outOfService[0].node} awaiting restart`, title: `Waiting for ${outOfService[0].node} to restart.` };
   }
   if (outOfService.length > 0) {
     const isPlanned = !update.taskFailure && steps.includes(update.waiting?.code);
-    const why = update.rollback ? ', to get its old type back' : ', as planned';
+    const why = update.rollback ? ' for the rollback' : ', as planned';
     const far = update?.secondsLeft ? ` ${done} of ${update.nodes.length} done${left(update)}.` : '';
-    return { short: `${outOfService[0].node} out`, title: `${outOfService[0].node} is out of service${isPlanned ? why : ''}.${far}` };
+    return { short: `${outOfService[0].node} out of service`, title: `${outOfService[0].node} is out of service${isPlanned ? why : ''}.${far}` };
   }
   if (under) {
-    if (update.waiting?.code === 'frozen') return { short: 'frozen', title: 'Frozen. Every node runs.' };
-    if (update.paused) return { short: 'paused', title: 'Paused. Every node runs.' };
+    if (update.waiting?.code === 'frozen') return { short: 'frozen', title: 'Change freeze in effect. All nodes are running.' };
+    if (update.paused) return { short: 'paused', title: 'Paused. All nodes are running.' };
     if (update.rollback) {
       const { to, done: back, of } = update.rollback;
-      return { short: `${back} of ${of} back`, title: `Rolling back to ${list(to)}: ${back} of ${of} done. All nodes run.` };
+      return { short: `${back} of ${of} rolled back`, title: `Rolling back to ${list(to)}: ${back} of ${of} done. All nodes are running.` };
     }
-    if (update.nodes.length === 0) return { short: 'begins', title: 'An update is about to begin.' };
-    return { short: `${done} of ${update.nodes.length}`, title: `${done} of ${plural(update.nodes.length, 'node')} done${left(update)}. All of them run.` };
+    if (update.nodes.length === 0) return { short: 'starting', title: 'An update is about to start.' };
+    return { short: `${done} of ${update.nodes.length}`, title: `${done} of ${plural(update.nodes.length, 'node')} done${left(update)}. All nodes are running.` };
   }
   const serving = nodes.filter(node => node.serves).length;
   if (nodes.length > 0 && serving === nodes.length) {
-    return { short: 'all serve', title: nodes.length === 1 ? 'The node serves.' : `All ${nodes.length} nodes serve.` };
+    return { short: 'in service', title: nodes.length === 1 ? 'The node is in service.' : `All ${nodes.length} nodes are in service.` };
   }
-  return { short: `${serving} of ${nodes.length} serve`, title: `${serving} of ${plural(nodes.length, 'node')} serve right now.` };
+  return { short: `${serving} of ${nodes.length} in service`, title: `${serving} of ${plural(nodes.length, 'node')} in service.` };
 }
 
 /** The sentences below the title. Durations in them go on. */
@@ -251,8 +251,8 @@ function lead(cluster, update, isPast, said) {
   const away = isPast ? undefined : cluster.outOfService[0];
   if (away?.since) parts.push(`Out of service for ${took((now() - new Date(away.since)) / 1000)}.`);
   const next = isPast ? undefined : update?.trouble?.nextTry;
-  if (next) parts.push(new Date(next) > now() ? `Next try at ${new Date(next).toLocaleTimeString('en-GB')}.` : 'It is being started again.');
-  if (update?.code) parts.push(`It failed: ${update.code}.`);
+  if (next) parts.push(new Date(next) > now() ? `Next retry at ${new Date(next).toLocaleTimeString('en-GB')}.` : 'Retrying the instance start.');
+  if (update?.code) parts.push(`Failure code: ${update.code}.`);
   return parts.join(' ');
 }
 
@@ -263,12 +263,12 @@ function remedies(update, said, offered, you) {
   const isHeld = said.alarm || said.asks || update.paused || update.verdict === 'parked';
   // The command line would not ask whether they may.
   const isForOthers = Boolean(you) && update.waiting?.code === 'approvalAwaited' && !offered.includes('approve');
-  const waiting = isForOthers ? 'somebody else has to grant it: you may not approve this update' : update.waiting?.remedy;
+  const waiting = isForOthers ? 'you do not have permission to approve this update; ask another operator' : update.waiting?.remedy;
   return [
     isHeld && !hasButton && waiting,
     update.remedy,
-    ...update.reasons?.map(reason => `found ${reason.found}, wanted ${reason.wanted}; ${reason.remedy}`) ?? [],
-    ...update.waivers?.map(({ check, node, by, why }) => `waived: ${check}${node ? ` of ${node}` : ''}, by ${by ?? 'somebody unnamed'}: ${why ?? 'no reason given'}`) ?? [],
+    ...update.reasons?.map(reason => `${sentence(reason.found)} Expected: ${reason.wanted}. Remedy: ${reason.remedy}`) ?? [],
+    ...update.waivers?.map(({ check, node, by, why }) => `check ${check}${node ? ` on ${node}` : ''} was waived by ${by ?? 'an unknown user'}: ${why ?? 'no reason given'}`) ?? [],
   ].filter(Boolean);
 }
 
@@ -284,8 +284,8 @@ function warnings(update) {
   return [
     ...update?.warnings?.map(warning => warning.message) ?? [],
     update?.writesWarning,
-    update?.unmeasuredSeconds && `writes were not measured for ${took(update.unmeasuredSeconds)}`,
-    changed && `nothing was undone, since ${goal(update)} cannot be rolled back: ${changed.length === 0 ? 'no node was' : `${list(changed)} ${changed.length === 1 ? 'stays' : 'stay'}`} changed`,
+    update?.unmeasuredSeconds && `write availability was not measured for ${took(update.unmeasuredSeconds)}`,
+    changed && `nothing was undone because the ${goal(update)} cannot be rolled back; ${changed.length === 0 ? 'no node was' : `${list(changed)} ${changed.length === 1 ? 'remains' : 'remain'}`} changed`,
   ].filter(Boolean);
 }
 
@@ -293,11 +293,11 @@ function warnings(update) {
 function about(update, isPast) {
   if (!update) return [];
   const was = ['completed', 'failed'].includes(update.verdict) ? '' : 'was ';
-  const end = ended.includes(update.verdict) && `${isPast ? 'It' : 'The last update'} ${was}${became(update)} after ${took(update.seconds)}. `;
+  const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${became(update)} after ${took(update.seconds)}. `;
   const why = update.why ? `: “${update.why}”.` : '.';
-  const worker = !end && update.worker && ` Worker ${update.worker} carries it out.`;
-  const what = update.targetInstanceType ? `To ${goal(update)}` : sentence(goal(update)).slice(0, -1);
-  return [end, `${what}, asked for by ${update.by ?? 'somebody unnamed'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
+  const worker = !end && update.worker && ` Running on worker ${update.worker}.`;
+  const what = sentence(goal(update)).slice(0, -1);
+  return [end, `${what}, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
 }
 
 /** The newest request of a cluster, where it was refused: whoever asked may not have heard of it. */
@@ -307,9 +307,9 @@ function refusal([last], current) {
   const short = text => text.replace(/([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/g, '$1');
   const found = (last.reasons ?? []).map(reason => short(reason.found)).join('; ');
   return [
-    el('p', {}, `The last request, ${last.targetInstanceType ? 'to' : 'for'} ${goal(last)} by ${last.by ?? 'somebody unnamed'}, was refused on `,
-      clock(last.requestedAt, true), `: ${found}. `, el('a', { href: `#${encodeURIComponent(last.cluster)}/${last.update}` }, 'What to do')),
-    ...remedy(short(`to ask again: esdb-rollout retry ${last.update}`)),
+    el('p', {}, `The last request (${goal(last)}, by ${last.by ?? 'an unknown user'}) was rejected on `,
+      clock(last.requestedAt, true), `: ${found}. `, el('a', { href: `#${encodeURIComponent(last.cluster)}/${last.update}` }, 'Details')),
+    ...remedy(short(`to submit it again: esdb-rollout retry ${last.update}`)),
   ];
 }
 
@@ -319,7 +319,7 @@ const startUpdate = starter({ ask, post, el, remedy, sentence, took, started: ()
 
 function nodeTile(node, live, down, isInHand) {
   const state = live?.state;
-  const role = !live ? plain(node.roleAtSelection ?? node.plannedRole).toLowerCase() : live.tlsError ? 'TLS error' : state === null ? 'no answer' : roles[state] ?? plain(state).toLowerCase();
+  const role = !live ? plain(node.roleAtSelection ?? node.plannedRole).toLowerCase() : live.tlsError ? 'TLS error' : state === null ? 'unresponsive' : roles[state] ?? plain(state).toLowerCase();
   const alarm = down?.comesBack === false || (state === null && !down);
   const type = node.type && el('span', {}, isInHand ? `${plain(node.phase).toLowerCase()}, ${node.type}` : node.type);
   return el('li', { class: alarm ? 'alarm' : isInHand && 'now' }, el('strong', {}, node.name), el('span', { class: state === 'Leader' && 'leads' }, role), type);
@@ -338,7 +338,7 @@ function showNodes(cluster, update, isPast) {
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
     if (names.length === 0) return [];
-    const leader = names.some(([, role]) => role === 'Leader') ? ' The leader goes last: it hands over first, and for a second or two the cluster takes no writes.' : '';
+    const leader = names.some(([, role]) => role === 'Leader') ? ' The leader is updated last. It resigns first, which interrupts writes for 1 to 2 seconds.' : '';
     return [`Next: ${names.map(([name]) => name).join(', then ')}.${leader}`];
   });
 }
@@ -356,7 +356,7 @@ async function showTimeline(update) {
   drawn = last;
 }
 
-const words = { approve: 'Approve', retry: 'Try again', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel' };
+const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel update' };
 
 /** Whoever holds an update up, or lets it go on, may do so without a reason. */
 const needsNoReason = ['pause', 'resume', 'thaw'];
@@ -368,9 +368,9 @@ function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
   const ofUpdate = offered.map(command => [command, command === 'retry' && update.retrySkips ? `Skip ${update.retrySkips}` : words[command], update.does[command]]);
   const ofCluster = [
-    seen.mayPlan && !isUnderWay && ['start', 'Start', 'You say what is wanted, and see the plan before anything begins.'],
-    seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `No further node of ${cluster.name} is taken until the time that you name, whatever update asks for it.`],
-    seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `Nodes of ${cluster.name} may be taken again, from now on.`],
+    seen.mayPlan && !isUnderWay && ['start', 'Start', 'Configure an update and review its plan before it starts.'],
+    seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Block all updates of ${cluster.name} from starting on another node until a time that you choose.`],
+    seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
   show('commands', [cluster.name, update?.update, update?.awaits, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does], place) => {
     // Whoever had it cancelled does not want it again.
@@ -400,7 +400,7 @@ function askWhy({ title, text, word, isOptional, isUntil }, act) {
   $('ask-until').hidden = !isUntil;
   $('until').required = isUntil;
   $('until').value = '';
-  $('why-label').textContent = isOptional ? 'Why? You may leave this empty.' : 'Why? It goes into the history.';
+  $('why-label').textContent = isOptional ? 'Reason (optional)' : 'Reason (recorded in the history)';
   $('ask').showModal();
   $('why').focus();
 }
@@ -446,7 +446,7 @@ function showFacts(news) {
     clock(fact.at),
     el('div', {}, plain(fact.type), fact.node && `, ${fact.node}`, fact.what && [': ', el('span', { class: 'soft' }, fact.what)]))));
   $('more').hidden = all.length <= few;
-  $('more').textContent = isWhole ? 'Show the latest' : `Show all ${all.length}`;
+  $('more').textContent = isWhole ? 'Show latest only' : `Show all ${all.length}`;
 }
 
 $('more').addEventListener('click', () => {
@@ -520,14 +520,14 @@ async function look() {
 }
 
 function render(seen, cluster, update, isPast) {
-  const said = isPast ? { title: `An update of ${new Date(update.requestedAt ?? seen.at).toLocaleDateString('en-GB', { day: 'numeric', month: 'long' })}: ${became(update)}.` } : verdict(cluster);
+  const said = isPast ? { title: `Update of ${new Date(update.requestedAt ?? seen.at).toLocaleDateString('en-GB', { day: 'numeric', month: 'long' })}: ${became(update)}.` } : verdict(cluster);
   $('main').hidden = false;
   $('source').textContent = `worker ${seen.worker}${seen.you ? `, signed in as ${seen.you}` : ''}`;
   // What was refused may be asked for again, whatever is under way.
   const offered = isPast && update.verdict !== 'rejected' ? [] : update?.commands ?? [];
   const readAgo = seen.readAt ? (now() - new Date(seen.readAt)) / 1000 : Infinity;
-  stale(cluster.trouble ? `${sentence(cluster.trouble)} What is shown of the update may be old.`
-    : readAgo > 8 ? `The store does not answer. What is shown of the update is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not known yet'}.` : '');
+  stale(cluster.trouble ? `${sentence(cluster.trouble)} The update status may be out of date.`
+    : readAgo > 8 ? `Waiting for the event store to respond. The update status is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not available yet'}.` : '');
   const others = seen.clusters.map(({ name, ...rest }) => ({ name, ...verdict({ name, ...rest }) }));
   $('clusters').hidden = others.length < 2;
   show('clusters', [others, cluster.name], () => others.map(({ name, short, alarm }) =>
@@ -541,8 +541,8 @@ function render(seen, cluster, update, isPast) {
   show('remedy', remedies(update, said, offered, seen.you), texts => texts.flatMap(remedy));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));
   showCommands(cluster, update, offered, seen);
-  show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'Somebody'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No further node is taken before that.'] : []);
-  show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => remedy(`${what}. To move the node to another host before: ${command}`)));
+  show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
+  show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => remedy(`${what}. To move the node to another host before then: ${command}`)));
   show('refused', [past.updates[0], update?.update], ([last, current]) => refusal([last], current));
   showNodes(cluster, update, isPast);
   followFacts(update?.update);
@@ -567,7 +567,7 @@ function wrong(error) {
   } else if (error instanceof Refused) {
     stale(error.message);
   } else if (Date.now() - heard > 4000) {
-    stale(`The worker has not answered for ${took((Date.now() - heard) / 1000)}. What is shown is that old. See that it runs.`);
+    stale(`The worker has not responded for ${took((Date.now() - heard) / 1000)}, so this page is out of date. Check that the worker is running.`);
   }
 }
 

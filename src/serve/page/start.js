@@ -3,7 +3,7 @@
 const $ = id => document.getElementById(id);
 
 const gigabytes = bytes => `${Math.round(bytes / 2 ** 30 * 10) / 10} GB`;
-const known = (value, tell) => value === null || value === undefined ? 'not known' : tell(value);
+const known = (value, tell) => value === null || value === undefined ? 'unknown' : tell(value);
 const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica' };
 
 /** What the form asks for, as a request. */
@@ -40,22 +40,22 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
   }
 
   function step({ node, role, fromType, toType, outOfServiceSeconds, already }) {
-    const what = already ? 'stays as it is' : fromType === toType ? fromType : `${fromType} → ${toType}`;
+    const what = already ? 'no change' : fromType === toType ? fromType : `${fromType} → ${toType}`;
     const out = already || !outOfServiceSeconds ? '' : `, out of service for about ${took(outOfServiceSeconds)}`;
     return el('li', {}, el('strong', {}, node), ` (${roles[role]}): ${what}${out}`);
   }
 
   function size({ node, load, memoryBytes, diskFreeBytes, diskBytes, now, then }) {
-    const disk = diskBytes ? `${gigabytes(diskFreeBytes)} of ${gigabytes(diskBytes)}` : 'not known';
-    const cells = [['Node', node], ['Load', known(load, n => n.toFixed(1))], ['Memory in use', known(memoryBytes, gigabytes)], ['Disk free', disk], ['Has now', has(now)], ['Will have', has(then)]];
+    const disk = diskBytes ? `${gigabytes(diskFreeBytes)} of ${gigabytes(diskBytes)}` : 'unknown';
+    const cells = [['Node', node], ['Load', known(load, n => n.toFixed(1))], ['Memory in use', known(memoryBytes, gigabytes)], ['Disk free', disk], ['Current type', has(now)], ['New type', has(then)]];
     return el('tr', {}, cells.map(([title, cell]) => el('td', { 'data-title': title }, cell)));
   }
 
   function show(plan, wanted) {
     const isFrozen = plan.reasons.length === 1 && plan.reasons[0].code === 'frozen';
-    const title = isFrozen ? 'It cannot begin: the cluster is frozen.' : plan.verdict === 'refused' ? 'It would be refused.' : plan.verdict === 'ready' ? 'It can begin.' : 'It can begin. Read this first.';
+    const title = isFrozen ? 'The update cannot start because the cluster is frozen.' : plan.verdict === 'refused' ? 'The update would be rejected.' : plan.verdict === 'ready' ? 'Ready to start.' : 'Ready to start. Review the warnings first.';
     const hasWork = plan.steps.some(one => !one.already);
-    const start = el('button', { type: 'button', class: 'first' }, 'Start exactly this');
+    const start = el('button', { type: 'button', class: 'first' }, 'Start this plan');
     start.addEventListener('click', async () => {
       start.disabled = true;
       try {
@@ -68,19 +68,19 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
       }
     });
     const sizes = plan.sizes.length > 0 && [
-      el('h3', {}, 'What the nodes use now'),
-      el('table', {}, el('thead', {}, el('tr', {}, ['Node', 'Load, 15 min', 'Memory in use', 'Disk free', 'Has now', 'Will have'].map(text => el('th', { scope: 'col' }, text)))), el('tbody', {}, plan.sizes.map(size))),
+      el('h3', {}, 'Current resource usage'),
+      el('table', {}, el('thead', {}, el('tr', {}, ['Node', 'Load, 15 min', 'Memory in use', 'Disk free', 'Current type', 'New type'].map(text => el('th', { scope: 'col' }, text)))), el('tbody', {}, plan.sizes.map(size))),
     ];
-    const elections = plan.elections === 1 ? 'The leader hands over once' : `The lead changes ${plan.elections} times`;
+    const elections = plan.elections === 1 ? 'One leader election interrupts' : `Each of ${plan.elections} leader elections interrupts`;
     $('plan').replaceChildren(...[
       el('h3', {}, title),
       el('ul', { class: 'objections' }, objections(plan)),
       ...plan.verdict === 'refused' ? [] : [
         el('ol', { class: 'planned' }, plan.steps.map(step)),
-        plan.elections > 0 && el('p', {}, `${elections}: for 1 to 2 s the cluster takes no writes.`),
-        plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only in the window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
+        plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
+        plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
         ...sizes || [],
-        hasWork ? start : el('p', {}, 'There is nothing to do.'),
+        hasWork ? start : el('p', {}, 'No changes are needed.'),
       ],
     ].filter(Boolean));
     $('plan').scrollIntoView({ block: 'start' });
@@ -101,7 +101,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
     const wanted = request(cluster);
     forget();
     $('start-look').disabled = true;
-    $('start-look').textContent = 'Looking at the cluster…';
+    $('start-look').textContent = 'Running preflight checks…';
     try {
       const plan = await (await ask('api/plan', post(wanted))).json();
       if (JSON.stringify(wanted) === JSON.stringify(request(cluster))) show(plan, wanted);
@@ -109,7 +109,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
       $('start-wrong').textContent = error.message;
     }
     $('start-look').disabled = false;
-    $('start-look').textContent = 'Show the plan';
+    $('start-look').textContent = 'Show plan';
   });
   return name => {
     cluster = name;
