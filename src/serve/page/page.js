@@ -208,7 +208,7 @@ function verdict(cluster) {
       alarm: true,
       short: `${list(mute)} unresponsive`,
       title: `${list(mute)} ${mute.length === 1 ? 'is' : 'are'} not responding.`,
-      lead: 'No update caused this. Check the instance state and the server log.',
+      lead: `${cluster.isLoading ? '' : 'No update caused this. '}Check the instance state and the server log.`,
     };
   }
   const done = update?.nodes.filter(node => node.result !== 'pending').length;
@@ -231,8 +231,9 @@ function verdict(cluster) {
     if (update.nodes.length === 0) return { short: 'starting', title: 'An update is about to start.' };
     return { short: `${done} of ${update.nodes.length}`, title: `${done} of ${plural(update.nodes.length, 'node')} done${left(update)}. All nodes are running.` };
   }
+  if (cluster.isLoading || nodes.length === 0) return { short: 'loading', title: 'Loading cluster status…' };
   const serving = nodes.filter(node => node.serves).length;
-  if (nodes.length > 0 && serving === nodes.length) {
+  if (serving === nodes.length) {
     return { short: 'in service', title: nodes.length === 1 ? 'The node is in service.' : `All ${nodes.length} nodes are in service.` };
   }
   return { short: `${serving} of ${nodes.length} in service`, title: `${serving} of ${plural(nodes.length, 'node')} in service.` };
@@ -368,7 +369,7 @@ function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
   const ofUpdate = offered.map(command => [command, command === 'retry' && update.retrySkips ? `Skip ${update.retrySkips}` : words[command], update.does[command]]);
   const ofCluster = [
-    seen.mayPlan && !isUnderWay && ['start', 'Start', 'Configure an update and review its plan before it starts.'],
+    seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'Start', 'Configure an update and review its plan before it starts.'],
     seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Block all updates of ${cluster.name} from starting on another node until a time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
@@ -467,7 +468,9 @@ $('save').addEventListener('click', async () => {
 });
 
 function showPast(cluster, updates, current) {
-  $('past-section').hidden = updates.length === 0;
+  $('past-section').hidden = updates.length === 0 && past.isComplete;
+  $('past-status').hidden = past.isComplete;
+  show('past-status', isListLoading(), isLoading => [isLoading ? 'Loading updates…' : 'This list may be incomplete because the worker has not read all updates.']);
   show('past', [updates.map(({ seconds, ...update }) => update), current], () => updates.map(update => {
     const isDown = update.notRunning.length > 0 && update.verdict !== 'running';
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
@@ -499,35 +502,48 @@ function stale(text) {
 
 let past = { cluster: undefined, at: 0, update: undefined, updates: [], old: undefined };
 
+/** Whether the worker is still reading the list. It never finishes if it lacks a permission, so the page gives it 30 seconds. */
+const isListLoading = () => !past.isComplete && Date.now() - past.since < 30000;
+
+/** Reads the list of updates while it is loading, when the latest update changes, and otherwise every 30 seconds. */
+async function refreshList(cluster, update) {
+  const latest = `${cluster.update?.update} ${cluster.update?.verdict}`;
+  if (!isListLoading() && past.update === latest && now() - past.at <= 30000) return;
+  const { updates, complete } = await read(`api/updates?limit=20&cluster=${encodeURIComponent(cluster.name)}`);
+  if (past.cluster !== cluster.name) return;
+  past = { ...past, update: latest, at: now(), updates, isComplete: complete };
+  showPast(cluster, past.updates, update?.update);
+}
+
 async function look() {
   const seen = await read('api/clusters');
   heard = Date.now();
   ahead = new Date(seen.at) - heard;
   $('sign-in').hidden = true;
   seen.clusters.forEach(hear);
+  // Until the worker's first read of the event store finishes, a missing update does not mean that there is none.
+  const isLoading = !seen.readAt && !seen.clusters.some(cluster => cluster.trouble || cluster.update);
+  for (const cluster of seen.clusters) cluster.isLoading = isLoading;
   const { cluster, update: wanted } = chosen(seen.clusters);
   const foremost = cluster.update?.update;
-  // The list is long and changes rarely.
-  if (past.cluster !== cluster.name || past.update !== `${foremost} ${cluster.update?.verdict}` || now() - past.at > 30000) {
-    const { updates } = await read(`api/updates?limit=20&cluster=${encodeURIComponent(cluster.name)}`);
-    past = { ...past, cluster: cluster.name, update: `${foremost} ${cluster.update?.verdict}`, at: now(), updates };
-  }
+  if (past.cluster !== cluster.name) past = { ...past, cluster: cluster.name, updates: [], isComplete: false, since: Date.now() };
   if (wanted && wanted !== foremost && past.old?.update !== wanted) past.old = await read(`api/updates/${encodeURIComponent(wanted)}`);
   const isPast = Boolean(wanted) && wanted !== foremost;
   const update = isPast ? past.old : cluster.update;
   render(seen, cluster, update, isPast);
-  await showTimeline(update);
+  await Promise.all([showTimeline(update), refreshList(cluster, update)]);
 }
 
 function render(seen, cluster, update, isPast) {
   const said = isPast ? { title: `Update of ${new Date(update.requestedAt ?? seen.at).toLocaleDateString('en-GB', { day: 'numeric', month: 'long' })}: ${became(update)}.` } : verdict(cluster);
+  $('loading').hidden = true;
   $('main').hidden = false;
   $('source').textContent = `worker ${seen.worker}${seen.you ? `, signed in as ${seen.you}` : ''}`;
   // What was refused may be asked for again, whatever is under way.
   const offered = isPast && update.verdict !== 'rejected' ? [] : update?.commands ?? [];
   const readAgo = seen.readAt ? (now() - new Date(seen.readAt)) / 1000 : Infinity;
   stale(cluster.trouble ? `${sentence(cluster.trouble)} The update status may be out of date.`
-    : readAgo > 8 ? `Waiting for the event store to respond. The update status is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not available yet'}.` : '');
+    : readAgo > 8 && (seen.readAt || performance.now() > 8000) ? `Waiting for the event store to respond. The update status is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not available yet'}.` : '');
   const others = seen.clusters.map(({ name, ...rest }) => ({ name, ...verdict({ name, ...rest }) }));
   $('clusters').hidden = others.length < 2;
   show('clusters', [others, cluster.name], () => others.map(({ name, short, alarm }) =>
@@ -553,12 +569,14 @@ function render(seen, cluster, update, isPast) {
 $('sign-in-form').addEventListener('submit', event => {
   event.preventDefault();
   sessionStorage.setItem('token', $('token').value.trim());
+  $('loading').hidden = false;
   look().catch(wrong);
 });
 
 function wrong(error) {
   if (error instanceof Refused && error.status === 401) {
     const isNew = $('sign-in').hidden;
+    $('loading').hidden = true;
     $('main').hidden = true;
     $('sign-in').hidden = false;
     $('sign-in-wrong').textContent = sessionStorage.getItem('token') ? error.message : '';
