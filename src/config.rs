@@ -72,7 +72,7 @@ impl LoginSource {
                 remedy: remedy.into(),
             })
         };
-        let bytes = std::fs::read(path)
+        let bytes = text::read(path)
             .map_err(|e| bad(e.to_string(), "create it, readable by this user only, or correct `credentials_file`"))?;
         let text = text::decode(bytes).map_err(|found| bad(found, text::REMEDY))?;
         let line = text.trim_end_matches(['\r', '\n']);
@@ -877,6 +877,26 @@ nodes.n.instance_id = "I-0ABC"
         std::fs::write(&path, b"# ok\n# Z\xfcrich\n").unwrap();
         let error = load(&overrides).unwrap_err().to_string();
         assert!(error.ends_with("found line 2 in another encoding; save it as UTF-8"), "{error}");
+    }
+
+    #[test]
+    fn files_above_the_size_limit_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("x.toml");
+        let load_from = |path: &Path| load(&Overrides { file: Some(path.to_owned()), ..Overrides::default() });
+        let padded = |size: usize| format!("{WHOLE}#{}", "x".repeat(size - WHOLE.len() - 1));
+        std::fs::write(&path, padded(4 << 20)).unwrap();
+        assert_eq!(load_from(&path).unwrap().clusters.len(), 2);
+        std::fs::write(&path, padded((4 << 20) + 1)).unwrap();
+        for path in [path.as_path(), Path::new("/dev/zero")] {
+            for error in [
+                load_from(path).unwrap_err(),
+                commands::load(Some(path)).unwrap_err(),
+                LoginSource::File(path.to_owned()).load().unwrap_err(),
+            ] {
+                assert!(error.to_string().contains("found a file larger than the limit of 4 MiB"), "{error}");
+            }
+        }
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl Notify {
 
 fn reread(file: Option<&Path>) -> Result<Settings, ConfigError> {
     let Some(file) = file else { return Ok(Settings::default()) };
-    let bytes = std::fs::read(file)
+    let bytes = super::text::read(file)
         .map_err(|e| ConfigError::no_file(file, "a file that can be read", e.to_string(), "look who may read it"))?;
     Settings::decode(file, bytes)
 }

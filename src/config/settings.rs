@@ -36,7 +36,7 @@ impl Settings {
     /// A file that cannot be read, and every mistake in it.
     pub fn load(overrides: &Overrides) -> Result<Self, ConfigError> {
         let path = overrides.file.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_FILE));
-        let mut settings = match std::fs::read(&path) {
+        let mut settings = match text::read(&path) {
             Ok(bytes) => Self::decode(&path, bytes)?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
             Err(error) => {

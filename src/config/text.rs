@@ -1,13 +1,36 @@
-//! Text files as editors and shells save them: Windows marks UTF-8 with a byte-order mark, and its `>` writes UTF-16. And values as they come
-//! from files of variables, of which not every reader takes the quotes away.
+//! Reads the text files that the program loads whole: the configuration, credentials, secrets and tokens.
+//!
+//! Windows editors start UTF-8 with a byte-order mark, and PowerShell's `>` writes UTF-16, so both are accepted.
+//! Values may also arrive in quotes, because not every reader of an environment file strips them.
 
-/// What to do where there is none.
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The size limit of a file, in MiB. It leaves room for thousands of clusters, and bounds the parser's memory use.
+const MAX_FILE_MIB: usize = 4;
+
+/// The remedy for a file that [`decode`] rejects.
 pub(crate) const REMEDY: &str = "save it as UTF-8";
 
-/// The text of a file.
+/// Reads a whole file like [`std::fs::read`], but fails if it is larger than [`MAX_FILE_MIB`].
+///
+/// The limit applies to the bytes read, because pipes and devices such as `/dev/zero` report no size.
+pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let limit = MAX_FILE_MIB << 20;
+    let mut bytes = Vec::new();
+    File::open(path)?.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        let message = format!("a file larger than the limit of {MAX_FILE_MIB} MiB");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
+/// Decodes the contents of a file as UTF-8 or UTF-16.
 ///
 /// # Errors
-/// What there is in place of text, in words that name none of it.
+/// Returns a description of the encoding problem. It quotes none of the contents, which may be secret.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
