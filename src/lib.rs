@@ -18,6 +18,7 @@ pub mod sim {
     pub use esdb_rollout_wire as wire;
 }
 
+mod app;
 pub mod cli;
 pub mod config;
 pub mod exit;

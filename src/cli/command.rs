@@ -6,13 +6,16 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::aggregate::Update;
+use crate::app::append::{already_ended, append_command, review_failures};
+use crate::app::failure::Failure;
+use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_in_window};
+use crate::app::start::submit;
+use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for, retryable_revision};
+use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::rollback;
-use crate::cli::failure::Failure;
-use crate::cli::follow_up::{FollowUp, nothing_undone, same_again, way_back, way_back_in_window};
 use crate::cli::heard::silence;
-use crate::cli::store::{self, Followed};
-use crate::cli::tracked::Tracked;
-use crate::cli::{fresh_id, note, print, update_id};
+use crate::cli::start::report_response;
+use crate::cli::{note, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
@@ -23,6 +26,7 @@ use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
 use crate::views::plain;
 use crate::views::plan::not_yet;
+use crate::views::progress::Progress;
 use crate::views::why::held_by_a_person;
 use crate::worker::FailuresReviewed;
 
@@ -130,35 +134,37 @@ pub struct ApproveArgs {
 
 /// Pauses an update.
 pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let ByAndWhy { by, why } = args.asked;
-    send(args.id, PauseRequested { by, why }.into(), log, clock).await
+    steer(&Tracked::read(log, clock, args.id).await?, SteeringCommand::Pause, None, args.asked, log, clock).await
 }
 
 /// Lets an update go on, or new ones begin.
 pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let ByAndWhy { by, why } = args.asked;
     let Some(id) = args.id else {
-        store::review_failures(log, clock, &FailuresReviewed { by, why }).await?;
+        let ByAndWhy { by, why } = args.asked;
+        review_failures(log, clock, &FailuresReviewed { by, why }).await?;
         note("workers begin new updates again");
         return Ok(Exit::Completed);
     };
-    send(id, ResumeRequested { by, why }.into(), log, clock).await
+    steer(&Tracked::read(log, clock, id).await?, SteeringCommand::Resume, None, args.asked, log, clock).await
 }
 
 /// Cancels an update.
 pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let ByAndWhy { by, why } = args.asked;
-    let revision =
-        store::command(log, clock, args.id, &CancelRequested { superseded_by: None, by, why }.into()).await?;
+    steer(&Tracked::read(log, clock, args.id).await?, SteeringCommand::Cancel, None, args.asked, log, clock).await
+}
+
+/// Appends a cancellation. It does not wait, because the update ends only once every node is running.
+async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let revision = append_command(log, clock, update, &command).await?;
     print(&revision.to_string())?;
-    note(&format!("asked to end; it does so once every node runs. Follow it with: esdb-rollout watch {}", args.id));
-    match Followed::read(log, clock, args.id).await {
+    note(&format!("asked to end; it does so once every node runs. Follow it with: esdb-rollout watch {}", update));
+    match Tracked::read(log, clock, update).await {
         Ok(followed) => {
-            if let Some(left) = left_by_the_rollback(args.id, &followed.state) {
+            if let Some(left) = left_by_the_rollback(update, followed.state()) {
                 note(&left);
             }
-            let mut progress = followed.progress(clock);
-            progress.worker_silent_seconds = silence(log, clock, &followed.state).await;
+            let mut progress = Progress::of(update, followed.state(), followed.history.recorded(), clock.wall());
+            progress.worker_silent_seconds = silence(log, clock, followed.state()).await;
             if let Some(silence) = progress.silence() {
                 note(&silence);
             }
@@ -220,26 +226,14 @@ pub struct RollbackArgs {
 /// Tries again what an update waits at; of one that has ended, asks for the same in a new one.
 pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let tracked = Tracked::read(log, clock, args.id).await?;
-    let ByAndWhy { by, why } = args.asked;
     let state = tracked.state();
-    if state.end.is_some() {
-        return ask_anew(args.id, same_again(tracked.history.update(), args.id, by, why)?, log, clock).await;
-    }
-    if state.cancelled.is_some() {
+    if state.end.is_none() && state.cancelled.is_some() {
         return Err(Failure::refused(format!(
             "update {} is being cancelled, and ends by itself once every node runs; see what it waits for: esdb-rollout status {}",
             args.id, args.id
         )));
     }
-    let parked = state.parked.as_ref().and(state.parked_at);
-    let held = state.failure.as_ref().filter(|_| state.held()).map(|f| f.revision);
-    let Some(answers) = parked.or(held) else {
-        return Err(Failure::refused(format!(
-            "update {} has not failed, so there is nothing to retry; see what it does: esdb-rollout status {}",
-            args.id, args.id
-        )));
-    };
-    send(args.id, RetryRequested { answers, check: None, node: None, until: None, by, why }.into(), log, clock).await
+    steer(&tracked, SteeringCommand::Retry, retryable_revision(state), args.asked, log, clock).await
 }
 
 /// Brings back what an update has done, at once or in its window; of one that has ended, by a new one.
@@ -250,68 +244,88 @@ pub async fn rollback_when(
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let tracked = Tracked::read(log, clock, args.id).await?;
-    let (id, update, state, ByAndWhy { by, why }) = (args.id, tracked.history.update(), tracked.state(), args.asked);
+    let (id, update, state) = (args.id, tracked.history.update(), tracked.state());
     if added.in_window {
-        return ask_anew(id, way_back_in_window(update, id, by, why)?, log, clock).await;
-    }
-    if state.end.is_some() {
-        return ask_anew(id, way_back(update, id, by, why)?, log, clock).await;
+        let ByAndWhy { by, why } = args.asked;
+        return start_follow_up(id, rollback_request_in_window(update, id, by, why)?, log, clock).await;
     }
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
     let closed = window.and_then(|window| closed(window, clock.wall()));
-    if let Some(closed) = closed.filter(|_| state.to_roll_back().next().is_some()) {
+    if let Some(closed) = closed.filter(|_| state.end.is_none() && state.to_roll_back().next().is_some()) {
         note(&format!(
             "{closed}; the rollback does not wait for that, and stops nodes now. To have it wait: esdb-rollout rollback {id} --in-window"
         ));
     }
-    send(id, RollbackRequested { by, why }.into(), log, clock).await
+    steer(&tracked, SteeringCommand::Rollback, None, args.asked, log, clock).await
 }
 
-async fn ask_anew(
-    of: UpdateId,
-    FollowUp { request, spec }: FollowUp,
+/// Writes the event or the new request that `command` amounts to, and reports the result.
+async fn steer(
+    tracked: &Tracked,
+    command: SteeringCommand,
+    answers: Option<Revision>,
+    ByAndWhy { by, why }: ByAndWhy,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let update = UpdateId(fresh_id());
+    let id = tracked.update;
+    let action = action_for(id, tracked.history.update(), command, answers, by, why);
+    match action.map_err(|error| explain(error, command, tracked))? {
+        SteeringAction::Append(event) if command == SteeringCommand::Cancel => send_cancel(id, event, log, clock).await,
+        SteeringAction::Append(event) => send(id, event, log, clock).await,
+        SteeringAction::Start(follow_up) => start_follow_up(id, follow_up, log, clock).await,
+    }
+}
+
+/// Words the reason why a command does not apply, with the command to run next.
+fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) -> Failure {
+    let (id, state) = (tracked.update, tracked.state());
+    match (error, &state.awaited) {
+        (SteeringError::Ended, _) => already_ended(id, state),
+        (SteeringError::NoFollowUp(failure), _) => failure,
+        _ if command == SteeringCommand::Retry => Failure::refused(format!(
+            "update {id} has not failed, so there is nothing to retry; see what it does: esdb-rollout status {id}"
+        )),
+        (SteeringError::WrongRevision(revision), Some(awaited)) => {
+            let node = awaited.node.as_ref().map(|n| format!(", for {n}")).unwrap_or_default();
+            Failure::usage(format!(
+                "nothing was granted: update {id} waits for the approval {}{node}; to grant it: esdb-rollout approve {id} --answers {revision}",
+                awaited.gate
+            ))
+        }
+        _ => Failure::refused(format!("update {id} waits for no approval; see what it does: esdb-rollout status {id}")),
+    }
+}
+
+async fn start_follow_up(
+    of: UpdateId,
+    follow_up: FollowUp,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let (submission, spec) = follow_up.into_parts();
+    let request = &submission.request;
     let before = match request.supersedes {
         Some(_) => format!("update {of} ends first, with every node running; this new one then takes its place"),
         None => format!("update {of} has ended, so this is a new one"),
     };
-    let later = not_yet(&request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
-    store::request_of(log, clock, update, &[request.into()], Some(&spec)).await?;
+    let later = not_yet(request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
+    let update = submit(&submission, &spec, log, clock).await?;
     print(&update.to_string())?;
     note(&format!("{before}{later}"));
-    store::tell_the_answer(log, clock, &Config::default(), update).await?;
+    report_response(log, clock, &Config::default(), update).await?;
     Ok(Exit::Completed)
 }
 
 /// Grants an approval.
 pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let followed = Followed::read(log, clock, args.id).await?;
-    let awaited = followed.state.awaited.as_ref();
-    let answers = match (args.answers, awaited) {
-        (Some(answers), Some(awaited)) if awaited.revision == Revision(answers) => awaited.revision,
-        (_, Some(awaited)) => {
-            let node = awaited.node.as_ref().map(|n| format!(", for {n}")).unwrap_or_default();
-            return Err(Failure::usage(format!(
-                "nothing was granted: update {} waits for the approval {}{node}; to grant it: esdb-rollout approve {} --answers {}",
-                args.id, awaited.gate, args.id, awaited.revision
-            )));
-        }
-        (_, None) => {
-            let text =
-                format!("update {} waits for no approval; see what it does: esdb-rollout status {}", args.id, args.id);
-            return Err(Failure::refused(text));
-        }
-    };
-    let ByAndWhy { by, why } = args.asked;
-    send(args.id, ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into(), log, clock).await
+    let tracked = Tracked::read(log, clock, args.id).await?;
+    steer(&tracked, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await
 }
 
 /// Appends a command, prints its revision, and waits a while for its answer.
 async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let revision = store::command(log, clock, update, &command).await?;
+    let revision = append_command(log, clock, update, &command).await?;
     print(&revision.to_string())?;
     let began = clock.now();
     let mut followed = Tracked::read(log, clock, update).await?;
@@ -333,7 +347,9 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             )));
         }
         if clock.now().since(began) >= ANSWER_WITHIN {
-            if let (Event::RollbackRequested(_), Some(text)) = (&command, nothing_undone(followed.history.update())) {
+            if let (Event::RollbackRequested(_), Some(text)) =
+                (&command, irreversibility_notice(followed.history.update()))
+            {
                 note(&text);
             }
             note(&format!(
@@ -343,7 +359,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             return Ok(Exit::Completed);
         }
         tokio::time::sleep(LOOK_EVERY).await;
-        if let Err(error) = followed.read_on(log, clock).await {
+        if let Err(error) = followed.catch_up(log, clock).await {
             // The command is written; only its answer is not seen.
             tracing::debug!(%error, "the answer cannot be read yet");
         }
@@ -362,7 +378,7 @@ fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
     match command {
         Event::RollbackRequested(_) => {
-            let effect = match nothing_undone(folded) {
+            let effect = match irreversibility_notice(folded) {
                 Some(text) => format!("{text}. The update ends once every node runs"),
                 None => "the nodes that are done get their old type back, and then the update ends".to_owned(),
             };

@@ -7,10 +7,11 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::app::admissions::supersede_wait;
+use crate::app::tracked::Tracked;
+pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::Failure;
 use crate::cli::heard::Pulse;
-use crate::cli::store::awaited_turn;
-use crate::cli::tracked::Tracked;
 use crate::cli::{Output, note, print};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::time::Moment;
@@ -19,7 +20,6 @@ use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::NodeResult;
 use crate::views::plain;
-use crate::views::progress::Progress;
 use crate::views::timeline::Line;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 use crate::views::why::{NO_WORKER, Why};
@@ -99,7 +99,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
             Some(()) = interrupt.recv() => break Exit::Interrupted,
         }
         let asked = clock.now();
-        match followed.read_on(log, clock).await {
+        match followed.catch_up(log, clock).await {
             Ok(_) => {
                 if away.back() {
                     display.note("the store answers again");
@@ -134,14 +134,6 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         );
     }
     Ok(exit)
-}
-
-/// Prints where an update is.
-pub fn show(progress: &Progress, output: Output) -> Result<(), Failure> {
-    match output {
-        Output::Table => print(&progress.to_string()),
-        Output::Json => print(&serde_json::to_string(progress).map_err(Failure::other)?),
-    }
 }
 
 /// Prints where an update is, and what the trouble is.
@@ -228,7 +220,7 @@ struct AwaitedTurn {
 
 impl AwaitedTurn {
     async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Tracked) -> Option<Why> {
-        let looked = awaited_turn(log, clock, followed.update, followed.state()).await;
+        let looked = supersede_wait(log, clock, followed.update, followed.state()).await;
         self.is_unknown = looked.is_err();
         match looked {
             Ok(why) => self.seen = why,

@@ -3,14 +3,15 @@
 use clap::Args;
 use jiff::Timestamp;
 
+use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::request::moment;
-use crate::cli::{cluster_or_only, note, store};
+use crate::cli::{cluster_or_only, note};
 use crate::config::Config;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
+use crate::worker::{Freeze, Thaw, frozen};
 
 /// Options of `freeze`.
 #[derive(Args, Debug)]
@@ -53,7 +54,7 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
         return Err(Failure::usage(format!("--until {} lies in the past; name a time to come", args.until)));
     }
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
-    store::write_down(log, clock, &freeze_stream(&cluster), CLUSTER_FROZEN, &freeze).await?;
+    set_freeze(log, clock, &cluster, &freeze).await?;
     note(&freeze.told(&cluster, clock.wall()));
     Ok(Exit::Completed)
 }
@@ -66,7 +67,7 @@ pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &d
         return Ok(Exit::Completed);
     }
     let thaw = Thaw::new(args.asked.by, args.asked.why);
-    store::write_down(log, clock, &freeze_stream(&cluster), CLUSTER_THAWED, &thaw).await?;
+    lift_freeze(log, clock, &cluster, &thaw).await?;
     note(&format!("updates of {cluster} take nodes again"));
     Ok(Exit::Completed)
 }

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use crate::app::admissions::{queue_wait, supersede_wait};
+use crate::app::tracked::Tracked;
+use crate::app::waiting_requests::why_ignored;
 use crate::cli::failure::Failure;
 use crate::cli::note;
-use crate::cli::store::{Followed, awaited_turn, held_back};
-use crate::cli::tracked::Tracked;
-use crate::cli::waiting_requests::never_obeyed;
+use crate::cli::store::Followed;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
@@ -124,12 +125,12 @@ async fn told_by_leader(
 ) -> Result<HeardUpdate, Failure> {
     let tracked = Tracked::read(log, clock, update).await?;
     let followed = Followed::from(&tracked);
-    let mut held = held_back(log, clock, config, &followed).await?;
+    let mut held = queue_wait(log, clock, config, update, tracked.state(), note).await?;
     if held.is_none() {
-        held = never_obeyed(log, &followed).await?;
+        held = why_ignored(log, update, tracked.state()).await?;
     }
     if held.is_none() {
-        held = awaited_turn(log, clock, update, &followed.state).await?;
+        held = supersede_wait(log, clock, update, &followed.state).await?;
     }
     let mut heard = of_worker(log, clock, &followed.state).await;
     heard.held_back = held;

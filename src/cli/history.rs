@@ -4,8 +4,8 @@ use clap::Args;
 use serde_json::json;
 
 use crate::aggregate::{Entry, History};
+use crate::app::tracked::no_such_update;
 use crate::cli::failure::Failure;
-use crate::cli::store::no_such_update;
 use crate::cli::{Output, print, update_id};
 use crate::codec::decode;
 use crate::domain::ids::{Revision, UpdateId};

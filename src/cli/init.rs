@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::app::tracked::read_state;
 use crate::cli::failure::Failure;
-use crate::cli::store::read_state;
 use crate::cli::{fresh_id, note, print};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
 use crate::config::default_worker_name;

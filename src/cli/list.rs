@@ -4,11 +4,11 @@ use async_trait::async_trait;
 use clap::Args;
 use serde_json::Value;
 
+use crate::app::admissions::supersede_wait;
+use crate::app::tracked::{Tracked, skip_unreadable};
+use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::failure::Failure;
 use crate::cli::heard::{note_events_of_aws, of_workers};
-use crate::cli::store::{awaited_turn, unreadable};
-use crate::cli::tracked::Tracked;
-use crate::cli::waiting_requests::{refused_updates, untaken_updates};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
 use crate::config::Config;
@@ -75,8 +75,10 @@ pub async fn run(
         None => config.clusters.keys().cloned().collect(),
     };
     let most = args.limit.saturating_mul(clusters.len());
-    let (untaken, refused) =
-        tokio::try_join!(untaken_updates(log, clock, &clusters), refused_updates(log, clock, &clusters, most))?;
+    let (untaken, refused) = tokio::try_join!(
+        unassigned_requests(log, clock, &clusters, note),
+        rejected_requests(log, clock, &clusters, most, note)
+    )?;
     let mut listed = Listed::default();
     for cluster in &clusters {
         listed.add(cluster, &untaken, args.limit, log, clock).await?;
@@ -142,12 +144,12 @@ impl Listed {
                 .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
             None => None,
         };
-        let is_untaken = |f: &&Tracked| f.is_of(cluster) && heir != Some(f.update) && !ever.contains(&f.update);
+        let is_untaken = |f: &&Tracked| f.is_for(cluster) && heir != Some(f.update) && !ever.contains(&f.update);
         self.updates.extend(untaken.iter().rev().filter(is_untaken).take(limit).cloned());
         let admitted = ever.into_iter().rev().filter(|update| heir != Some(*update));
         for update in heir.into_iter().chain(admitted).take(limit) {
-            let mut followed = Tracked::unread(update);
-            match followed.read_on(log, clock).await {
+            let mut followed = Tracked::empty(update);
+            match followed.catch_up(log, clock).await {
                 Ok(_) => self.updates.push(followed),
                 Err(error) => {
                     let is_active = if active == Some(update) { ", the active one" } else { "" };
@@ -160,7 +162,7 @@ impl Listed {
 
     fn lacks(&mut self, error: ReadError, what: String) -> Result<(), Failure> {
         self.lacks_some = true;
-        unreadable(error, what)
+        skip_unreadable(error, what, note)
     }
 
     /// How they are told of, with what is heard of their workers.
@@ -169,7 +171,7 @@ impl Listed {
         let heard = of_workers(log, clock, &states).await;
         let mut accounts = Vec::new();
         for (followed, mut heard) in self.updates.iter().zip(heard) {
-            heard.held_back = awaited_turn(log, clock, followed.update, followed.state()).await?;
+            heard.held_back = supersede_wait(log, clock, followed.update, followed.state()).await?;
             accounts.push(followed.account(&heard, clock));
         }
         Ok(accounts)

@@ -10,7 +10,6 @@ pub mod failure;
 #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
 pub mod follow;
-pub(crate) mod follow_up;
 pub mod freeze;
 pub mod heard;
 pub mod history;
@@ -35,12 +34,9 @@ pub mod report;
 pub mod request;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub mod sim;
-pub(crate) mod sizes;
 pub mod start;
 pub mod status;
 pub mod store;
-pub(crate) mod tracked;
-pub(crate) mod validation;
 pub mod waiting_requests;
 pub mod watch;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -51,6 +47,8 @@ pub use self::compat::{Cli, Command, configuration, today};
 /// The former name of [`waiting_requests`].
 #[doc(hidden)]
 pub use self::waiting_requests as untaken;
+pub(crate) use crate::app::names::cluster_named;
+pub use crate::app::names::{cluster_or_only, fresh_id, update_id};
 
 use std::io::{ErrorKind, Write};
 use std::path::PathBuf;
@@ -58,11 +56,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use uuid::Uuid;
 
 use crate::cli::failure::Failure;
-use crate::config::{Config, Overrides, Settings, text};
-use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
+use crate::config::{Overrides, Settings, text};
 
 /// Above the options of every command, in help texts.
 const EVERYWHERE: &str = "Options of every command";
@@ -95,14 +91,6 @@ pub enum Output {
     Json,
 }
 
-/// Names an update: its id, or its stream.
-pub fn update_id(text: &str) -> Result<UpdateId, String> {
-    Uuid::parse_str(text.strip_prefix(UPDATE_PREFIX).unwrap_or(text)).map(UpdateId).map_err(|_| {
-        "an id looks like 6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6; `esdb-rollout list` shows the updates with theirs"
-            .into()
-    })
-}
-
 /// A duration: `90`, `90s`, `15m`, `2h`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = match text.strip_suffix(['s', 'm', 'h']) {
@@ -118,35 +106,6 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     seconds
         .map(Duration::from_secs_f64)
         .ok_or_else(|| "write seconds, or a number with s, m or h, such as 90, 15m or 2h".into())
-}
-
-/// A cluster by the name that somebody typed: the one that is configured, if that differs in spaces and capital letters alone.
-pub(crate) fn cluster_named(typed: &str, config: &Config) -> ClusterName {
-    let exact = ClusterName::from(typed.trim());
-    let mut alike = config.clusters.keys().filter(|name| name.as_str().eq_ignore_ascii_case(exact.as_str()));
-    match (alike.next(), alike.next()) {
-        (Some(only), None) => only.clone(),
-        _ => exact,
-    }
-}
-
-/// The cluster that a command is about: the one named, or the only one configured.
-pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterName, Failure> {
-    if let Some(name) = named {
-        return Ok(cluster_named(name, config));
-    }
-    let mut names = config.clusters.keys();
-    match (names.next(), names.next()) {
-        (Some(only), None) => Ok(only.clone()),
-        (None, _) => Err(Failure::usage("no cluster is named; add --cluster NAME")),
-        (Some(_), Some(_)) => {
-            let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
-            Err(Failure::usage(format!(
-                "several clusters are configured; add --cluster with one of {}",
-                names.join(", ")
-            )))
-        }
-    }
 }
 
 /// Prints data to stdout, with a line's end after it.
@@ -174,15 +133,6 @@ pub fn note(text: &str) {
     let _ = writeln!(stderr, "{text}");
 }
 
-/// A fresh random id, for what people ask for: two may ask for the same.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "commands, updates and incarnations have no content to derive an id from"
-)]
-pub fn fresh_id() -> Uuid {
-    Uuid::new_v4()
-}
-
 /// Loads the settings that the options and the environment name.
 pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
     let overrides = Overrides {
@@ -203,6 +153,7 @@ pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::ids::ClusterName;
 
     #[test]
     fn ids_and_durations() {

@@ -6,14 +6,14 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 use uuid::Uuid;
 
+use crate::app::admissions::admissions;
+use crate::app::tracked::Tracked;
+use crate::app::waiting_requests::{recent_updates, unassigned_requests};
 #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
 use crate::cli::command_line::CliCommand;
 pub use crate::cli::compat::entry_points::{about, of_several_clusters};
 use crate::cli::failure::Failure;
 use crate::cli::status::StatusArgs;
-use crate::cli::store::admissions;
-use crate::cli::tracked::Tracked;
-use crate::cli::waiting_requests::{lately_asked, untaken_updates};
 use crate::cli::{note, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
@@ -136,7 +136,7 @@ impl ShortId {
         let mut found = Vec::new();
         match self {
             ShortId::Begins(beginning) => {
-                asked.extend(lately_asked(log).await?);
+                asked.extend(recent_updates(log).await?);
                 for update in asked.into_iter().filter(|update| update.to_string().starts_with(beginning)) {
                     found.push(Tracked::read(log, clock, update).await?);
                 }
@@ -145,7 +145,7 @@ impl ShortId {
                 for update in asked {
                     found.push(Tracked::read(log, clock, update).await?);
                 }
-                for waits in untaken_updates(log, clock, &clusters).await? {
+                for waits in unassigned_requests(log, clock, &clusters, note).await? {
                     if found.iter().all(|known| known.update != waits.update) {
                         found.push(waits);
                     }

@@ -7,8 +7,9 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args};
 
 use crate::aggregate::{Operation, ProbeSpec, Spec};
-use crate::cli::failure::Failure;
-use crate::cli::request::{RequestArgs, Wish};
+use crate::app::failure::Failure;
+use crate::app::request::Submission;
+use crate::cli::request::RequestArgs;
 use crate::cli::{duration, note};
 use crate::config::Config;
 use crate::domain::scavenge::Scavenge;
@@ -162,8 +163,8 @@ impl TaskArgs {
     ///
     /// # Errors
     /// A document that cannot be read, a waiver that is not allowed, and an option that does not apply to the operation.
-    pub(super) fn request(&self, args: &RequestArgs, config: &Config) -> Result<(Wish, Spec), Failure> {
-        let (mut wish, of_document) = args.read(config)?;
+    pub(super) fn request(&self, args: &RequestArgs, config: &Config) -> Result<(Submission, Spec), Failure> {
+        let (mut submission, of_document) = args.read(config)?;
         let held_capacity = of_document.hold_capacity;
         let spec = self.spec(args.strategy, of_document).map_err(Failure::usage)?;
         if held_capacity && !spec.hold_capacity {
@@ -172,7 +173,7 @@ impl TaskArgs {
                 spec.operation.strategy_name()
             ));
         }
-        wish.request.strategy = spec.operation.lifecycle_strategy();
-        Ok((wish, spec))
+        submission.request.strategy = spec.operation.lifecycle_strategy();
+        Ok((submission, spec))
     }
 }

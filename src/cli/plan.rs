@@ -7,25 +7,23 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::aggregate::Spec;
+use crate::app::failure::Failure;
+use crate::app::plan::make_plan;
+use crate::app::request::Submission;
+use crate::app::sizes;
+use crate::app::validation::KnownCommands;
 pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
-use crate::cli::failure::Failure;
-use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
-use crate::cli::validation::KnownCommands;
+use crate::cli::request::{FROM_HELP, RequestArgs};
 use crate::cli::waiting_requests::unattended;
-use crate::cli::{Output, note, print, sizes};
+use crate::cli::{Output, note, print};
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Reason;
 use crate::update::limits::SURVEY_TIMEOUT;
-use crate::update::plan::{Waiver, waiver_refusal};
-use crate::views::plan::{OperationPlan, PlannedFreeze, not_yet};
+use crate::views::plan::{OperationPlan, not_yet};
 use crate::views::quoted;
-use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
-
-/// Code of a plan for which the store could not be read.
-const STORE_NOT_READ: &str = "storeNotRead";
+use crate::worker::{ClusterHandle, Neighbours};
 
 /// A cluster that answers has been seen within this time.
 const SAY_EVERY: Duration = Duration::from_secs(10);
@@ -102,55 +100,17 @@ pub(crate) struct PlanContext<'a> {
     pub commands: KnownCommands,
 }
 
-/// Makes the plan that `plan` and the API show. `also_refused` is awaited while the cluster is observed.
-pub(crate) async fn make(
-    Wish { request, waivers }: &Wish,
-    spec: &Spec,
-    commands: &KnownCommands,
-    (cluster, neighbours): (&ClusterHandle, &Neighbours),
-    log: &dyn EventLog,
-    clock: &Arc<dyn Clock>,
-    also_refused: impl Future<Output = Option<Reason>>,
-) -> (OperationPlan, Vec<sizes::Size>) {
-    let (name, spec) = (&request.cluster, commands.resolve(spec, &request.cluster));
-    let taken: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
-    let (found, freeze, other) = tokio::join!(
-        preview_for(cluster, neighbours, log, clock, &spec, request, &taken),
-        frozen(log, name, clock.wall()),
-        also_refused
-    );
-    let (mut refused, now) = (found.refused, clock.wall());
-    refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
-    let freeze = freeze.unwrap_or_else(|error| {
-        if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {
-            let remedy = "check the connection to the store and the user's permissions, and run `plan` again";
-            let wanted = format!("to know whether {name} is frozen");
-            refused.push(Reason {
-                code: STORE_NOT_READ.into(),
-                found: error.to_string(),
-                wanted,
-                remedy: remedy.into(),
-            });
-        }
-        None
-    });
-    let freeze = freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now)));
-    let plan = OperationPlan::new((request, spec), &found.assessment, refused, commands.hooks(name), freeze, now);
-    let sizes = sizes::sizes(plan.view(), &found.survey, &*cluster.admin).await;
-    (plan, sizes)
-}
-
 pub(crate) async fn show(
     args: &PlanArgs,
     PlanContext { verbose, typed, spec, commands }: PlanContext<'_>,
-    wish: Wish,
+    submission: Submission,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    let request = &wish.request;
+    let request = &submission.request;
     let nobody = unattended(log, &*clock, &request.cluster);
-    let making = std::pin::pin!(make(&wish, &spec, &commands, (cluster, neighbours), log, &clock, nobody));
+    let making = std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, nobody));
     let (plan, sizes) = patiently(making, &request.cluster).await;
     let view = plan.view();
     match args.output {
@@ -220,8 +180,8 @@ async fn patiently<T>(mut looking: impl Future<Output = T> + Unpin, cluster: &Cl
 }
 
 /// The configured cluster that a wish is about.
-pub fn cluster_of<'a>(wish: &Wish, config: &'a Config) -> Result<&'a crate::config::Cluster, Failure> {
-    let name = &wish.request.cluster;
+pub fn cluster_of<'a>(submission: &Submission, config: &'a Config) -> Result<&'a crate::config::Cluster, Failure> {
+    let name = &submission.request.cluster;
     config.clusters.get(name).ok_or_else(|| {
         Failure::usage(format!(
             "there is no cluster {name} in this configuration; run `plan` where the worker runs, or add [clusters.{name}]"

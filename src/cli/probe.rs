@@ -10,8 +10,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::app::append::append_event;
 use crate::cli::failure::Failure;
-use crate::cli::{Output, duration, fresh_id, note, print, store};
+use crate::cli::{Output, duration, fresh_id, note, print};
 use crate::config::default_worker_name;
 use crate::domain::ids::ClusterName;
 use crate::domain::words::count;
@@ -79,7 +80,7 @@ impl Reporter {
             let ends = timeout(REPORT_EVERY, stopped.wait_for(|stop| *stop)).await.is_ok();
             self.untold.add(&self.probe.news());
             let report = ProbeReport::new(&self.name, self.untold.clone(), ends);
-            match store::write_down(&*self.store, &*self.clock, &stream, PROBE_REPORTED, &report).await {
+            match append_event(&*self.store, &*self.clock, &stream, PROBE_REPORTED, &report).await {
                 Ok(()) => (self.untold, self.is_heard) = (ProbedWrites::default(), true),
                 Err(error) => self.says_no(&error.to_string()),
             }

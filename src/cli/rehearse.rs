@@ -256,7 +256,7 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
 
 fn failure(error: RehearsalError) -> Failure {
     match error {
-        RehearsalError::Stage(StageError::Wish(wish)) => Failure::usage(wish),
+        RehearsalError::Stage(StageError::Wish(submission)) => Failure::usage(submission),
         other => Failure::other(other),
     }
 }

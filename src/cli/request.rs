@@ -10,17 +10,17 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::aggregate::Spec;
+use crate::app::failure::Failure;
+pub use crate::app::request::{Submission as Wish, Waived};
+use crate::app::request::{Submission, finalize, from_document, parse_waiver, take_spec};
 use crate::cli::command::ByAndWhy;
-use crate::cli::failure::Failure;
-use crate::cli::{cluster_or_only, update_id};
-use crate::codec::read_meant;
+use crate::cli::update_id;
 use crate::config::{Config, text};
-use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
-use crate::update::event::{CheckWaived, Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::update::event::{Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
 use crate::update::plan::waiver_refusal;
 use crate::update::strategy::Strategy;
 use crate::update::window::check;
-use crate::views::article;
 
 /// What is said of `--from` in help texts.
 pub const FROM_HELP: &str = "\
@@ -86,7 +86,7 @@ pub struct RequestArgs {
     #[arg(long, value_name = "ID", value_parser = update_id)]
     pub supersede: Option<UpdateId>,
     /// Accept what a check objects to, for one node or all; needs --why
-    #[arg(long, value_name = "CODE[@NODE],…", value_delimiter = ',', requires = "why", value_parser = waived, help_heading = CHECKS)]
+    #[arg(long, value_name = "CODE[@NODE],…", value_delimiter = ',', requires = "why", value_parser = parse_waiver, help_heading = CHECKS)]
     pub waive: Vec<Waived>,
     /// When --waive ends, such as 2026-01-31T06:00:00Z
     #[arg(long, value_name = "TIME", value_parser = moment, requires = "waive", help_heading = CHECKS)]
@@ -97,24 +97,6 @@ pub struct RequestArgs {
     /// Read the request from this JSON file, or from stdin (-)
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
-}
-
-/// A check that is waived, for one node or all.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waived {
-    check: String,
-    node: Option<NodeName>,
-}
-
-/// Reads a check that is waived: its code, and after an `@` the node.
-pub(crate) fn waived(text: &str) -> Result<Waived, String> {
-    let text = text.trim();
-    let (check, node) = match text.split_once('@') {
-        Some((check, node)) if !node.is_empty() => (check, Some(NodeName::from(node))),
-        Some(_) => return Err("write CODE or CODE@NODE, such as stopProtection@esdb-2".into()),
-        None => (text, None),
-    };
-    Ok(Waived { check: check.to_owned(), node })
 }
 
 pub(super) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
@@ -148,56 +130,23 @@ pub(super) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     })
 }
 
-/// What is asked for.
-#[derive(Clone, Debug)]
-pub struct Wish {
-    /// The request.
-    pub request: UpdateRequested,
-    /// The waivers that go with it.
-    pub waivers: Vec<CheckWaived>,
-}
-
 impl RequestArgs {
     /// The request with its document read, and the spec of that document.
     ///
     /// # Errors
     /// A document that cannot be read or understood, and a waiver of what may not be waived.
-    pub(super) fn read(&self, config: &Config) -> Result<(Wish, Spec), Failure> {
+    pub(super) fn read(&self, config: &Config) -> Result<(Submission, Spec), Failure> {
         let mut document = self.from.as_ref().map(read_document).transpose()?;
         let spec = document.as_mut().map(take_spec).transpose()?.unwrap_or_default();
-        let wish = self.wish_with(document, config)?;
-        match wish.waivers.iter().find_map(waiver_refusal) {
-            Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
-            None => Ok((wish, spec)),
-        }
-    }
-
-    /// The same with a document that has been read, and before its waivers are judged.
-    pub(crate) fn wish_with(&self, document: Option<Value>, config: &Config) -> Result<Wish, Failure> {
         let request = with_document(self, document, config)?;
-        let waiver = |Waived { check, node }: &Waived| CheckWaived {
-            answers: Revision(0),
-            check: Some(check.clone()),
-            node: node.clone(),
-            until: self.waive_until,
-            by: self.asked.by.clone(),
-            why: self.asked.why.clone(),
-        };
-        Ok(Wish { request, waivers: self.waive.iter().map(waiver).collect() })
-    }
-}
-
-/// Removes the operation and its options from a request document of either kind.
-pub(crate) fn take_spec(document: &mut Value) -> Result<Spec, Failure> {
-    let spec = if article::Input::recognises(document) { article::take_spec(document) } else { Spec::take(document) };
-    // It exempts an update from a freeze, so it must not come along in a copied request.
-    let spec = spec.and_then(|spec| match spec.rolls_back {
-        Some(undone) => {
-            Err(format!("only a rollback sets `rollbackOf`; remove it, or run: esdb-rollout rollback {undone}"))
+        let ByAndWhy { by, why } = &self.asked;
+        let waivers = self.waive.iter().map(|waived| waived.event(self.waive_until, by.clone(), why.clone()));
+        let submission = Submission { request, waivers: waivers.collect() };
+        match submission.waivers.iter().find_map(waiver_refusal) {
+            Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
+            None => Ok((submission, spec)),
         }
-        None => Ok(spec),
-    });
-    spec.map_err(|found| Failure::usage(found).during("the request document"))
+    }
 }
 
 fn read_document(path: &PathBuf) -> Result<Value, Failure> {
@@ -221,71 +170,12 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
     }
 }
 
-/// Fields of a request document for the strategies `Command` and `Scavenge`, and for a probe.
-pub(crate) const TASK_FIELDS: &[&str] = &["run", "scavenge", "probe"];
-
-/// Fields of a request document.
-pub(crate) const FIELDS: &[&str] = &[
-    "cluster",
-    "strategy",
-    "targetInstanceType",
-    "nodes",
-    "fallbackTypes",
-    "onFailure",
-    "onSilentNode",
-    "nodeTimeoutSeconds",
-    "planDigest",
-    "gates",
-    "notBefore",
-    "window",
-    "dwellSeconds",
-    "acceptDowntime",
-    "replicasTogether",
-    "supersedes",
-    "resumes",
-    "by",
-    "why",
-];
-
 /// The request: the document's, with what the command line says.
 ///
 /// # Errors
 /// A document that cannot be understood, and a cluster that is not configured.
 pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<UpdateRequested, Failure> {
-    let named = match document.as_ref().and_then(|d| d.get("cluster")) {
-        Some(Value::String(name)) => Some(name.as_str()),
-        Some(Value::Null) | None => None,
-        Some(other) => {
-            return Err(Failure::usage(format!("`cluster` is {other}; write a name")).during("the request document"));
-        }
-    };
-    let cluster = cluster_or_only(args.cluster.as_deref().or(named), config)?;
-    let mut request = match document {
-        Some(document) if article::Input::recognises(&document) => {
-            let input: article::Input = read_meant(document).map_err(unread("the article's document"))?;
-            input.into_request(cluster)
-        }
-        Some(mut document) => {
-            if let Some(map) = document.as_object_mut() {
-                if let Some(unknown) = map.keys().find(|k| !FIELDS.contains(&k.as_str())) {
-                    let text = format!(
-                        "there is no field `{unknown}`; correct or remove it. Fields are {}",
-                        FIELDS.iter().chain(TASK_FIELDS).copied().collect::<Vec<_>>().join(", ")
-                    );
-                    return Err(Failure::usage(text).during("the request document"));
-                }
-                map.insert("cluster".into(), Value::String(cluster.0));
-            }
-            read_meant(document).map_err(unread("the request document"))?
-        }
-        None => article::Input {
-            update_strategy: Strategy::default(),
-            target_instance_type: None,
-            max_number_of_iterations_per_node_update: None,
-            event_store_node_updates: None,
-        }
-        .into_request(cluster),
-    };
+    let mut request = from_document(args.cluster.as_deref(), document, config)?;
     if let Some(strategy) = args.strategy {
         request.strategy = strategy;
     }
@@ -312,15 +202,7 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
     request.not_before = args.not_before.or(request.not_before);
     request.dwell_seconds = args.dwell_seconds.or(request.dwell_seconds);
     request.node_timeout_seconds = args.node_timeout_seconds.or(request.node_timeout_seconds);
-    // Whoever runs this is the default only: the document may name who asked.
-    request.by = request.by.or_else(|| args.asked.by.clone());
-    request.why = args.asked.why.clone().or(request.why);
-    // Options are typed as documents are.
-    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(unread("the request"))
-}
-
-fn unread(what: &'static str) -> impl Fn(String) -> Failure {
-    move |error| Failure::usage(format!("{error}; correct it")).during(what)
+    finalize(request, args.asked.by.clone(), args.asked.why.clone())
 }
 
 #[cfg(test)]
@@ -329,6 +211,7 @@ mod tests {
 
     use super::*;
     use crate::cli::command_line::{CliCommand, CommandLine};
+    use crate::domain::ids::Revision;
     use crate::exit::Exit;
 
     fn args(line: &[&str]) -> RequestArgs {
@@ -463,11 +346,11 @@ mod tests {
             "--by",
             "ada",
         ];
-        let wish = args(&line).wish(&Config::default()).unwrap();
+        let submission = args(&line).wish(&Config::default()).unwrap();
         let shown: Vec<(Option<&str>, Option<&str>)> =
-            wish.waivers.iter().map(|w| (w.check.as_deref(), w.node.as_ref().map(NodeName::as_str))).collect();
+            submission.waivers.iter().map(|w| (w.check.as_deref(), w.node.as_ref().map(NodeName::as_str))).collect();
         assert_eq!(shown, [(Some("stopProtection"), Some("esdb-2")), (Some("placementGroup"), None)]);
-        assert!(wish.waivers.iter().all(|w| w.answers == Revision(0) && w.why.as_deref() == Some("x")));
+        assert!(submission.waivers.iter().all(|w| w.answers == Revision(0) && w.why.as_deref() == Some("x")));
         for code in ["votersDiffer", "ownMachine", "nonsense"] {
             let failure =
                 args(&["--cluster", "p", "--waive", code, "--why", "x"]).wish(&Config::default()).unwrap_err();

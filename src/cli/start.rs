@@ -4,25 +4,35 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::app::admissions::{queue_wait, supersede_wait};
+use crate::app::failure::Failure;
+use crate::app::start::{await_response, rejection, submit};
+use crate::app::tracked::Tracked;
+use crate::app::validation::{KnownCommands, validate};
+use crate::app::waiting_requests::is_initialized;
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
-use crate::cli::failure::Failure;
 use crate::cli::follow::{Follow, follow, show_account};
 pub use crate::cli::operation::TaskArgs;
-use crate::cli::request::{FROM_HELP, RequestArgs, Wish};
-use crate::cli::store;
-use crate::cli::tracked::Tracked;
-use crate::cli::validation::{KnownCommands, refusals};
-use crate::cli::waiting_requests::{is_prepared, unattended};
+use crate::cli::request::{FROM_HELP, RequestArgs};
+use crate::cli::waiting_requests::unattended;
 use crate::cli::watch::JSON_HELP;
-use crate::cli::{Output, duration, fresh_id, note, print};
-use crate::config::Settings;
+use crate::cli::{Output, duration, note, print};
+use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Event;
+use crate::views::plain;
 use crate::views::plan::not_yet;
+use crate::views::progress::Progress;
 use crate::views::trouble::Heard;
+use crate::views::why::NO_WORKER;
 use crate::worker::frozen;
+
+/// For so long the answer to a request is awaited. A worker tells at once that another update is active; the checks of the cluster take some seconds.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// By then it is known whether a request waits for its turn.
+const TURN_KNOWN_WITHIN: Duration = Duration::from_secs(2);
 
 /// Options of `start`.
 #[derive(Args, Debug)]
@@ -79,15 +89,13 @@ pub(super) async fn execute(
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
-    let (wish, spec) = operation.request(&args.request, config)?;
-    let resolved = KnownCommands::of_client(settings).resolve(&spec, &wish.request.cluster);
-    let reasons = refusals(&wish, &resolved, log, clock).await;
+    let (submission, spec) = operation.request(&args.request, config)?;
+    let reasons = validate(&submission, &spec, &KnownCommands::of_client(settings), log, clock).await;
     if !reasons.is_empty() {
         let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
         return Err(Failure::refused(reasons.join("\n")).during("nothing was started"));
     }
-    let Wish { request, waivers } = wish;
-    let cluster = request.cluster.clone();
+    let cluster = submission.request.cluster.clone();
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
         let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
         note(&format!(
@@ -98,12 +106,9 @@ pub(super) async fn execute(
             note(&format!("{}; {}", reason.found, reason.remedy));
         }
     }
-    let is_prepared = is_prepared(log).await;
-    let update = UpdateId(fresh_id());
-    let later = not_yet(&request, clock.wall());
-    let mut commands = vec![Event::from(request)];
-    commands.extend(waivers.into_iter().map(Event::from));
-    store::request_of(log, clock, update, &commands, Some(&spec)).await?;
+    let is_prepared = is_initialized(log, note).await;
+    let later = not_yet(&submission.request, clock.wall());
+    let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
         print(&update.to_string())?;
     }
@@ -118,7 +123,7 @@ pub(super) async fn execute(
         return follow(log, clock, Follow { update, timeout, stay, output, events_are_data: false }).await;
     }
     let answer = if is_prepared {
-        store::tell_the_answer(log, clock, config, update).await
+        report_response(log, clock, config, update).await
     } else {
         note(&format!("asked for. Follow it with: esdb-rollout watch {update}"));
         Ok(())
@@ -127,4 +132,62 @@ pub(super) async fn execute(
         show_account(&Tracked::read(log, clock, update).await?.account(&Heard::default(), clock), Output::Json)?;
     }
     answer.map(|()| Exit::Completed)
+}
+
+/// Says what has become of a request, and to what command to turn.
+///
+/// # Errors
+/// It was refused.
+pub(super) async fn report_response(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    update: UpdateId,
+) -> Result<(), Failure> {
+    let follow = format!("Follow it with: esdb-rollout watch {update}");
+    let mut left = ANSWER_WITHIN;
+    let (tracked, waits) = loop {
+        // One that waits for its turn gets no answer: what it waits for stands in other streams.
+        let within = left.min(TURN_KNOWN_WITHIN);
+        left -= within;
+        let tracked = match await_response(log, clock, update, within).await {
+            Ok(tracked) => tracked,
+            Err(_) if !left.is_zero() => continue,
+            Err(error) => {
+                note(&format!("asked for. Whether a worker has taken it cannot be read: {error}. {follow}"));
+                return Ok(());
+            }
+        };
+        let waits = async {
+            match queue_wait(log, clock, config, update, tracked.state(), note).await? {
+                None => supersede_wait(log, clock, update, tracked.state()).await,
+                found => Ok(found),
+            }
+        };
+        // The request stands, whatever cannot be read of others.
+        let waits = waits.await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "what it waits for cannot be read");
+            None
+        });
+        let waits = waits.filter(|why| why.code != NO_WORKER);
+        if left.is_zero() || waits.is_some() || tracked.state().plan.is_some() || tracked.state().end.is_some() {
+            break (tracked, waits);
+        }
+    };
+    if let Some(reasons) = rejection(tracked.state()) {
+        let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
+        return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was refused")));
+    }
+    let begun = tracked.state().plan.is_some();
+    let progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
+    let waits = waits.or(progress.waiting).filter(|_| !begun).map(|why| plain(&why.line()));
+    note(&match (&tracked.state().holder, waits) {
+        (Some(holder), None) => format!("worker {} has taken it. {follow}", holder.worker),
+        (Some(holder), Some(waits)) => {
+            format!("worker {} has taken it, and it waits: {waits}. {follow}", holder.worker)
+        }
+        (None, Some(waits)) => format!("asked for, and it waits: {waits}. {follow}"),
+        (None, None) => format!("asked for. {follow}"),
+    });
+    Ok(())
 }

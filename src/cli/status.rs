@@ -2,13 +2,13 @@
 
 use clap::{Args, ValueEnum};
 
+use crate::app::admissions::{admissions, admissions_without_leader};
+use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::Failure;
 use crate::cli::follow::show_account;
 use crate::cli::heard::{note_events_of_aws, told};
-use crate::cli::store::{admissions, admissions_without_leader};
-use crate::cli::waiting_requests::untaken;
 use crate::cli::watch::JSON_HELP;
-use crate::cli::{Output, cluster_or_only, print, update_id};
+use crate::cli::{Output, cluster_or_only, note, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
@@ -93,7 +93,7 @@ async fn meant(args: &StatusArgs, config: &Config, log: &dyn EventLog, clock: &d
     };
     let waits = match admissions.active {
         Some(_) => None,
-        None => untaken(log, clock, std::slice::from_ref(&cluster)).await?.pop(),
+        None => unassigned_requests(log, clock, std::slice::from_ref(&cluster), note).await?.pop(),
     };
     admissions.active.or(waits.map(|w| w.update)).or(admissions.ever.last().copied()).ok_or_else(|| {
         Failure::other(anyhow::anyhow!(

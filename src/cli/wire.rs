@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tokio::sync::OnceCell;
 
+use crate::app::validation::KnownCommands;
 use crate::cli::command_line::{CliCommand, CommandLine};
 pub use crate::cli::compat::entry_points::{run_cli as run, run_today};
 use crate::cli::failure::Failure;
-use crate::cli::validation::KnownCommands;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
     cluster_or_only, command, freeze, fresh_id, history, init, list, log_lines, named, notify, plan, probe,

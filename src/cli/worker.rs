@@ -7,11 +7,11 @@ use clap::{Args, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::app::admissions::admissions;
 pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as run_with};
 use crate::cli::failure::Failure;
 use crate::cli::init::may_not_read_all;
 use crate::cli::note;
-use crate::cli::store::admissions;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName, WorkerName};
 use crate::exit::Exit;

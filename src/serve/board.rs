@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::on_demand::{Looker, OnDemand, on_demand};
 use crate::aggregate::{Operation, Warning};
-use crate::cli::store::{admissions_without_leader, held_back_in};
-use crate::cli::tracked::Tracked;
+use crate::app::admissions::{admissions_without_leader, queue_wait_in};
+use crate::app::tracked::Tracked;
 use crate::codec::{Admissions, written_at};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId, WorkerName};
@@ -337,7 +337,7 @@ impl Ways {
             return;
         }
         for whole in untaken {
-            let why = held_back_in(queue, &*self.log, &*self.clock, &self.config, whole.followed.update).await;
+            let why = queue_wait_in(queue, &*self.log, &*self.clock, &self.config, whole.followed.update).await;
             whole.heard.held_back = why.unwrap_or_default();
         }
         *read = Some(now);
@@ -380,7 +380,7 @@ impl ClusterReader {
             let summary = Summary::of(&self.name, whole.followed.account(&Heard::default(), &*ways.clock));
             self.updates.ended.insert(id, Arc::new(summary));
         }
-        let unread = |id: UpdateId| WholeUpdate::of(Tracked::unread(id));
+        let unread = |id: UpdateId| WholeUpdate::of(Tracked::empty(id));
         let new = kept.into_iter().filter(|id| !self.updates.whole.contains_key(id)).map(unread).collect();
         self.read_on(new, ways).await
     }
@@ -392,7 +392,7 @@ impl ClusterReader {
             let Admissions { active, ever, .. } = admissions_without_leader(&*ways.log, &self.name).await;
             (self.updates.active, self.updates.order) = (active, ever);
             self.updates.whole =
-                active.map(|active| (active, WholeUpdate::of(Tracked::unread(active)))).into_iter().collect();
+                active.map(|active| (active, WholeUpdate::of(Tracked::empty(active)))).into_iter().collect();
         }
         let under_way = self.updates.whole.values_mut().filter(|whole| whole.followed.state().end.is_none());
         join_all(under_way.map(|whole| async move {
@@ -437,8 +437,8 @@ impl ClusterReader {
 
 /// An update that was released.
 async fn summary(cluster: &ClusterName, update: UpdateId, ways: &Ways) -> Result<Summary, ReadError> {
-    let mut followed = Tracked::unread(update);
-    let read = followed.read_on(&*ways.log, &*ways.clock).await;
+    let mut followed = Tracked::empty(update);
+    let read = followed.catch_up(&*ways.log, &*ways.clock).await;
     let summary = Summary::of(cluster, followed.account(&Heard::default(), &*ways.clock));
     match read {
         Ok(_) => Ok(summary),

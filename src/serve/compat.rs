@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::{Access, beside_with};
-use crate::cli::validation::KnownCommands;
+use crate::app::validation::KnownCommands;
 use crate::config::Config;
 use crate::worker::Worker;
 

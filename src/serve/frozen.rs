@@ -11,9 +11,9 @@ use super::Shown;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use super::start::known;
-use crate::cli::store::write_down;
+use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::ClusterName;
-use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream};
+use crate::worker::{Freeze, Thaw};
 
 /// What is asked for.
 #[derive(Clone, Debug, Deserialize)]
@@ -48,9 +48,9 @@ pub(super) async fn steer(
         "send JSON, such as {\"until\": \"2026-12-28T08:00:00Z\", \"why\": \"Christmas sales\"}, as application/json";
     let Json(asked) = asked.map_err(|error| ApiProblem::new(error.status(), error.body_text(), example))?;
     let why = Some(asked.why.trim().to_owned()).filter(|why| !why.is_empty());
-    let (log, clock, stream) = (&*shown.log, &*shown.clock, freeze_stream(&cluster));
+    let (log, clock) = (&*shown.log, &*shown.clock);
     if !freezes {
-        write_down(log, clock, &stream, CLUSTER_THAWED, &Thaw::new(by, why)).await?;
+        lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
         return Ok(Json(json!({ "frozen": null })));
     }
     let Some(until) = asked.until else { return Err(unfit("it is not said until when".into(), example)) };
@@ -58,6 +58,6 @@ pub(super) async fn steer(
         return Err(unfit(format!("{until} lies in the past"), "name a time to come"));
     }
     let freeze = Freeze::until(until, by, why);
-    write_down(log, clock, &stream, CLUSTER_FROZEN, &freeze).await?;
+    set_freeze(log, clock, &cluster, &freeze).await?;
     Ok(Json(json!({ "frozen": freeze })))
 }

@@ -41,8 +41,8 @@ use self::calls::CallMetrics;
 use self::nodes::NodeStatus;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
-use crate::cli::tracked::Tracked;
-use crate::cli::validation::KnownCommands;
+use crate::app::tracked::Tracked;
+use crate::app::validation::KnownCommands;
 use crate::config::Config;
 use crate::domain::ids::{Address, ClusterName, NodeName, UpdateId, WorkerName};
 use crate::ports::{Clock, ClusterAdmin, EventLog};
@@ -200,8 +200,8 @@ impl Shown {
         if let Some(whole) = self.board().await.0.whole(update) {
             return Ok(whole.clone());
         }
-        let mut followed = Tracked::unread(update);
-        if followed.read_on(&*self.log, &*self.clock).await? == 0 {
+        let mut followed = Tracked::empty(update);
+        if followed.catch_up(&*self.log, &*self.clock).await? == 0 {
             return Err(ApiProblem::new(
                 axum::http::StatusCode::NOT_FOUND,
                 format!("there is no update {update} in this store"),

@@ -9,8 +9,8 @@ use super::Shown;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use super::start::{StartBody, known, wanted_of};
-use crate::cli::plan::make;
-use crate::cli::sizes::Size;
+use crate::app::plan::make_plan;
+use crate::app::sizes::Size;
 use crate::update::event::Window;
 use crate::update::window::{date, next_opening};
 use crate::views::plan::{OperationPlan, not_yet};
@@ -49,9 +49,9 @@ pub(super) async fn plan(
     wanted: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<Plan>, ApiProblem> {
     let by = caller.with(Permission::Start)?;
-    let (wish, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
+    let (submission, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
     caller.may_do(&spec)?;
-    let cluster = &wish.request.cluster;
+    let cluster = &submission.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
         let error = format!("there is no cluster `{cluster}`");
         return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
@@ -63,11 +63,12 @@ pub(super) async fn plan(
             "run `esdb-rollout plan`, or ask a worker that has this cluster",
         ));
     };
-    let (request, now) = (&wish.request, shown.clock.wall());
+    let (request, now) = (&submission.request, shown.clock.wall());
     let others = neighbours(&shown.handles, cluster);
     // The worker that answers is running, so nothing else refuses the request.
     let (view, sizes) =
-        make(&wish, &spec, &shown.commands, (handle, &others), &*shown.log, &shown.clock, async { None }).await;
+        make_plan(&submission, &spec, &shown.commands, (handle, &others), &*shown.log, &shown.clock, async { None })
+            .await;
     Ok(Json(Plan {
         sizes,
         begins: not_yet(request, now),

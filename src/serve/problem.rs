@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
 use super::links::link;
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::exit::Exit;
 use crate::ports::ReadError;
 use crate::update::event::Reason;

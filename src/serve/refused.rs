@@ -9,9 +9,9 @@ use tokio::time::timeout;
 
 use super::board::Summary;
 use super::on_demand::{OnDemand, on_demand};
-use crate::cli::failure::Failure;
-use crate::cli::tracked::Tracked;
-use crate::cli::waiting_requests::{may_end_untaken, refused_among, refused_updates};
+use crate::app::failure::Failure;
+use crate::app::tracked::Tracked;
+use crate::app::waiting_requests::{can_end_unassigned, rejected_among, rejected_requests};
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog, Feed, StartFrom};
 use crate::views::trouble::Heard;
@@ -60,6 +60,10 @@ pub(super) fn watch(
     shown
 }
 
+fn warn(text: &str) {
+    tracing::warn!("{text}");
+}
+
 struct Listening {
     feed: mpsc::Receiver<Feed>,
     /// Updates that were refused since, and are not read yet.
@@ -71,19 +75,19 @@ impl Listening {
     async fn begin(clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<Self, Failure> {
         let end = log.end_of_log().await.map_err(Failure::from)?;
         let feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[UPDATE_PREFIX]).await;
-        Ok(Self { feed, told: Vec::new(), found: refused_updates(log, clock, clusters, MOST).await? })
+        Ok(Self { feed, told: Vec::new(), found: rejected_requests(log, clock, clusters, MOST, warn).await? })
     }
 
     async fn go_on(&mut self, clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
         while let Ok(item) = self.feed.try_recv() {
             if let Feed::Event(event) = item
-                && may_end_untaken(&event.event_type)
+                && can_end_unassigned(&event.event_type)
             {
                 self.told.extend(UpdateId::from_stream(&event.stream));
             }
         }
         self.told.retain(|update| self.found.iter().all(|found| found.update != *update));
-        let mut news = refused_among(self.told.iter().rev().copied(), log, clock, clusters, MOST).await?;
+        let mut news = rejected_among(self.told.iter().rev().copied(), log, clock, clusters, MOST, warn).await?;
         self.told.clear();
         news.append(&mut self.found);
         news.truncate(MOST);

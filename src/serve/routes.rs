@@ -26,11 +26,12 @@ use super::nodes::NodeStatus;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use super::start::StartBody;
-use super::steer::{SteeringBody, SteeringOutcome, outcome};
+use super::steer::{SteeringBody, outcome, parse_command};
 use super::view::{ClusterView, Fact, UpdateView};
 use super::{Shown, board, events, frozen, links, metrics, nodes, page, plan, start};
-use crate::cli::store::command;
-use crate::cli::{fresh_id, update_id};
+use crate::app::append::append_command;
+use crate::app::names::{fresh_id, update_id};
+use crate::app::steer::SteeringAction;
 use crate::domain::ids::{ClusterName, UpdateId};
 
 /// The longest body that a command or a request has.
@@ -324,7 +325,7 @@ async fn steer(
 ) -> Result<Response, ApiProblem> {
     let Path((update, name)) = path
         .map_err(|error| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use /api/updates/ID/COMMAND"))?;
-    let (update, wanted) = (id(Ok(Path(update)))?, name.parse()?);
+    let (update, wanted) = (id(Ok(Path(update)))?, parse_command(&name)?);
     let whole = shown.update(update).await?;
     let state = whole.followed.state();
     let by = caller.may(wanted, state)?.to_owned();
@@ -336,11 +337,11 @@ async fn steer(
         )
     })?;
     match outcome(update, whole.followed.history.update(), wanted, asked, by)? {
-        SteeringOutcome::Command(event) => {
-            let revision = command(&*shown.log, &*shown.clock, update, &event).await?;
+        SteeringAction::Append(event) => {
+            let revision = append_command(&*shown.log, &*shown.clock, update, &event).await?;
             Ok((StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response())
         }
-        SteeringOutcome::Anew(follow_up) => {
+        SteeringAction::Start(follow_up) => {
             caller.may_do(&follow_up.spec)?;
             start::start_anew(&shown, UpdateId(fresh_id()), follow_up).await
         }

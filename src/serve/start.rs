@@ -10,24 +10,20 @@ use axum::http::header::LOCATION;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use uuid::Uuid;
 
 use super::Shown;
 use super::links::link;
 use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use crate::aggregate::Spec;
-use crate::cli::command::ByAndWhy;
-use crate::cli::failure::Failure;
-use crate::cli::follow_up::FollowUp;
-use crate::cli::request::{RequestArgs, Wish, take_spec, waived};
-use crate::cli::store::answered;
-use crate::cli::validation::refusals;
-use crate::codec::{encode_command, event_data};
+use crate::app::failure::Failure;
+use crate::app::follow_up::FollowUp;
+use crate::app::request::{Submission, finalize, from_document, parse_waiver, take_spec};
+use crate::app::start::{await_response, encode_request, rejection};
+use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{AppendError, Expected, NewEvent};
-use crate::update::event::Event;
 
 /// For so long the worker's answer is awaited before the caller gets one: a worker tells at once that another update is active, and callers may have
 /// little patience.
@@ -47,7 +43,7 @@ pub(super) struct StartBody {
 }
 
 impl StartBody {
-    pub fn wish(self, by: &str, config: &Config) -> Result<(Wish, Spec), ApiProblem> {
+    pub fn wish(self, by: &str, config: &Config) -> Result<(Submission, Spec), ApiProblem> {
         let Self { waive, waive_until, why, mut document } = self;
         let unfit = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
@@ -55,13 +51,14 @@ impl StartBody {
         }
         // Whoever sends it asks for it, whatever it says.
         document.remove("by");
-        let waive = waive.iter().map(|text| waived(text)).collect::<Result<_, _>>();
+        let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
         let waive = waive.map_err(|remedy| unfit("`waive` has something else than checks".into(), remedy))?;
-        let asked = ByAndWhy { by: Some(by.to_owned()), why };
-        let options = RequestArgs { waive, waive_until, asked, ..RequestArgs::default() };
         let mut document = Value::Object(document);
         let spec = take_spec(&mut document)?;
-        Ok((options.wish_with(Some(document), config)?, spec))
+        let by = Some(by.to_owned());
+        let waivers = waive.iter().map(|waived| waived.event(waive_until, by.clone(), why.clone())).collect();
+        let request = finalize(from_document(None, Some(document), config)?, by, why)?;
+        Ok((Submission { request, waivers }, spec))
     }
 }
 
@@ -85,29 +82,28 @@ pub(super) async fn start(
     wanted: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
     let by = caller.with(Permission::Start)?;
-    let (wish, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
+    let (submission, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
     caller.may_do(&spec)?;
-    if !wish.waivers.is_empty() {
+    if !submission.waivers.is_empty() {
         caller.with(Permission::Waive)?;
     }
-    if wish.request.supersedes.is_some() {
+    if submission.request.supersedes.is_some() {
         // That one ends, as if it were cancelled.
         caller.with(Permission::Steer)?;
     }
-    let events = written(shown, update, &wish, &spec)?;
+    let events = encode_request(update, &submission, &spec, &*shown.clock)?;
     // What holds an update up today is no answer to who asks again for one that was started.
     let first = shown.log.read(&update.stream(), Revision(0), 1).await?;
     if let Some(first) = first.first() {
         let is_repeated = events.first().is_some_and(|event| event.id == first.id);
         return if is_repeated { answer(shown, update, Duration::ZERO).await } else { Err(taken(update)) };
     }
-    let cluster = &wish.request.cluster;
+    let cluster = &submission.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
         let error = format!("there is no cluster `{cluster}`");
         return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
     }
-    let resolved = shown.commands.resolve(&spec, cluster);
-    let reasons = refusals(&wish, &resolved, &*shown.log, &*shown.clock).await;
+    let reasons = validate(&submission, &spec, &shown.commands, &*shown.log, &*shown.clock).await;
     if !reasons.is_empty() {
         return Err(reasons.into());
     }
@@ -115,30 +111,9 @@ pub(super) async fn start(
 }
 
 /// Starts an update that takes up one that has ended.
-pub(super) async fn start_anew(
-    shown: &Shown,
-    update: UpdateId,
-    FollowUp { request, spec }: FollowUp,
-) -> Result<Response, ApiProblem> {
-    let wish = Wish { request, waivers: Vec::new() };
-    append(shown, update, written(shown, update, &wish, &spec)?).await
-}
-
-/// The request with its waivers, ready to append. The id of each event is derived from all that is asked for.
-fn written(shown: &Shown, update: UpdateId, wish: &Wish, spec: &Spec) -> Result<Vec<NewEvent>, ApiProblem> {
-    let waivers = wish.waivers.iter().cloned().map(Event::from);
-    let events: Vec<Event> = std::iter::once(wish.request.clone().into()).chain(waivers).collect();
-    let mut data = events.iter().map(event_data).collect::<Result<Vec<Value>, _>>().map_err(Failure::other)?;
-    if let Some(request) = data.first_mut() {
-        spec.put(request);
-    }
-    let at = shown.clock.wall();
-    let at = jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at);
-    let metadata = json!({ "$correlationId": update, "toolVersion": env!("CARGO_PKG_VERSION"), "at": at });
-    let ids = (0..).map(|place: u32| Uuid::new_v5(&update.0, format!("{place}\n{}", json!(data)).as_bytes()));
-    let events = events.iter().zip(ids).map(|(event, id)| encode_command(event, id, metadata.clone()));
-    let events = events.collect::<Result<Vec<_>, _>>().map_err(Failure::other)?;
-    Ok(events.into_iter().zip(data).map(|(event, data)| NewEvent { data, ..event }).collect())
+pub(super) async fn start_anew(shown: &Shown, update: UpdateId, follow_up: FollowUp) -> Result<Response, ApiProblem> {
+    let (submission, spec) = follow_up.into_parts();
+    append(shown, update, encode_request(update, &submission, &spec, &*shown.clock)?).await
 }
 
 async fn append(shown: &Shown, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
@@ -163,14 +138,14 @@ fn path_of(update: UpdateId) -> String {
 
 /// What has become of a request that stands in the store.
 async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Response, ApiProblem> {
-    let followed = match answered(&*shown.log, &*shown.clock, update, within).await {
+    let followed = match await_response(&*shown.log, &*shown.clock, update, within).await {
         Ok(followed) => followed,
         Err(error) => {
             tracing::debug!(%update, %error, "its answer cannot be read");
             return Ok(started(update));
         }
     };
-    let Some(reasons) = followed.refused() else { return Ok(started(update)) };
+    let Some(reasons) = rejection(followed.state()) else { return Ok(started(update)) };
     let ApiProblem { status, error, remedy } = reasons.to_vec().into();
     Err(ApiProblem::new(
         status,
@@ -198,7 +173,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::cli::request::{FIELDS, TASK_FIELDS};
+    use crate::app::request::{FIELDS, TASK_FIELDS};
 
     #[test]
     fn the_api_s_document_has_the_fields_of_a_request() {

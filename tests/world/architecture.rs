@@ -40,8 +40,12 @@ const HOUSE: &[Room] = &[
     room("report", &["domain", "update", "aggregate", "views"]),
     room("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config"]),
     room(
+        "app",
+        &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "exit", "config", "runner"],
+    ),
+    room(
         "serve",
-        &["domain", "update", "aggregate", "views", "codec", "ports", "worker", "report", "exit", "config", "cli"],
+        &["domain", "update", "aggregate", "views", "codec", "ports", "worker", "report", "exit", "config", "app"],
     ),
     room("rehearsal", ANYTHING),
     room("cli", ANYTHING),
@@ -64,6 +68,10 @@ const IMPURE: &[&str] = &[
     "std::env",
     "reqwest",
 ];
+
+/// Identifiers that belong to a front end, and that the application layer must not use: arguments, printing and HTTP.
+const FRONT_END: &[&str] =
+    &["clap", "indicatif", "print", "println", "eprint", "eprintln", "stdin", "stdout", "stderr", "axum", "reqwest"];
 
 /// Crates that one room alone may name.
 const OWNED: &[(&str, &str)] = &[("eventstore::", "esdb"), ("aws_", "ec2"), ("rquickjs", "sim")];
@@ -257,6 +265,11 @@ fn check(file: &str, source: &str) -> Vec<Breach> {
             breach(at, format!("`{name}` is pure and may not say `{word}`"));
         }
     }
+    for word in FRONT_END.iter().filter(|_| name == "app") {
+        for at in says(&code, word) {
+            breach(at, format!("`app` must not use `{word}`, which belongs to a front end"));
+        }
+    }
     for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
         for at in says(&code, word) {
             // A word of ours with a `::` before it is a module's or a variant's, no crate's.
@@ -432,6 +445,10 @@ fn the_checker_finds_what_is_wrong() {
             "may not say `std::time::Instant`",
         ),
         ("domain/x.rs", "let q = '\"'; use crate::sim::model;", 1, "`domain` may not know `sim::model`"),
+        ("serve/x.rs", "use crate::cli::failure::Failure;", 1, "`serve` may not know `cli::failure`"),
+        ("app/x.rs", "use crate::cli::note;", 1, "`app` may not know `cli::note`"),
+        ("app/x.rs", "use crate::serve::Access;", 1, "`app` may not know `serve::Access`"),
+        ("app/x.rs", "fn f() { eprintln!() }", 1, "`app` must not use `eprintln`"),
         ("attic/x.rs", "", 1, "no rule says whom `attic` may know"),
     ];
     for (file, source, line, rule) in table {

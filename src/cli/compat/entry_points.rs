@@ -5,14 +5,15 @@ use std::sync::Arc;
 use super::Command;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use super::{Cli, today::Today};
+use crate::app::validation::KnownCommands;
 use crate::cli::command::{self, AgainArgs, RollbackArgs};
 use crate::cli::failure::Failure;
 use crate::cli::named::{self, ShortId};
 use crate::cli::plan::{self, AddedArgs, PlanArgs, PlanContext};
 use crate::cli::request::{RequestArgs, Wish};
 use crate::cli::start::{self, StartArgs, TaskArgs};
-use crate::cli::validation::KnownCommands;
 use crate::cli::worker::{self, WorkerArgs};
+use crate::cli::{Output, print};
 #[cfg(feature = "store")]
 use crate::cli::{notify, rehearse};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -22,6 +23,7 @@ use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::runner::Configured;
+use crate::views::progress::Progress;
 use crate::worker::{ClusterHandle, Commands, Neighbours, Worker};
 
 /// Does what a released command line says.
@@ -104,6 +106,14 @@ pub async fn run_plan_among(
 /// Brings back what an update has done; of one that has ended, by a new one.
 pub async fn rollback(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     command::rollback_when(args, RollbackArgs::default(), log, clock).await
+}
+
+/// Prints where an update is.
+pub fn show(progress: &Progress, output: Output) -> Result<(), Failure> {
+    match output {
+        Output::Table => print(&progress.to_string()),
+        Output::Json => print(&serde_json::to_string(progress).map_err(Failure::other)?),
+    }
 }
 
 /// Runs a worker until it is asked to stop.

@@ -3,6 +3,7 @@
 //! They are re-exported at their released paths. Nothing else may import them: `tests/world/architecture.rs` checks that.
 
 pub(super) mod entry_points;
+pub(super) mod store;
 pub mod today;
 
 use clap::builder::Resettable;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::aggregate::{Operation, Spec, Update};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
+use crate::app::request::Submission;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{NodeOutcome, NodeResult, ResumedNode, UpdateRequested};
 use crate::update::state::End;
@@ -16,8 +17,15 @@ pub(crate) struct FollowUp {
     pub spec: Spec,
 }
 
+impl FollowUp {
+    /// Splits it into the arguments that start an update. Waivers do not carry over from the earlier update.
+    pub fn into_parts(self) -> (Submission, Spec) {
+        (Submission { request: self.request, waivers: Vec::new() }, self.spec)
+    }
+}
+
 /// The request of an update that has ended once more, without what belonged to its moment.
-pub(crate) fn same_again(
+pub(crate) fn retry_request(
     update: &Update,
     of: UpdateId,
     by: Option<String>,
@@ -62,16 +70,16 @@ pub(crate) fn same_again(
 }
 
 /// The types that the nodes had before an update that has ended, as a request.
-pub(crate) fn way_back(
+pub(crate) fn rollback_request(
     update: &Update,
     of: UpdateId,
     by: Option<String>,
     why: Option<String>,
 ) -> Result<FollowUp, Failure> {
-    way_back_of(update.state().left_changed().collect(), update, of, by, why)
+    rollback_request_for(update.state().left_changed().collect(), update, of, by, why)
 }
 
-fn way_back_of(
+fn rollback_request_for(
     changed: BTreeSet<&NodeName>,
     update: &Update,
     of: UpdateId,
@@ -79,7 +87,7 @@ fn way_back_of(
     why: Option<String>,
 ) -> Result<FollowUp, Failure> {
     let (state, mut spec) = (update.state(), update.spec().clone());
-    if let Some(text) = nothing_undone(update) {
+    if let Some(text) = irreversibility_notice(update) {
         let cancel = if state.end.is_none() { format!(". To end it: esdb-rollout cancel {of}") } else { String::new() };
         return Err(Failure::refused(format!("update {of}: {text}{cancel}")));
     }
@@ -108,7 +116,7 @@ fn way_back_of(
 }
 
 /// The same in the window of the update, which is ended first where it runs. Older workers know such a request, and keep to its window as well.
-pub(super) fn way_back_in_window(
+pub(crate) fn rollback_request_in_window(
     update: &Update,
     of: UpdateId,
     by: Option<String>,
@@ -126,12 +134,12 @@ pub(super) fn way_back_in_window(
         // Others may have their new type by the time at which the update ends; those that do not are skipped.
         changed.extend(state.remaining());
     }
-    let FollowUp { request, spec } = way_back_of(changed, update, of, by, why)?;
+    let FollowUp { request, spec } = rollback_request_for(changed, update, of, by, why)?;
     Ok(FollowUp { request: UpdateRequested { window, supersedes: is_running.then_some(of), ..request }, spec })
 }
 
 /// Says that a rollback undoes nothing, and which nodes stay changed. `None` where the operation can be rolled back.
-pub(super) fn nothing_undone(update: &Update) -> Option<String> {
+pub(crate) fn irreversibility_notice(update: &Update) -> Option<String> {
     let operation = Some(&update.spec().operation).filter(|operation| !operation.is_reversible())?;
     let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();
     Some(format!("nothing is undone, since {}", irreversible(operation, &changed)))

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::aggregate::{HookNames, ResolvedSpec, Spec};
-use crate::cli::request::Wish;
-use crate::cli::store::Followed;
+use crate::app::request::Submission;
+use crate::app::tracked::Tracked;
 use crate::config::Settings;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
@@ -53,15 +53,22 @@ impl KnownCommands {
 }
 
 /// Why no worker would run the request, as far as that is known without observing the cluster.
-pub(crate) async fn refusals(wish: &Wish, spec: &ResolvedSpec, log: &dyn EventLog, clock: &dyn Clock) -> Vec<Reason> {
-    let Wish { request, waivers } = wish;
+pub(crate) async fn validate(
+    submission: &Submission,
+    spec: &Spec,
+    commands: &KnownCommands,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Vec<Reason> {
+    let Submission { request, waivers } = submission;
+    let spec = commands.resolve(spec, &request.cluster);
     let mut reasons = spec.validate(request, &[]);
     reasons.extend(spec.check_digest(request));
     reasons.extend(waivers.iter().filter_map(waiver_refusal));
     if let Some(old) = request.supersedes.filter(|_| reasons.is_empty())
-        && let Ok(followed) = Followed::read(log, clock, old).await
+        && let Ok(tracked) = Tracked::read(log, clock, old).await
     {
-        reasons.extend(rollback_dropped(old, &followed.state, request));
+        reasons.extend(rollback_dropped(old, tracked.state(), request));
     }
     reasons
 }

@@ -1,0 +1,140 @@
+//! Appends operator events to the event store, with optimistic concurrency and bounded retries.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
+use crate::app::tracked::Tracked;
+use crate::codec::encode_command;
+use crate::domain::ids::{Revision, StreamName, UpdateId};
+use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
+use crate::update::event::Event;
+use crate::update::react::verdict_word;
+use crate::update::state::State;
+use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
+
+/// Sends of a command whose outcome is unknown, and tries where the store has no leader. Each takes up to 5 s: an election, or two.
+const SENDS_MAX: u32 = 3;
+
+/// Conflicts after which a command is given up: somebody writes faster than we read.
+const CONFLICTS_MAX: u32 = 20;
+
+/// Rest between two sends.
+const SEND_AGAIN_AFTER: Duration = Duration::from_millis(500);
+
+/// Writes down that a person has looked at the updates that failed.
+pub async fn review_failures(log: &dyn EventLog, clock: &dyn Clock, review: &FailuresReviewed) -> Result<(), Failure> {
+    append_event(log, clock, &StreamName::from(REVIEW_STREAM), REVIEWED, review).await
+}
+
+/// Appends what a person says about more than one update, at the end of its stream.
+pub(crate) async fn append_event(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    stream: &StreamName,
+    event_type: &str,
+    said: &impl Serialize,
+) -> Result<(), Failure> {
+    let mut metadata = Map::new();
+    metadata.insert("toolVersion".into(), json!(env!("CARGO_PKG_VERSION")));
+    metadata.insert("at".into(), json!(clock.wall()));
+    let data = serde_json::to_value(said).map_err(Failure::other)?;
+    let event = NewEvent { id: fresh_id(), event_type: event_type.into(), data, metadata: Value::Object(metadata) };
+    let mut tries = 0;
+    loop {
+        let last = log.read_last(stream).await.map_err(Failure::from)?;
+        if last.as_ref().is_some_and(|e| e.id == event.id) {
+            return Ok(());
+        }
+        match log.append(stream, Expected::after(last.map(|e| e.revision)), vec![event.clone()]).await {
+            Ok(_) => return Ok(()),
+            Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
+                return Err(Failure::from(error));
+            }
+            Err(error) if tries == SENDS_MAX => return Err(Failure::from(error)),
+            Err(_) => {
+                tries += 1;
+                tokio::time::sleep(SEND_AGAIN_AFTER).await;
+            }
+        }
+    }
+}
+
+/// Metadata of a command. Without an incarnation: that is what tells a worker's events apart.
+pub(super) fn command_metadata(update: UpdateId, at: jiff::Timestamp) -> Value {
+    let mut map = Map::new();
+    map.insert("$correlationId".into(), json!(update.0));
+    map.insert("toolVersion".into(), json!(env!("CARGO_PKG_VERSION")));
+    map.insert("at".into(), json!(jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at)));
+    Value::Object(map)
+}
+
+pub(crate) fn encode(command: &Event, update: UpdateId, clock: &dyn Clock) -> Result<NewEvent, Failure> {
+    encode_command(command, fresh_id(), command_metadata(update, clock.wall())).map_err(Failure::other)
+}
+
+/// Sends one append until its outcome is known or patience ends; the events' ids make repeats harmless.
+async fn send(
+    log: &dyn EventLog,
+    update: UpdateId,
+    expected: Expected,
+    events: &[NewEvent],
+) -> Result<Revision, AppendError> {
+    let mut sends = 1;
+    loop {
+        match log.append(&update.stream(), expected, events.to_vec()).await {
+            Ok(appended) => return Ok(appended.last),
+            Err(AppendError::Unknown { .. } | AppendError::Unavailable { .. }) if sends < SENDS_MAX => {
+                sends += 1;
+                tokio::time::sleep(SEND_AGAIN_AFTER).await;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Creates the stream of a new update from its encoded request and waivers, in one append.
+pub(crate) async fn append_request(log: &dyn EventLog, update: UpdateId, events: &[NewEvent]) -> Result<(), Failure> {
+    match send(log, update, Expected::NoStream, events).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Failure::from(error).during(format!("asking for update {update}"))),
+    }
+}
+
+/// Appends a command to a running update, at exactly the revision that was read. Gives its revision.
+pub async fn append_command(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+    command: &Event,
+) -> Result<Revision, Failure> {
+    let name = command.type_name();
+    let event = encode(command, update, clock)?;
+    let mut tracked = Tracked::read(log, clock, update).await?;
+    for _ in 0..CONFLICTS_MAX {
+        if tracked.state().end.is_some() {
+            return Err(already_ended(update, tracked.state()));
+        }
+        match send(log, update, Expected::after(tracked.state().last_revision()), std::slice::from_ref(&event)).await {
+            Ok(revision) => return Ok(revision),
+            Err(AppendError::Conflict { .. }) => {}
+            Err(error) => return Err(Failure::from(error).during(format!("writing {name} to update {update}"))),
+        }
+        tracked.catch_up(log, clock).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
+        // An earlier send with an unknown outcome may have been written after all.
+        if let Some(ours) = tracked.history.recorded().iter().find(|r| r.id == event.id) {
+            return Ok(ours.revision);
+        }
+    }
+    Err(Failure::other(anyhow::anyhow!(
+        "{name} could not be written to update {update}, because somebody else keeps writing there; try again"
+    )))
+}
+
+/// The error for a command to an update that has ended.
+pub(crate) fn already_ended(update: UpdateId, state: &State) -> Failure {
+    Failure::refused(format!("update {update} has ended ({}); start a new one", verdict_word(state)))
+}

@@ -1,0 +1,23 @@
+//! The application layer: the use cases that the command line and the HTTP API share.
+//!
+//! The front ends parse input, check permissions and render output. This layer plans, starts and steers updates, and
+//! reads them from the event store. It uses neither front end, parses no arguments and prints nothing:
+//! `tests/world/architecture.rs` enforces that.
+
+pub(crate) mod admissions;
+pub(crate) mod append;
+pub(crate) mod failure;
+pub(crate) mod follow_up;
+pub(crate) mod freeze;
+pub(crate) mod names;
+pub(crate) mod plan;
+pub(crate) mod request;
+pub(crate) mod sizes;
+pub(crate) mod start;
+pub(crate) mod steer;
+pub(crate) mod tracked;
+pub(crate) mod validation;
+pub(crate) mod waiting_requests;
+
+/// Receives a warning that does not stop the use case. The command line prints it, and the server logs it.
+pub(crate) type Warn = fn(&str);

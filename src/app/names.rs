@@ -1,0 +1,53 @@
+//! Parses update ids and cluster names from user input, and generates new ids.
+
+use uuid::Uuid;
+
+use crate::app::failure::Failure;
+use crate::config::Config;
+use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
+
+/// Names an update: its id, or its stream.
+pub fn update_id(text: &str) -> Result<UpdateId, String> {
+    Uuid::parse_str(text.strip_prefix(UPDATE_PREFIX).unwrap_or(text)).map(UpdateId).map_err(|_| {
+        "an id looks like 6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6; `esdb-rollout list` shows the updates with theirs"
+            .into()
+    })
+}
+
+/// A cluster by the name that somebody typed: the one that is configured, if that differs in spaces and capital letters alone.
+pub(crate) fn cluster_named(typed: &str, config: &Config) -> ClusterName {
+    let exact = ClusterName::from(typed.trim());
+    let mut alike = config.clusters.keys().filter(|name| name.as_str().eq_ignore_ascii_case(exact.as_str()));
+    match (alike.next(), alike.next()) {
+        (Some(only), None) => only.clone(),
+        _ => exact,
+    }
+}
+
+/// The cluster that a command is about: the one named, or the only one configured.
+pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterName, Failure> {
+    if let Some(name) = named {
+        return Ok(cluster_named(name, config));
+    }
+    let mut names = config.clusters.keys();
+    match (names.next(), names.next()) {
+        (Some(only), None) => Ok(only.clone()),
+        (None, _) => Err(Failure::usage("no cluster is named; add --cluster NAME")),
+        (Some(_), Some(_)) => {
+            let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
+            Err(Failure::usage(format!(
+                "several clusters are configured; add --cluster with one of {}",
+                names.join(", ")
+            )))
+        }
+    }
+}
+
+/// A fresh random id, for what people ask for: two may ask for the same.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "commands, updates and incarnations have no content to derive an id from"
+)]
+pub fn fresh_id() -> Uuid {
+    Uuid::new_v4()
+}

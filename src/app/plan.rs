@@ -1,0 +1,54 @@
+//! Runs the preflight checks and builds the plan of an update, without changing anything.
+
+use std::sync::Arc;
+
+use crate::aggregate::Spec;
+use crate::app::request::Submission;
+use crate::app::sizes;
+use crate::app::validation::KnownCommands;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::Reason;
+use crate::update::plan::{Waiver, waiver_refusal};
+use crate::views::plan::{OperationPlan, PlannedFreeze};
+use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
+
+/// Code of a plan for which the store could not be read.
+const STORE_NOT_READ: &str = "storeNotRead";
+
+/// Makes the plan that `plan` and the API show. `also_refused` is awaited while the cluster is observed.
+pub(crate) async fn make_plan(
+    Submission { request, waivers }: &Submission,
+    spec: &Spec,
+    commands: &KnownCommands,
+    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    log: &dyn EventLog,
+    clock: &Arc<dyn Clock>,
+    also_refused: impl Future<Output = Option<Reason>>,
+) -> (OperationPlan, Vec<sizes::Size>) {
+    let (name, spec) = (&request.cluster, commands.resolve(spec, &request.cluster));
+    let taken: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
+    let (found, freeze, other) = tokio::join!(
+        preview_for(cluster, neighbours, log, clock, &spec, request, &taken),
+        frozen(log, name, clock.wall()),
+        also_refused
+    );
+    let (mut refused, now) = (found.refused, clock.wall());
+    refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
+    let freeze = freeze.unwrap_or_else(|error| {
+        if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {
+            let remedy = "check the connection to the store and the user's permissions, and run `plan` again";
+            let wanted = format!("to know whether {name} is frozen");
+            refused.push(Reason {
+                code: STORE_NOT_READ.into(),
+                found: error.to_string(),
+                wanted,
+                remedy: remedy.into(),
+            });
+        }
+        None
+    });
+    let freeze = freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now)));
+    let plan = OperationPlan::new((request, spec), &found.assessment, refused, commands.hooks(name), freeze, now);
+    let sizes = sizes::sizes(plan.view(), &found.survey, &*cluster.admin).await;
+    (plan, sizes)
+}

@@ -1,0 +1,146 @@
+//! Builds an update request from a JSON document, in this program's format or the article's.
+
+use serde_json::Value;
+
+use crate::aggregate::Spec;
+use crate::app::failure::Failure;
+use crate::app::names::cluster_or_only;
+use crate::codec::read_meant;
+use crate::config::Config;
+use crate::domain::ids::{NodeName, Revision};
+use crate::update::event::{CheckWaived, UpdateRequested};
+use crate::update::strategy::Strategy;
+use crate::views::article;
+
+/// A check that is waived, for one node or all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waived {
+    check: String,
+    node: Option<NodeName>,
+}
+
+/// Reads a check that is waived: its code, and after an `@` the node.
+pub(crate) fn parse_waiver(text: &str) -> Result<Waived, String> {
+    let text = text.trim();
+    let (check, node) = match text.split_once('@') {
+        Some((check, node)) if !node.is_empty() => (check, Some(NodeName::from(node))),
+        Some(_) => return Err("write CODE or CODE@NODE, such as stopProtection@esdb-2".into()),
+        None => (text, None),
+    };
+    Ok(Waived { check: check.to_owned(), node })
+}
+
+impl Waived {
+    /// Builds the event that records this waiver. It refers to the request, which is revision 0 of the stream.
+    pub(crate) fn event(&self, until: Option<jiff::Timestamp>, by: Option<String>, why: Option<String>) -> CheckWaived {
+        CheckWaived { answers: Revision(0), check: Some(self.check.clone()), node: self.node.clone(), until, by, why }
+    }
+}
+
+/// What is asked for.
+#[derive(Clone, Debug)]
+pub struct Submission {
+    /// The request.
+    pub request: UpdateRequested,
+    /// The waivers that go with it.
+    pub waivers: Vec<CheckWaived>,
+}
+
+/// Removes the operation and its options from a request document of either kind.
+pub(crate) fn take_spec(document: &mut Value) -> Result<Spec, Failure> {
+    let spec = if article::Input::recognises(document) { article::take_spec(document) } else { Spec::take(document) };
+    // It exempts an update from a freeze, so it must not come along in a copied request.
+    let spec = spec.and_then(|spec| match spec.rolls_back {
+        Some(undone) => {
+            Err(format!("only a rollback sets `rollbackOf`; remove it, or run: esdb-rollout rollback {undone}"))
+        }
+        None => Ok(spec),
+    });
+    spec.map_err(|found| Failure::usage(found).during("the request document"))
+}
+
+/// Fields of a request document for the strategies `Command` and `Scavenge`, and for a probe.
+pub(crate) const TASK_FIELDS: &[&str] = &["run", "scavenge", "probe"];
+
+/// Fields of a request document.
+pub(crate) const FIELDS: &[&str] = &[
+    "cluster",
+    "strategy",
+    "targetInstanceType",
+    "nodes",
+    "fallbackTypes",
+    "onFailure",
+    "onSilentNode",
+    "nodeTimeoutSeconds",
+    "planDigest",
+    "gates",
+    "notBefore",
+    "window",
+    "dwellSeconds",
+    "acceptDowntime",
+    "replicasTogether",
+    "supersedes",
+    "resumes",
+    "by",
+    "why",
+];
+
+/// Parses a request document, or builds the default request if there is none. `cluster` overrides the document's.
+pub(crate) fn from_document(
+    cluster: Option<&str>,
+    document: Option<Value>,
+    config: &Config,
+) -> Result<UpdateRequested, Failure> {
+    let named = match document.as_ref().and_then(|d| d.get("cluster")) {
+        Some(Value::String(name)) => Some(name.as_str()),
+        Some(Value::Null) | None => None,
+        Some(other) => {
+            return Err(Failure::usage(format!("`cluster` is {other}; write a name")).during("the request document"));
+        }
+    };
+    let cluster = cluster_or_only(cluster.or(named), config)?;
+    let request = match document {
+        Some(document) if article::Input::recognises(&document) => {
+            let input: article::Input = read_meant(document).map_err(unread("the article's document"))?;
+            input.into_request(cluster)
+        }
+        Some(mut document) => {
+            if let Some(map) = document.as_object_mut() {
+                if let Some(unknown) = map.keys().find(|k| !FIELDS.contains(&k.as_str())) {
+                    let text = format!(
+                        "there is no field `{unknown}`; correct or remove it. Fields are {}",
+                        FIELDS.iter().chain(TASK_FIELDS).copied().collect::<Vec<_>>().join(", ")
+                    );
+                    return Err(Failure::usage(text).during("the request document"));
+                }
+                map.insert("cluster".into(), Value::String(cluster.0));
+            }
+            read_meant(document).map_err(unread("the request document"))?
+        }
+        None => article::Input {
+            update_strategy: Strategy::default(),
+            target_instance_type: None,
+            max_number_of_iterations_per_node_update: None,
+            event_store_node_updates: None,
+        }
+        .into_request(cluster),
+    };
+    Ok(request)
+}
+
+/// Records who made a request and why, and normalizes its values in the same way as a document's.
+///
+/// `by` is only a default, because a document may name the requester. `why` overrides the document's.
+pub(crate) fn finalize(
+    mut request: UpdateRequested,
+    by: Option<String>,
+    why: Option<String>,
+) -> Result<UpdateRequested, Failure> {
+    request.by = request.by.or(by);
+    request.why = why.or(request.why);
+    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(unread("the request"))
+}
+
+fn unread(what: &'static str) -> impl Fn(String) -> Failure {
+    move |error| Failure::usage(format!("{error}; correct it")).during(what)
+}

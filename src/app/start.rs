@@ -1,0 +1,89 @@
+//! Starts an update: encodes its request, appends it, and waits for a worker to accept or reject it.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::aggregate::Spec;
+use crate::app::append::{append_request, command_metadata};
+use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
+use crate::app::request::Submission;
+use crate::app::tracked::Tracked;
+use crate::codec::{encode_command, event_data};
+use crate::domain::ids::UpdateId;
+use crate::ports::{Clock, EventLog, NewEvent, ReadError};
+use crate::update::event::{Event, Reason};
+use crate::update::state::{End, State};
+
+/// Interval between polls for the worker's response.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Encodes a request and its waivers as the first events of `update`.
+///
+/// Each event id is derived from the update id and the whole submission, so the event store can tell a repeated
+/// request from a different one.
+pub(crate) fn encode_request(
+    update: UpdateId,
+    submission: &Submission,
+    spec: &Spec,
+    clock: &dyn Clock,
+) -> Result<Vec<NewEvent>, Failure> {
+    let waivers = submission.waivers.iter().cloned().map(Event::from);
+    let events: Vec<Event> = std::iter::once(submission.request.clone().into()).chain(waivers).collect();
+    let mut data = events.iter().map(event_data).collect::<Result<Vec<Value>, _>>().map_err(Failure::other)?;
+    if let Some(request) = data.first_mut() {
+        spec.put(request);
+    }
+    let metadata = command_metadata(update, clock.wall());
+    let ids = (0..).map(|place: u32| Uuid::new_v5(&update.0, format!("{place}\n{}", json!(data)).as_bytes()));
+    let events = events.iter().zip(ids).map(|(event, id)| encode_command(event, id, metadata.clone()));
+    let events = events.collect::<Result<Vec<_>, _>>().map_err(Failure::other)?;
+    Ok(events.into_iter().zip(data).map(|(event, data)| NewEvent { data, ..event }).collect())
+}
+
+/// Requests an update under a new id, and returns the id.
+pub(crate) async fn submit(
+    submission: &Submission,
+    spec: &Spec,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let update = UpdateId(fresh_id());
+    append_request(log, update, &encode_request(update, submission, spec, clock)?).await?;
+    Ok(update)
+}
+
+/// Awaits the answer to a request: that it is refused, that it is planned, or what it waits for. Gives the update as it is when that is known, or
+/// time ends.
+pub(crate) async fn await_response(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+    within: Duration,
+) -> Result<Tracked, ReadError> {
+    let began = clock.now();
+    let mut tracked = Tracked::empty(update);
+    loop {
+        let read = tracked.catch_up(log, clock).await;
+        let state = tracked.state();
+        let begins_later = || state.request.as_ref().is_some_and(|r| r.not_before > Some(clock.wall()));
+        let waits = state.delayed.is_some() || state.holder.is_some() && begins_later();
+        if state.end.is_some() || state.plan.is_some() || state.broken.is_some() || waits {
+            return Ok(tracked);
+        }
+        if clock.now().since(began) >= within {
+            return read.map(|_| tracked);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the reasons for which a worker rejected the request, if one did.
+pub(crate) fn rejection(state: &State) -> Option<&[Reason]> {
+    match &state.end {
+        Some(End::Rejected(rejected)) => Some(&rejected.reasons),
+        _ => None,
+    }
+}

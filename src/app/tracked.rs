@@ -1,0 +1,85 @@
+//! Reads updates from the event store, and keeps them current.
+
+use crate::aggregate::History;
+use crate::app::Warn;
+use crate::app::failure::Failure;
+use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::update::state::{Recorded, State, fold};
+use crate::views::trouble::{Account, Heard};
+use crate::worker::{read_entries, read_update};
+
+/// The events of an update that have been read so far.
+#[derive(Clone, Debug)]
+pub(crate) struct Tracked {
+    pub update: UpdateId,
+    pub history: History,
+}
+
+impl Tracked {
+    /// An update of which nothing has been read yet.
+    pub fn empty(update: UpdateId) -> Self {
+        Self { update, history: History::default() }
+    }
+
+    /// Reads an update that must exist.
+    pub async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
+        let mut tracked = Self::empty(update);
+        let read = tracked.catch_up(log, clock).await;
+        match read.map_err(|e| Failure::from(e).during(format!("reading update {update}")))? {
+            0 => Err(no_such_update(update)),
+            _ => Ok(tracked),
+        }
+    }
+
+    /// Reads the events that have been appended since, and returns their number.
+    pub async fn catch_up(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<usize, ReadError> {
+        let entries = read_entries(log, self.update, self.history.next_revision(), clock.now()).await?;
+        let count = entries.len();
+        self.history.extend(entries);
+        Ok(count)
+    }
+
+    pub fn state(&self) -> &State {
+        self.history.state()
+    }
+
+    /// Whether it was requested for this cluster.
+    pub fn is_for(&self, cluster: &ClusterName) -> bool {
+        self.state().request.as_ref().is_some_and(|request| &request.cluster == cluster)
+    }
+
+    /// Its status now, given what was observed beside its stream.
+    pub fn account(&self, heard: &Heard, clock: &dyn Clock) -> Account {
+        Account::in_history(self.update, &self.history, heard, clock.wall())
+    }
+}
+
+/// The failure for an update without events.
+pub(crate) fn no_such_update(update: UpdateId) -> Failure {
+    Failure::other(anyhow::anyhow!("there is no update {update} in this store; `esdb-rollout list` shows the updates"))
+}
+
+/// Tells of what the store does not let be read; the others are told all the same.
+pub(crate) fn skip_unreadable(error: ReadError, what: String, warn: Warn) -> Result<(), Failure> {
+    match error {
+        ReadError::Denied { .. } | ReadError::Refused { .. } => {
+            warn(&format!("{what}: {error}"));
+            Ok(())
+        }
+        ReadError::Unavailable { .. } => Err(Failure::from(error).during(format!("reading {what}"))),
+    }
+}
+
+/// An update by its whole history.
+pub async fn read_state(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+) -> Result<(Vec<Recorded>, State), Failure> {
+    let history = read_update(log, update, Revision(0), clock.now())
+        .await
+        .map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
+    let state = fold(&history);
+    Ok((history, state))
+}
