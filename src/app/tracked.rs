@@ -1,5 +1,7 @@
 //! Reads updates from the event store, and keeps them current.
 
+use futures::{Stream, StreamExt};
+
 use crate::aggregate::History;
 use crate::app::Warn;
 use crate::app::failure::Failure;
@@ -8,6 +10,9 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::{Recorded, State, fold};
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{read_entries, read_update};
+
+/// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
+const CONCURRENT_READS: usize = 16;
 
 /// The events of an update that have been read so far.
 #[derive(Clone, Debug)]
@@ -53,6 +58,19 @@ impl Tracked {
     pub fn account(&self, heard: &Heard, clock: &dyn Clock) -> Account {
         Account::in_history(self.update, &self.history, heard, clock.wall())
     }
+}
+
+/// Reads several updates concurrently, and yields the results in the order of `updates`.
+pub(crate) fn read_many(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    updates: Vec<UpdateId>,
+) -> impl Stream<Item = (UpdateId, Result<Tracked, ReadError>)> {
+    let read = move |update| async move {
+        let mut tracked = Tracked::empty(update);
+        (update, tracked.catch_up(log, clock).await.map(|_| tracked))
+    };
+    futures::stream::iter(updates).map(read).buffered(CONCURRENT_READS)
 }
 
 /// The failure for an update without events.

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::StreamExt;
+
 use crate::app::Warn;
 use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
-use crate::app::tracked::{Tracked, skip_unreadable};
+use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
 use crate::lease::HEARTBEAT_EVERY;
@@ -76,7 +78,7 @@ pub(crate) async fn rejected_requests(
 
 /// Those of these updates of which that is so.
 pub(crate) async fn rejected_among(
-    told: impl IntoIterator<Item = UpdateId>,
+    told: Vec<UpdateId>,
     log: &dyn EventLog,
     clock: &dyn Clock,
     clusters: &[ClusterName],
@@ -84,15 +86,17 @@ pub(crate) async fn rejected_among(
     warn: Warn,
 ) -> Result<Vec<Tracked>, Failure> {
     let mut found = Vec::new();
-    for update in told {
-        if found.len() == most {
-            break;
-        }
-        let mut tracked = Tracked::empty(update);
-        if let Err(error) = tracked.catch_up(log, clock).await {
-            skip_unreadable(error, format!("{REFUSED}: update {update}"), warn)?;
-            continue;
-        }
+    let mut reads = read_many(log, clock, told);
+    while found.len() < most
+        && let Some((update, read)) = reads.next().await
+    {
+        let tracked = match read {
+            Ok(tracked) => tracked,
+            Err(error) => {
+                skip_unreadable(error, format!("{REFUSED}: update {update}"), warn)?;
+                continue;
+            }
+        };
         if tracked.state().holder.is_none() && clusters.iter().any(|cluster| tracked.is_for(cluster)) {
             found.push(tracked);
         }
@@ -192,12 +196,15 @@ pub(crate) async fn unassigned_requests(
         warn(&format!("{WHAT} may be missing: {why}"));
     }
     let mut found = Vec::new();
-    for update in asked {
-        let mut tracked = Tracked::empty(update);
-        if let Err(error) = tracked.catch_up(log, clock).await {
-            skip_unreadable(error, format!("{WHAT}: update {update}"), warn)?;
-            continue;
-        }
+    let mut reads = read_many(log, clock, asked);
+    while let Some((update, read)) = reads.next().await {
+        let tracked = match read {
+            Ok(tracked) => tracked,
+            Err(error) => {
+                skip_unreadable(error, format!("{WHAT}: update {update}"), warn)?;
+                continue;
+            }
+        };
         let of_these = clusters.iter().any(|cluster| tracked.is_for(cluster));
         if of_these && tracked.state().holder.is_none() && tracked.state().end.is_none() {
             found.push(tracked);

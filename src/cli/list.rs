@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 use clap::Args;
+use futures::StreamExt;
 use serde_json::Value;
 
 use crate::app::admissions::supersede_wait;
-use crate::app::tracked::{Tracked, skip_unreadable};
+use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::failure::Failure;
 use crate::cli::heard::{note_events_of_aws, of_workers};
@@ -147,10 +148,10 @@ impl Listed {
         let is_untaken = |f: &&Tracked| f.is_for(cluster) && heir != Some(f.update) && !ever.contains(&f.update);
         self.updates.extend(untaken.iter().rev().filter(is_untaken).take(limit).cloned());
         let admitted = ever.into_iter().rev().filter(|update| heir != Some(*update));
-        for update in heir.into_iter().chain(admitted).take(limit) {
-            let mut followed = Tracked::empty(update);
-            match followed.catch_up(log, clock).await {
-                Ok(_) => self.updates.push(followed),
+        let mut reads = read_many(log, clock, heir.into_iter().chain(admitted).take(limit).collect());
+        while let Some((update, read)) = reads.next().await {
+            match read {
+                Ok(tracked) => self.updates.push(tracked),
                 Err(error) => {
                     let is_active = if active == Some(update) { ", the active one" } else { "" };
                     self.lacks(error, format!("update {update} of {cluster}{is_active}"))?;

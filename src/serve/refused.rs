@@ -87,7 +87,8 @@ impl Listening {
             }
         }
         self.told.retain(|update| self.found.iter().all(|found| found.update != *update));
-        let mut news = rejected_among(self.told.iter().rev().copied(), log, clock, clusters, MOST, warn).await?;
+        let mut news =
+            rejected_among(self.told.iter().rev().copied().collect(), log, clock, clusters, MOST, warn).await?;
         self.told.clear();
         news.append(&mut self.found);
         news.truncate(MOST);
