@@ -1,4 +1,5 @@
-//! The program in processes of its own, and what else speaks to EC2 by the AWS client: without that, nothing here can be built.
+//! Tests that run the binary in separate processes, or that call EC2 through the AWS SDK. This test binary needs the
+//! `ec2` feature.
 
 mod cli_plan;
 mod cli_secure;
@@ -12,3 +13,4 @@ mod projections;
 mod store_lost;
 #[path = "../support/mod.rs"]
 mod support;
+mod tutorial;

@@ -1,6 +1,5 @@
-//! `docs/install.md` and `docs/configuration.md` say what is so: the keys and defaults are those of the configuration's parser, the variables those
-//! that are read, the policy names the calls that are made, the unit has the exit codes and limits of the source, and links lead somewhere: those of
-//! the other pages too.
+//! Checks the manual against the source: configuration keys and defaults, environment variables, IAM policies, the
+//! systemd unit's exit codes and timeouts, and the links on every page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +15,7 @@ use esdb_rollout::lease::{HEARTBEAT_EVERY, LEASE};
 use esdb_rollout::update::limits::{FIRST_ANSWER_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT};
 use serde_json::Value;
 
-const DOC: &str = include_str!("../../docs/install.md");
+const INSTALL: &str = include_str!("../../docs/install.md");
 const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
 const CAPACITY: &str = include_str!("../../docs/capacity.md");
 
@@ -24,11 +23,11 @@ const UNIT: &str = include_str!("../../packaging/debian/esdb-rollout.service");
 const SAMPLE: &str = include_str!("../../packaging/debian/esdb-rollout.toml");
 
 const KEYS: &str = "| key | meaning | unit | default |";
-const VARIABLES: &str = "| variable | says | where it is not set |";
-const EXIT_CODES: &str = "| exit code of a worker | when | and then |";
+const VARIABLES: &str = "| variable | meaning | default |";
+const EXIT_CODES: &str = "| worker exit code | cause | systemd |";
 
-/// Each section with what it must have, and a key that nobody knows.
-const PROBE: &str = r#"
+/// Every section, with its required keys and one unknown key.
+const WITH_UNKNOWN_KEYS: &str = r#"
 unknown = 1
 [store]
 connection = "esdb://a"
@@ -43,26 +42,26 @@ instance_id = "i-1"
 unknown = 1
 "#;
 
-/// Each section that must have something, without it.
+/// The sections that have required keys, without those keys.
 const EMPTY: &str = "[store]\n[clusters.NAME]\n[clusters.NAME.nodes.NODE]\n";
 
-/// The blocks of one language, without the indentation that a list gives them.
+/// A page's code blocks in one language, without any list indentation.
 fn blocks(page: &str, language: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {
-        let Some(said) = line.trim_start().strip_prefix("```") else { continue };
+        let Some(tag) = line.trim_start().strip_prefix("```") else { continue };
         let indent = line.len() - line.trim_start().len();
         let body = lines.by_ref().take_while(|l| l.trim() != "```");
         let body: Vec<&str> = body.map(|l| l.get(indent..).unwrap_or_default()).collect();
-        if said == language {
+        if tag == language {
             found.push(body.join("\n"));
         }
     }
     found
 }
 
-/// The cells below the first line of a table, or of several with the same.
+/// The body cells of every table that has this header.
 fn table<'a>(page: &'a str, head: &str) -> Vec<Vec<&'a str>> {
     let head = format!("\n{head}\n");
     assert!(page.contains(&head), "no table {head}");
@@ -70,18 +69,18 @@ fn table<'a>(page: &'a str, head: &str) -> Vec<Vec<&'a str>> {
     rows.map(|l| l.trim_matches('|').split('|').map(str::trim).collect()).collect()
 }
 
-/// What stands between backticks, and nothing beside them.
-fn ticked(cell: &str) -> &str {
+/// The contents of a cell that consists of one code span.
+fn code_span(cell: &str) -> &str {
     let inner = cell.strip_prefix('`').and_then(|c| c.strip_suffix('`'));
     inner.unwrap_or_else(|| panic!("expected something in backticks, found {cell}"))
 }
 
-/// The page as one line: where its lines end is nobody's affair.
+/// The installation page on one line, so that matches do not depend on line wrapping.
 fn prose() -> String {
-    DOC.split_whitespace().collect::<Vec<_>>().join(" ")
+    INSTALL.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The text of each source at or below a path, without its tests.
+/// Reads the Rust sources under a path, without their tests.
 fn sources(below: &str) -> Vec<String> {
     let mut left = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(below)];
     let mut found = Vec::new();
@@ -98,10 +97,11 @@ fn sources(below: &str) -> Vec<String> {
     found
 }
 
-/// The keys that the parser knows, by their whole paths and without the sections: it names them where it finds one that it does not know.
+/// The full path of every key that the parser accepts, taken from its errors for unknown keys. Excludes sections.
 fn known_keys() -> BTreeSet<String> {
-    let ConfigError { problems } = parse(Path::new("x.toml"), PROBE).expect_err("keys that nobody knows");
-    assert_eq!(problems.len(), PROBE.matches("unknown").count(), "{problems:?}");
+    let ConfigError { problems } =
+        parse(Path::new("x.toml"), WITH_UNKNOWN_KEYS).expect_err("unknown keys are rejected");
+    assert_eq!(problems.len(), WITH_UNKNOWN_KEYS.matches("unknown").count(), "{problems:?}");
     let mut known = BTreeSet::new();
     for problem in &problems {
         let section = problem.key.strip_suffix("unknown").unwrap_or_else(|| panic!("{problem}"));
@@ -113,27 +113,27 @@ fn known_keys() -> BTreeSet<String> {
 }
 
 #[test]
-fn its_keys_are_those_that_the_parser_knows() {
+fn documented_keys_match_the_parser() {
     let rows = table(CONFIGURATION, KEYS);
-    let told: BTreeSet<String> = rows.iter().map(|row| ticked(row[0]).to_owned()).collect();
-    assert_eq!(told.len(), rows.len(), "a key stands there twice");
-    assert_eq!(told, known_keys());
+    let documented: BTreeSet<String> = rows.iter().map(|row| code_span(row[0]).to_owned()).collect();
+    assert_eq!(documented.len(), rows.len(), "a key is listed twice");
+    assert_eq!(documented, known_keys());
 }
 
 #[test]
-fn what_it_calls_required_the_parser_requires() {
-    let ConfigError { problems } = parse(Path::new("x.toml"), EMPTY).expect_err("sections without what they must have");
+fn required_keys_match_the_parser() {
+    let ConfigError { problems } = parse(Path::new("x.toml"), EMPTY).expect_err("required keys are missing");
     let required: BTreeSet<&str> = problems.iter().map(|problem| problem.key.as_str()).collect();
     let rows = table(CONFIGURATION, KEYS);
-    let told: BTreeSet<&str> =
-        rows.iter().filter(|row| row[1].contains("required")).map(|row| ticked(row[0])).collect();
-    assert_eq!(told, required);
+    let documented: BTreeSet<&str> =
+        rows.iter().filter(|row| row[1].contains("required")).map(|row| code_span(row[0])).collect();
+    assert_eq!(documented, required);
 }
 
 #[test]
-fn its_defaults_are_those_of_the_source() {
-    let least: String = PROBE.split_inclusive('\n').filter(|line| !line.starts_with("unknown")).collect();
-    let config = parse(Path::new("x.toml"), &least).expect("a least configuration");
+fn documented_defaults_match_the_source() {
+    let minimal: String = WITH_UNKNOWN_KEYS.split_inclusive('\n').filter(|line| !line.starts_with("unknown")).collect();
+    let config = parse(Path::new("x.toml"), &minimal).expect("a minimal configuration");
     let store = config.store.as_ref().expect("a store");
     let cluster = &config.clusters[&ClusterName::from("NAME")];
     let node = &cluster.nodes[&NodeName::from("NODE")];
@@ -149,12 +149,13 @@ fn its_defaults_are_those_of_the_source() {
     ]);
     let rows = table(CONFIGURATION, KEYS);
     let values = rows.iter().filter(|row| row[3].starts_with('`'));
-    let told: BTreeMap<&str, String> = values.map(|row| (ticked(row[0]), ticked(row[3]).to_owned())).collect();
-    assert_eq!(told, defaults);
+    let documented: BTreeMap<&str, String> =
+        values.map(|row| (code_span(row[0]), code_span(row[3]).to_owned())).collect();
+    assert_eq!(documented, defaults);
 }
 
 #[test]
-fn its_configuration_is_one_that_the_parser_takes() {
+fn configuration_examples_parse() {
     let (whole, parts): (Vec<_>, Vec<_>) =
         blocks(CONFIGURATION, "toml").into_iter().partition(|b| b.contains("[store]"));
     assert!(!whole.is_empty() && !parts.is_empty(), "no configuration");
@@ -169,29 +170,29 @@ fn its_configuration_is_one_that_the_parser_takes() {
 }
 
 #[test]
-fn the_packages_sample_is_the_pages_example_once_its_settings_are_taken() {
+fn the_uncommented_package_sample_matches_the_first_example() {
     let setting =
         |line: &'static str| line.strip_prefix('#').filter(|rest| rest.starts_with(|c: char| !c.is_whitespace()));
-    let taken: Vec<&str> = SAMPLE.lines().filter_map(setting).collect();
-    let config = parse(Path::new("x.toml"), &taken.join("\n")).unwrap_or_else(|e| panic!("{e}"));
+    let uncommented: Vec<&str> = SAMPLE.lines().filter_map(setting).collect();
+    let config = parse(Path::new("x.toml"), &uncommented.join("\n")).unwrap_or_else(|e| panic!("{e}"));
     let example = parse(Path::new("x.toml"), &blocks(CONFIGURATION, "toml")[0]).unwrap_or_else(|e| panic!("{e}"));
     assert_eq!(config, example, "the sample and the page's first example differ");
     assert!(parse(Path::new("x.toml"), SAMPLE).is_ok_and(|untouched| untouched.store.is_none()));
 }
 
-/// A source without comments and blanks.
+/// Strips comments and whitespace from a source.
 fn dense(source: &str) -> String {
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     code.flat_map(str::chars).filter(|c| !c.is_whitespace()).collect()
 }
 
-/// The API's name of a method of the SDK.
+/// Converts an SDK method name to its API action name.
 fn action_of(method: &str) -> String {
     let word = |word: &str| word[..1].to_ascii_uppercase() + &word[1..];
     method.split('_').filter(|w| !w.is_empty()).map(word).collect()
 }
 
-/// The calls that are made: each is a method without arguments of the SDK's client, which is called `client()` or `ec2`.
+/// The EC2 actions that a source calls, found as argument-less methods on `client()` or `ec2`.
 fn calls(source: &str) -> BTreeSet<String> {
     let code = dense(source);
     let mut found = BTreeSet::new();
@@ -207,7 +208,7 @@ fn calls(source: &str) -> BTreeSet<String> {
     found
 }
 
-/// The calls whose errors are named, by the name that people are told.
+/// The EC2 actions that a source names in its error messages.
 fn named_in_errors(source: &str) -> BTreeSet<String> {
     let code = dense(source);
     let names = code.split("failed(\"").skip(1).filter_map(|rest| rest.split('"').next());
@@ -224,14 +225,14 @@ fn statements(page: &str) -> Vec<Value> {
     policies[0]["Statement"].as_array().expect("a list of statements").clone()
 }
 
-/// What a statement allows, by the API's names.
+/// The actions that a statement allows, without the `ec2:` prefix.
 fn actions(statement: &Value) -> Vec<&str> {
     let actions = statement["Action"].as_array().expect("a list of actions").iter();
     actions.map(|a| a.as_str().and_then(|a| a.strip_prefix("ec2:")).unwrap_or_else(|| panic!("{a}"))).collect()
 }
 
 #[test]
-fn its_policy_allows_the_calls_that_are_made_and_no_other() {
+fn the_policies_allow_exactly_the_calls_that_are_made() {
     let (mut made, mut named) = (BTreeSet::new(), BTreeSet::new());
     for source in sources("crates/ec2/src") {
         made.extend(calls(&source));
@@ -240,7 +241,7 @@ fn its_policy_allows_the_calls_that_are_made_and_no_other() {
     named.extend(IamAction::ALL.map(|verb| verb.action().to_owned()));
     assert_eq!(made, named, "a call is made, or named in its error, in a way that this test does not see");
     let mut each = BTreeSet::new();
-    for page in [DOC, CAPACITY] {
+    for page in [INSTALL, CAPACITY] {
         let statements = statements(page);
         let allowed: Vec<&str> = statements.iter().flat_map(actions).collect();
         let once: BTreeSet<String> = allowed.iter().map(|action| (*action).to_owned()).collect();
@@ -251,7 +252,7 @@ fn its_policy_allows_the_calls_that_are_made_and_no_other() {
 }
 
 #[test]
-fn the_policy_for_held_capacity_binds_changes_to_reservations_that_the_worker_made() {
+fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
     let no = Value::Null;
     let created = serde_json::json!({ "StringEquals": { "ec2:CreateAction": "CreateCapacityReservation" } });
     let tagged = serde_json::json!({ "Null": { format!("aws:ResourceTag/{FENCE_TAG}"): "false" } });
@@ -270,7 +271,7 @@ fn the_policy_for_held_capacity_binds_changes_to_reservations_that_the_worker_ma
     }
 }
 
-/// The calls that can be bound neither to a resource nor to a tag, by AWS's Service Authorization Reference.
+/// Actions that support neither resource nor tag conditions, according to AWS's Service Authorization Reference.
 const UNBOUND: [&str; 5] = [
     "DescribeInstances",
     "DescribeInstanceStatus",
@@ -280,9 +281,9 @@ const UNBOUND: [&str; 5] = [
 ];
 
 #[test]
-fn its_policy_binds_all_that_can_be_bound_to_the_tagged_instances_and_changes_to_type_and_tag() {
-    let mut of_keys = BTreeSet::new();
-    for statement in statements(DOC) {
+fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
+    let mut with_condition_keys = BTreeSet::new();
+    for statement in statements(INSTALL) {
         assert_eq!(statement["Effect"], "Allow");
         let (actions, condition) = (actions(&statement), &statement["Condition"]);
         if actions.iter().any(|action| UNBOUND.contains(action)) {
@@ -295,18 +296,18 @@ fn its_policy_binds_all_that_can_be_bound_to_the_tagged_instances_and_changes_to
         let tags: Vec<&str> = tags.filter_map(|key| key.strip_prefix("aws:ResourceTag/")).collect();
         assert!(tags.len() == 1 && tags[0] != FENCE_TAG, "{statement}");
         if condition["StringLike"]["ec2:Attribute/InstanceType"].is_string() {
-            of_keys.extend(actions.iter().map(|action| (*action).to_owned()));
+            with_condition_keys.extend(actions.iter().map(|action| (*action).to_owned()));
         }
         if condition["ForAllValues:StringEquals"]["aws:TagKeys"] == FENCE_TAG {
             assert_eq!(condition["Null"]["aws:TagKeys"], "false", "else a call without any key is allowed");
-            of_keys.extend(actions.iter().map(|action| (*action).to_owned()));
+            with_condition_keys.extend(actions.iter().map(|action| (*action).to_owned()));
         }
     }
-    // Others have none of these keys, and would be denied.
-    assert_eq!(Vec::from_iter(of_keys), ["CreateTags", "DeleteTags", "ModifyInstanceAttribute"]);
+    // Other actions do not support these condition keys, and would be denied.
+    assert_eq!(Vec::from_iter(with_condition_keys), ["CreateTags", "DeleteTags", "ModifyInstanceAttribute"]);
 }
 
-/// The variables of the environment that a source names.
+/// The environment variables that a source reads.
 fn variables(source: &str) -> BTreeSet<String> {
     let ways = ["env = \"", "env::var(\"", "env::var_os(\""];
     let named = ways.iter().flat_map(|way| source.split(way).skip(1)).filter_map(|rest| rest.split('"').next());
@@ -314,47 +315,48 @@ fn variables(source: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn its_variables_are_those_that_are_read() {
+fn documented_variables_match_the_source() {
     let sources = ["src/cli", "src/config.rs", "src/main.rs", "src/serve"].map(sources).concat();
     let read: BTreeSet<String> = sources.iter().flat_map(|source| variables(source)).collect();
     let rows = table(CONFIGURATION, VARIABLES);
-    let told: BTreeSet<String> = rows.iter().map(|row| ticked(row[0]).to_owned()).collect();
-    assert_eq!(told.len(), rows.len(), "a variable stands there twice");
-    assert_eq!(told, read);
-    // And no other is spoken of.
-    let words =
-        [DOC, CONFIGURATION].into_iter().flat_map(|page| page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+    let documented: BTreeSet<String> = rows.iter().map(|row| code_span(row[0]).to_owned()).collect();
+    assert_eq!(documented.len(), rows.len(), "a variable is listed twice");
+    assert_eq!(documented, read);
+    // The prose must not mention any other variable.
+    let words = [INSTALL, CONFIGURATION]
+        .into_iter()
+        .flat_map(|page| page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for word in words.filter(|word| word.starts_with("ESDB_ROLLOUT_")) {
-        assert!(read.contains(word), "{word} is read by nobody");
+        assert!(read.contains(word), "{word} is never read");
     }
 }
 
 #[test]
-fn its_unit_has_the_exit_codes_and_the_limits_of_the_source() {
+fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
     let minutes = [STOP_TIMEOUT, START_TIMEOUT, FIRST_ANSWER_TIMEOUT].map(|limit| limit.as_secs() / 60);
     let usage = format!("RestartPreventExitStatus={}", Exit::Usage.code());
-    let patience = format!("TimeoutStopSec={}min", minutes.iter().sum::<u64>());
-    for line in [usage, patience] {
+    let stop_timeout = format!("TimeoutStopSec={}min", minutes.iter().sum::<u64>());
+    for line in [usage, stop_timeout] {
         assert!(UNIT.lines().any(|l| l == line), "the unit does not say {line}");
     }
-    let codes: Vec<&str> = table(DOC, EXIT_CODES).iter().map(|row| row[0]).collect();
+    let codes: Vec<&str> = table(INSTALL, EXIT_CODES).iter().map(|row| row[0]).collect();
     let ends = [Exit::Completed, Exit::Other, Exit::Usage, Exit::Unreachable].map(|exit| exit.code().to_string());
     assert_eq!(codes, ends);
     let [stop, start, answer] = minutes;
     let day = 24 * 60 * 60 / HEARTBEAT_EVERY.as_secs();
     let prose = prose();
-    for said in [
-        format!("{stop} min until its instance has stopped, {start} until it runs, {answer} until its process answers"),
-        format!("Another worker takes over after {} s of silence", LEASE.as_secs()),
+    for sentence in [
+        format!("{stop} min for the instance to stop, {start} to start, and {answer} for the server to respond"),
+        format!("Another worker takes over after {} s without a heartbeat", LEASE.as_secs()),
         format!("keeps every heartbeat, {},{:03} a day", day / 1000, day % 1000),
     ] {
-        assert!(prose.contains(&said), "the page does not say: {said}");
+        assert!(prose.contains(&sentence), "the page does not contain: {sentence}");
     }
 }
 
 #[test]
-fn without_dpkg_everything_lies_where_the_unit_and_the_package_have_it() {
-    let scripts = blocks(DOC, "sh");
+fn the_manual_installation_matches_the_package() {
+    let scripts = blocks(INSTALL, "sh");
     let script = scripts.iter().find(|script| script.contains("dnf install")).expect("the commands for Amazon Linux");
     let mut installed = BTreeSet::new();
     for line in script.lines().filter(|line| line.starts_with("sudo install -m")) {
@@ -367,46 +369,97 @@ fn without_dpkg_everything_lies_where_the_unit_and_the_package_have_it() {
     let wanted = started.split(' ').filter(|word| word.starts_with('/'));
     assert_eq!(installed, wanted.chain(["/etc/systemd/system/esdb-rollout.service"]).collect());
     let user = include_str!("../../packaging/debian/postinst").lines().find(|line| line.trim().starts_with("useradd"));
-    assert!(script.contains(user.expect("the package's user").trim()), "another user than the package's");
+    assert!(script.contains(user.expect("the package's user").trim()), "the user differs from the package's");
 }
 
-/// The anchor that a heading gets.
+/// The anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim_start_matches('#').trim().to_lowercase();
     kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
-#[test]
-fn links_of_all_pages_lead_somewhere() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let docs = fs::read_dir(root.join("docs")).expect("docs").map(|entry| entry.expect("an entry of docs").path());
-    let pages = docs.filter(|path| path.extension().is_some_and(|e| e == "md"));
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let mut links = 0;
-    for page in pages.chain(["README.md", "ARCHITECTURE.md"].map(|name| root.join(name))) {
-        let text = read(&page);
-        for link in text
-            .split("](")
-            .skip(1)
-            .filter_map(|rest| rest.split(')').next())
-            .filter(|l| !l.contains("://") && !l.contains(' '))
-        {
-            links += 1;
-            let (file, heading) = link.split_once('#').map_or((link, None), |(file, heading)| (file, Some(heading)));
-            let target = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
-            assert!(target.exists(), "{}: {link}: no such file", page.display());
-            let found = heading.is_none_or(|wanted| {
-                read(&target).lines().filter(|l| l.starts_with('#')).map(anchor).any(|h| h == wanted)
-            });
-            assert!(found, "{}: {link}: no such heading", page.display());
-        }
-    }
-    assert!(links > 20, "{links} links");
+/// The text of a page outside its code blocks.
+fn without_code_blocks(page: &str) -> String {
+    page.split("```").step_by(2).collect()
 }
 
-/// What is read here would be missed if it were read wrongly: a page and a source of which the answer is known.
+/// The anchors of a page: those of its headings, and its `<a id>` elements.
+fn anchors(page: &str) -> BTreeSet<String> {
+    let text = without_code_blocks(page);
+    let explicit = text.split("<a id=\"").skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned);
+    text.lines().filter(|line| line.starts_with('#')).map(anchor).chain(explicit).collect()
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+}
+
+fn assert_resolves(page: &Path, link: &str) {
+    let (file, fragment) = link.split_once('#').map_or((link, None), |(file, fragment)| (file, Some(fragment)));
+    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    assert!(target.exists(), "{}: {link}: no such file", page.display());
+    let found = fragment.is_none_or(|fragment| anchors(&read(&target)).contains(fragment));
+    assert!(found, "{}: {link}: no such anchor", page.display());
+}
+
 #[test]
-fn the_readers_see_what_is_there() {
+fn every_relative_link_resolves() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let docs = fs::read_dir(root.join("docs")).expect("docs").map(|entry| entry.expect("a directory entry").path());
+    let pages = docs.filter(|path| path.extension().is_some_and(|e| e == "md"));
+    let mut checked = 0;
+    for page in pages.chain(["README.md", "ARCHITECTURE.md"].map(|name| root.join(name))) {
+        let text = without_code_blocks(&read(&page));
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            assert_resolves(&page, link);
+            checked += 1;
+        }
+    }
+    assert!(checked > 100, "only {checked} links were found");
+}
+
+/// Targets that the released manual linked to, and whose page or heading has since been renamed.
+const RELEASED_LINKS: [&str; 26] = [
+    "../README.md#what-you-can-rely-on",
+    "api.md#if-a-request-is-refused",
+    "api.md#if-the-alarms-request-is-refused",
+    "compose.md#outside-of-containers",
+    "configuration.md#an-example",
+    "configuration.md#which-instance-is-whose",
+    "events.md#who-may-write",
+    "faults.md#rare-cases-and-what-the-worker-does",
+    "install.md#amazon-linux-2023-and-others-without-dpkg",
+    "install.md#rights-in-aws",
+    "install.md#the-unit",
+    "install.md#what-the-cluster-needs",
+    "operating.md#afterwards",
+    "operating.md#the-tag-on-the-instance-in-hand",
+    "operating.md#when-something-fails",
+    "page.md#what-happened",
+    "page.md#who-may-do-what",
+    "probe.md#ask-an-alarm-before-each-node",
+    "troubleshooting.md#ec2-does-not-listen-to-the-worker",
+    "troubleshooting.md#first-look",
+    "troubleshooting.md#refused",
+    "troubleshooting.md#the-store",
+    "trying.md",
+    "upkeep.md#before-and-after-each-node",
+    "upkeep.md#commands-that-restart-a-node",
+    "upkeep.md#run-a-command-for-each-node",
+];
+
+#[test]
+fn links_from_the_released_manual_still_resolve() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/install.md");
+    for link in RELEASED_LINKS {
+        assert_resolves(&page, link);
+    }
+}
+
+/// A parser that found nothing could make the other tests pass, so check the parsers against known input.
+#[test]
+fn the_parsers_handle_known_input() {
     let page = "a\n- b\n\n  ```toml\n  [x]\n  y = 1\n  ```\n```json\n{}\n```\n\n| k | v |\n| --- | --- |\n| `a` | |\n| `b` | 2 |\nc\n";
     assert_eq!(blocks(page, "toml"), ["[x]\ny = 1"]);
     assert_eq!(blocks(page, "json"), ["{}"]);
@@ -417,5 +470,6 @@ fn the_readers_see_what_is_there() {
     assert_eq!(Vec::from_iter(named_in_errors(source)), ["DescribeSpotRequests"]);
     let source = "#[arg(long, env = \"ONE\")] std::env::var(\"TWO\") std::env::var_os(\"THREE\") env!(\"FOUR\")";
     assert_eq!(Vec::from_iter(variables(source)), ["ONE", "THREE", "TWO"]);
-    assert_eq!(anchor("## Who may write, `x`"), "who-may-write-x");
+    let page = "## Write access, `x`\n<a id=\"old\"></a>\n```sh\n# a comment\n```\n";
+    assert_eq!(Vec::from_iter(anchors(page)), ["old", "write-access-x"]);
 }

@@ -1,5 +1,5 @@
-//! `docs/troubleshooting.md` has an entry for each code that an update can wait with, be parked with, or fail with, and none that nobody says. Those of
-//! EC2 stand below what the worker does about them.
+//! Checks that `docs/troubleshooting.md` has exactly one entry for each code with which an update can wait, park or
+//! fail, and no stale entries. Each EC2 error code must be listed under the heading for its class.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,7 +11,7 @@ use esdb_rollout::update::safety::Blocker;
 const DOC: &str = include_str!("../../docs/troubleshooting.md");
 const CHECKS: &str = include_str!("../../docs/checks.md");
 
-/// What tells of an update once it is planned: each code there needs an entry.
+/// Sources that report on a planned update. Every code in them needs an entry.
 const UPDATES: [&str; 7] = [
     "crates/core/src/aggregate/codes.rs",
     "crates/core/src/aggregate/decide",
@@ -22,14 +22,14 @@ const UPDATES: [&str; 7] = [
     "crates/views/src/trouble.rs",
 ];
 
-/// What tells of requests: codes of which `docs/checks.md` tells need none.
+/// Sources that report on requests. Their codes need an entry unless `docs/checks.md` documents them.
 const REQUESTS: [&str; 4] = ["crates/worker/src", "src/runner.rs", "src/cli/store.rs", "src/cli/waiting_requests.rs"];
 
-/// Names in that form that are no such codes: a stream, a field, a check that `docs/checks.md` tells of, and what is kept of a task.
-const NO_CODES: [&str; 4] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted"];
+/// camelCase literals that need no entry: a stream name, a field, a preflight check and a stored task result.
+const NOT_CODES: [&str; 4] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted"];
 
-/// What stands before a code of one word, which looks like any other word.
-const BEFORE_A_CODE: [&str; 8] = [
+/// Source fragments that precede a code. A single-word code can be recognized only by these.
+const CODE_PREFIXES: [&str; 8] = [
     "wait(\"",
     "wait(state, \"",
     "delayed(\"",
@@ -40,7 +40,7 @@ const BEFORE_A_CODE: [&str; 8] = [
     "&str = \"",
 ];
 
-/// The sources at or below a path, without their tests, comments and attributes; each run of spaces and line ends is one space.
+/// Reads the sources under a path, without tests, comments and attributes, and with whitespace collapsed.
 fn sources(path: &Path) -> Vec<String> {
     if path.is_dir() {
         let entries = fs::read_dir(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
@@ -58,40 +58,39 @@ fn is_camel_case(word: &str) -> bool {
         && word.bytes().all(|b| b.is_ascii_alphanumeric())
 }
 
-/// The codes that a source names.
+/// Extracts the codes from the string literals in a source.
 fn codes(source: &str) -> BTreeSet<String> {
     let long = source.split('"').filter(|word| is_camel_case(word));
     let first = |rest: &'static str| source.split(rest).skip(1).filter_map(|after| after.split('"').next());
-    let short = BEFORE_A_CODE.into_iter().flat_map(first);
+    let short = CODE_PREFIXES.into_iter().flat_map(first);
     let short = short.filter(|word| !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase()));
     long.chain(short).map(str::to_owned).collect()
 }
 
-fn said_in(paths: &[&str]) -> BTreeSet<String> {
+fn codes_in(paths: &[&str]) -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let found: BTreeSet<String> =
         paths.iter().flat_map(|path| sources(&root.join(path))).flat_map(|source| codes(&source)).collect();
-    found.into_iter().filter(|code| !NO_CODES.contains(&code.as_str())).collect()
+    found.into_iter().filter(|code| !NOT_CODES.contains(&code.as_str())).collect()
 }
 
-/// What stands between backticks.
-fn ticked(text: &str) -> impl Iterator<Item = &str> {
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
-/// What an entry begins with, as one line: a heading, or what stands before the colon of a list's item.
-fn heads(page: &str) -> impl Iterator<Item = &str> {
+/// The label of each entry: a heading, or the text before the colon in a list item.
+fn labels(page: &str) -> impl Iterator<Item = &str> {
     let headings = page.lines().filter(|line| line.starts_with('#'));
     let items = page.split("\n- `").skip(1).map(|item| item.split("`:").next().unwrap_or_default());
     headings.chain(items)
 }
 
-/// The codes of the entries, and how often each stands there.
+/// Counts the entries for each code.
 fn entries(page: &str) -> BTreeMap<&str, usize> {
     let mut found = BTreeMap::new();
-    for head in heads(page) {
-        // The first tick of an item was taken away, and the last one.
-        let codes = head.split('`').skip(usize::from(head.starts_with('#'))).step_by(2);
+    for label in labels(page) {
+        // `labels` has removed a list item's outer backticks.
+        let codes = label.split('`').skip(usize::from(label.starts_with('#'))).step_by(2);
         for code in codes.filter(|word| word.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.')) {
             *found.entry(code).or_default() += 1;
         }
@@ -101,10 +100,10 @@ fn entries(page: &str) -> BTreeMap<&str, usize> {
 
 #[test]
 fn each_code_has_one_entry_and_each_entry_a_code() {
-    let mut needed = said_in(&UPDATES);
+    let mut needed = codes_in(&UPDATES);
     needed.insert(Blocker::Leads.code().to_owned());
-    let checks: BTreeSet<&str> = ticked(CHECKS).collect();
-    needed.extend(said_in(&REQUESTS).into_iter().filter(|code| !checks.contains(code.as_str())));
+    let checks: BTreeSet<&str> = code_spans(CHECKS).collect();
+    needed.extend(codes_in(&REQUESTS).into_iter().filter(|code| !checks.contains(code.as_str())));
     assert!(needed.len() > 80, "{} codes were found", needed.len());
     needed.extend(CODES.iter().map(|(code, _)| (*code).to_owned()));
     needed.extend(STOPPED_BY.iter().map(|(code, _)| (*code).to_owned()));
@@ -113,34 +112,34 @@ fn each_code_has_one_entry_and_each_entry_a_code() {
     let missing: Vec<&String> = needed.iter().filter(|code| !entries.contains_key(code.as_str())).collect();
     assert!(missing.is_empty(), "docs/troubleshooting.md has no entry for {missing:?}");
     let stale: Vec<&&str> = entries.keys().filter(|code| !needed.contains(**code)).collect();
-    assert!(stale.is_empty(), "docs/troubleshooting.md has entries that nobody says any more: {stale:?}");
+    assert!(stale.is_empty(), "docs/troubleshooting.md has entries for unused codes: {stale:?}");
     let twice: Vec<_> = entries.iter().filter(|(_, count)| **count > 1).collect();
     assert!(twice.is_empty(), "docs/troubleshooting.md has more than one entry for {twice:?}");
 }
 
-/// What the page says above the codes of a class.
+/// The heading under which the page lists an error class.
 fn heading(class: CallClass) -> &'static str {
     match class {
-        CallClass::Retry | CallClass::Unknown | CallClass::Wait => "EC2 is busy, or has a fault",
-        CallClass::Capacity => "EC2 has no room",
-        CallClass::Terminal => "EC2 refuses the type, or the call",
-        CallClass::Denied => "A right is missing",
+        CallClass::Retry | CallClass::Unknown | CallClass::Wait => "Throttling and transient errors",
+        CallClass::Capacity => "Insufficient capacity",
+        CallClass::Terminal => "Rejected types and calls",
+        CallClass::Denied => "Missing permissions",
         CallClass::Unauthenticated => "`credentialsRefused`, `instanceUnseen`, `describingInstances`",
     }
 }
 
 #[test]
-fn each_code_of_ec2_stands_below_what_the_worker_does_about_it() {
+fn each_ec2_code_is_listed_under_its_class() {
     let below: BTreeMap<&str, &str> = DOC.split("\n### ").skip(1).filter_map(|part| part.split_once('\n')).collect();
     for (code, _) in CODES {
         let heading = heading(classify(code));
-        assert!(entries(below[heading]).contains_key(code), "{code} does not stand below: {heading}");
+        assert!(entries(below[heading]).contains_key(code), "{code} is not listed under: {heading}");
     }
 }
 
-/// What is read wrongly would not be missed: a source and a page of which the answer is known.
+/// A parser that found nothing would make the other tests pass, so check the parsers against known input.
 #[test]
-fn the_readers_see_what_is_there() {
+fn the_parsers_handle_known_input() {
     let source = "self.wait(\"paused\", \"not now\"); const X: &str = \"cancelled\"; x(\"nodeSilent\", \"node\", \"EC2says\", \"a nodeB\")";
     assert_eq!(Vec::from_iter(codes(source)), ["cancelled", "nodeSilent", "paused"]);
     let page = "# A\n### `one`, `two`\nsee `three`\n- `four`, `Of.one`,\n  `one`: `five`: x\n- `a command`: `six`\n- see `seven`\n| `x` | |\n";
