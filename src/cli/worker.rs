@@ -224,7 +224,7 @@ impl HeldUpdates {
                 let (update, state) = (history.update(), history.state());
                 let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
                 if let (Some(holder), Some(hand)) = (&state.holder, &state.in_hand)
-                    && hand.step.out_of_service()
+                    && (hand.step.out_of_service() || update.awaited_restart().is_some())
                     && !is_only_unreached
                 {
                     let step = match update.spec().operation.task_name() {

@@ -134,7 +134,9 @@ pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &
     let state = whole.followed.state();
     let Some(end) = &state.end else {
         let history = &whole.followed.history;
-        let Some(hand) = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()) else { return Vec::new() };
+        let awaits_restart = history.update().awaited_restart().is_some();
+        let hand = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service() || awaits_restart);
+        let Some(hand) = hand else { return Vec::new() };
         let mut since = down_since(history, &hand.node);
         let condition = Condition::of(state, history);
         if condition == Some(Condition::InTask) || condition == Some(Condition::Up) && hand.ran_on() {

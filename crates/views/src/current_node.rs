@@ -35,7 +35,12 @@ impl Condition {
             !update.task_is_running() && update.last_run(&hand.node).is_some_and(|run| run.outcome == Outcome::Failed);
         let is_rebooted = update.spec().operation == Operation::Reboot && !has_failed;
         Some(if !hand.step.out_of_service() {
-            Self::Up
+            // An interrupted command may restart the node before it is run again.
+            match update.awaited_restart() {
+                Some(_) if recorded_down(state, history).is_some() => Self::Down,
+                Some(_) => Self::AwaitsRestart,
+                None => Self::Up,
+            }
         } else if tls_failed || state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED) {
             Self::Unreachable
         } else if hand.step >= Step::Rejoined {

@@ -407,7 +407,7 @@ fn doing(hand: &InHand, state: &State, history: &History) -> String {
         Some(Condition::Down) if is_in_task(hand) && history.update().spec().operation == Operation::Reboot => {
             "rebooting"
         }
-        Some(Condition::Down) if is_in_task(hand) || hand.step >= Step::Rejoined => "down",
+        Some(Condition::Down) if is_in_task(hand) || !(Step::Stopping..Step::Rejoined).contains(&hand.step) => "down",
         _ => hand.doing(),
     };
     phase.to_owned()

@@ -64,10 +64,11 @@ impl Update {
         self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
     }
 
-    /// Whether the current node may be down because of the update.
+    /// Whether the current node may be down because of the update. An outstanding restart counts at every step.
     pub fn node_is_out_of_service(&self) -> bool {
         let hand = self.state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
-        hand.is_some_and(|hand| !(hand.has_a_task() && self.spec.operation.leaves_the_node_serving()))
+        self.awaited_restart().is_some()
+            || hand.is_some_and(|hand| !(hand.has_a_task() && self.spec.operation.leaves_the_node_serving()))
     }
 
     /// Whether the current node's task has been announced and has not ended.

@@ -8,14 +8,18 @@ use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
+use esdb_rollout_views::current_node::Condition;
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::judge::{Entry, Judge, START, operation};
 
-/// A node that is down is shown so within this many seconds.
+/// The API, which polls the current node, shows it as down within this many seconds.
 const SHOWN_WITHIN: u32 = 3;
+
+/// The same for `status`, which reads only the stream. It allows for the takeover after a worker's crash.
+const RECORDED_WITHIN: u32 = 40;
 
 /// A node that is worked on for this long has had a health check meanwhile.
 const POLLED_WITHIN: Duration = Duration::from_secs(45);
@@ -26,12 +30,14 @@ pub struct StatusCheck {
     history: History,
     /// For how many seconds a node has been down, and not shown so.
     unshown: u32,
+    /// For how many seconds the current node has been down, and the stream has not said so.
+    unrecorded: u32,
     /// Whether every node answered at the last comparison.
     was_well: bool,
 }
 
 impl StatusCheck {
-    /// What `status --output json` prints now.
+    /// The status that the API returns now.
     fn status(&mut self, update: Uuid, events: &[Entry], w: &World) -> Value {
         for e in &events[self.history.recorded().len()..] {
             let stored = StoredEvent {
@@ -47,11 +53,12 @@ impl StatusCheck {
             };
             self.history.push(Decoded::decode(&stored, Moment::default()));
         }
-        // The command polls the current node itself.
         let current = self.history.state().in_hand.as_ref();
         let current = current.and_then(|hand| w.config().names.iter().position(|name| name == hand.node.as_str()));
         let mut heard = Heard::default();
         heard.current_node_unresponsive = current.is_some_and(|n| w.reachability(n) != Reachability::Answers);
+        let is_recorded = Condition::of(self.history.state(), &self.history) == Some(Condition::Down);
+        self.unrecorded = if heard.current_node_unresponsive && !is_recorded { self.unrecorded + 1 } else { 0 };
         json!(Account::in_history(UpdateId(update), &self.history, &heard, START + w.now()))
     }
 
@@ -82,6 +89,9 @@ impl StatusCheck {
         self.unshown = unshown.map_or(0, |_| self.unshown + 1);
         if let Some(n) = unshown.filter(|_| self.unshown > SHOWN_WITHIN) {
             return Some(format!("{} is down, and not shown so", names[n]));
+        }
+        if self.unrecorded > RECORDED_WITHIN {
+            return Some("the current node is down, and the stream does not say so".into());
         }
         let is_task =
             !operation(events).starts_with("Ec2InstanceRestart") && operation(events) != "Ec2InstanceTypeUpdate";

@@ -13,6 +13,7 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
+use crate::update::react::Next;
 use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
 
 /// Whether the event says that the node is back, or lets it go.
@@ -28,6 +29,9 @@ impl Deciding<'_> {
     /// What happens instead of a proposal that releases the node, while its command may still be running or may still restart it.
     pub(super) fn outstanding_restart(&self) -> Option<Decision> {
         let Operation::Run(command) = &self.update.spec.operation else { return None };
+        if let Some(decision) = self.restart_before_rerun(&command.command) {
+            return Some(decision);
+        }
         let hand = self.state.in_hand.as_ref().filter(|_| self.proposed().iter().any(releases_the_node))?;
         let mut exited = Moment::default();
         if let Some(run) = self.update.task.run.as_ref().filter(|run| run.ended == Some(Outcome::Unknown)) {
@@ -38,6 +42,25 @@ impl Deciding<'_> {
         }
         let pending = self.update.task.restart.as_ref()?;
         Some(self.await_restart(&command.command, hand, pending, exited.max(pending.since)))
+    }
+
+    /// Tracks the restart that an interrupted command may have scheduled, while its rerun is blocked, for example by a pause.
+    fn restart_before_rerun(&self, task: &str) -> Option<Decision> {
+        let hand = self.state.in_hand.as_ref().filter(|hand| !hand.step.out_of_service())?;
+        let pending = self.update.task.restart.as_ref()?;
+        if !matches!(self.proposal, Next::Wait(waiting) if !waiting.for_another) {
+            return None;
+        }
+        if self.own_entry(&hand.node).is_none() {
+            // The wait does not time out while the node is down.
+            let detail = format!("waiting for {} to restart after {task}", hand.node);
+            return Some(self.delay(None, RESTART_AWAITED, detail));
+        }
+        let decision = self.await_restart(task, hand, pending, pending.since);
+        // Two reasons to park would replace each other without end.
+        let parks =
+            matches!(&decision, Decision::Record(entries) if entries.iter().any(|entry| entry.event().is_some()));
+        (!parks || self.state.parked.is_none()).then_some(decision)
     }
 
     /// Whether only a restart that begins after the command counts. A node that was down anyway comes back as a new process whatever the command does.

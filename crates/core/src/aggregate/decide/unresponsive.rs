@@ -1,7 +1,7 @@
 //! Puts nodes that do not answer into the stream, so that readers need neither their own polls nor the text of a delay.
 
 use super::Deciding;
-use crate::aggregate::codes::NODE_SILENT;
+use crate::aggregate::codes::{NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Decision, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::watch::ClusterWatch;
@@ -20,7 +20,7 @@ impl Deciding<'_> {
         let is_ordinary = match hand.step {
             Step::Rebooting => waiting.code == TASK_RUNS,
             Step::Started => !waiting.delay && !hand.marks.contains_key(&Step::Starting) && self.state.parked.is_none(),
-            _ => false,
+            step => !step.out_of_service() && waiting.code == RESTART_AWAITED,
         };
         if !is_ordinary || self.observed.watch.silent_for(&hand.node, self.now) <= SILENT_FOR {
             return decision;

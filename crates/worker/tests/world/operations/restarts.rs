@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use esdb_rollout_core::aggregate::{GateName, Outcome};
-use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested};
+use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::SimWorld;
@@ -170,4 +170,39 @@ async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_bac
     rig.until("NodeUpdated", 1).await;
     let stream = Stream::read(&rig).await;
     assert_eq!((pending.load(Ordering::SeqCst), stream.count("RestartSeen")), (0, 1), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause() {
+    let rig = Rig::new(quick_world(508));
+    let shell = Shell::with(&rig, machine(), |world, n| {
+        let world = world.clone();
+        tokio::spawn(async move {
+            sleep(TIMEOUT + seconds(120)).await;
+            world.with(|w| w.restart_from_inside(n, seconds(85)));
+        });
+        RunResult::default()
+    });
+    start(&rig, &patch()).await;
+    let worker = shell.worker(&rig, 0, &[]);
+    shell.until("patch", 1).await;
+    drop(worker);
+    rig.append(PauseRequested::default().into(), 2).await;
+    let _worker = shell.worker(&rig, 1, &[]);
+    rig.until("RestartAwaited", 1).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(stream.phase(&rig), "awaiting restart", "{stream}");
+    assert!(stream.0.update().node_is_out_of_service());
+
+    while rig.world.with(|w| w.reachability(3)) == Reachability::Answers {
+        sleep(seconds(1)).await;
+    }
+    sleep(seconds(30)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(stream.phase(&rig), "down", "{stream}");
+
+    rig.until("RestartSeen", 1).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((stream.phase(&rig).as_str(), shell.runs("patch").len()), ("selected", 1), "{stream}");
+    assert!(!stream.0.update().node_is_out_of_service());
 }
