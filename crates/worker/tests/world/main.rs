@@ -14,6 +14,7 @@ mod operation_plans;
 mod operations;
 mod pace;
 mod plan;
+mod priority;
 mod probing;
 mod race;
 mod restored;

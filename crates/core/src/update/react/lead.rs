@@ -5,7 +5,7 @@ use super::super::event::*;
 use super::super::limits::{PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIONS_MAX};
 use super::super::observed::InstanceSeen;
 use super::super::safety;
-use super::super::state::Step;
+use super::super::state::{Lowered, Step};
 use super::call::IntentStatus;
 use super::{Hand, Next, number, record};
 use crate::domain::agreement::{Agreement, in_words};
@@ -47,7 +47,7 @@ impl Hand<'_> {
         let (node, observed) = (self.node(), safety::evidence(&self.scene));
         if own.priority > wanted || left_lowered {
             let (attempt, priority) = (self.hand.next_attempt(Step::LoweringPriority), wanted.min(own.priority));
-            let original = self.hand.lowered.map_or(before.unwrap_or(own.priority), |l| l.original);
+            let original = self.hand.lowered.map_or(before.unwrap_or(own.priority), |l| self.priority_to_restore(l));
             return record(PriorityLoweringRequested { node, attempt, original, priority, observed });
         }
         let (attempt, epoch) = (self.hand.resignations + 1, Some(own.epoch));
@@ -139,14 +139,22 @@ impl Hand<'_> {
         self.wait("electionAwaited", detail, vec![number("seconds", self.intent_age().as_secs_f64())])
     }
 
-    pub(super) fn restore(&self, priority: i32, attempt: u32) -> Next {
-        let observed = safety::evidence(&self.scene);
+    /// The original priority, unless an operator or a restart has changed the lowered one: that change is kept.
+    fn priority_to_restore(&self, lowered: Lowered) -> i32 {
+        // Until a single lowering is confirmed, a value between the two may be left from an earlier attempt.
+        let is_confirmed = self.hand.lowerings == 1 && self.hand.marks.contains_key(&Step::PriorityLowered);
+        let may_be_ours = |p: &i32| *p == lowered.to || !is_confirmed && (lowered.to..lowered.original).contains(p);
+        self.own().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)
+    }
+
+    pub(super) fn restore(&self, lowered: Lowered, attempt: u32) -> Next {
+        let (priority, observed) = (self.priority_to_restore(lowered), safety::evidence(&self.scene));
         record(PriorityRestorationRequested { node: self.node(), attempt, priority, observed })
     }
 
     pub(super) fn restore_again(&self) -> Next {
         match self.hand.lowered {
-            Some(lowered) => self.restore(lowered.original, self.hand.attempt.saturating_add(1)),
+            Some(lowered) => self.restore(lowered, self.hand.attempt.saturating_add(1)),
             None => self.in_service(),
         }
     }

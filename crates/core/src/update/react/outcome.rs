@@ -32,7 +32,7 @@ impl Hand<'_> {
         // After a task, of a node whose earlier process is unknown, that is not certain.
         let is_uncertain = self.hand.process_before.is_none() && self.hand.return_types.is_empty();
         if let Some(lowered) = self.hand.lowered.filter(|_| self.hand.ran_on() || is_uncertain) {
-            return self.restore(lowered.original, 1);
+            return self.restore(lowered, 1);
         }
         if self.hand.lowered.is_some() && !restarted {
             return self.wait("priorityAwaited", "the node's process has not been restarted yet", vec![]);

@@ -107,7 +107,7 @@ impl Hand<'_> {
             return next;
         }
         match self.hand.lowered {
-            Some(lowered) => self.restore(lowered.original, 1),
+            Some(lowered) => self.restore(lowered, 1),
             None => record(self.way_out(code, remedy)),
         }
     }

@@ -36,7 +36,7 @@ impl State {
                 self.elections = self.elections.saturating_add(1);
                 hand.reach(Step::Transferred, recorded);
             }
-            Event::PriorityRestorationRequested(e) => hand.intend(Step::RestoringPriority, e.attempt, recorded),
+            Event::PriorityRestorationRequested(e) => hand.request_restoration(e, recorded),
             Event::PriorityRestored(_) => hand.restore_priority(recorded),
             Event::TagRequested(e) => hand.ask_for_tag(e, recorded)?,
             Event::Tagged(_) => hand.tag(recorded),

@@ -5,10 +5,14 @@ use super::super::{Fence, InHand, Lowered, Recorded, Step};
 
 impl InHand {
     pub(super) fn lower_priority(&mut self, e: &PriorityLoweringRequested, recorded: &Recorded) {
-        let original = self.lowered.map_or(e.original, |l| l.original);
-        self.lowered = Some(Lowered { original, to: e.priority });
+        self.lowered = Some(Lowered { original: e.original, to: e.priority });
         self.lowerings = e.attempt;
         self.intend(Step::LoweringPriority, e.attempt, recorded);
+    }
+
+    pub(super) fn request_restoration(&mut self, e: &PriorityRestorationRequested, recorded: &Recorded) {
+        self.lowered.iter_mut().for_each(|lowered| lowered.original = e.priority);
+        self.intend(Step::RestoringPriority, e.attempt, recorded);
     }
 
     pub(super) fn restore_priority(&mut self, recorded: &Recorded) {
