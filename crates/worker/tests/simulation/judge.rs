@@ -291,6 +291,8 @@ pub struct Judge {
     holder_lives: bool,
     /// Whose last append to the store, or read of it, came to nothing.
     unserved: BTreeSet<(Incarnation, Asked)>,
+    /// Until when a worker waits for a read that is lost.
+    lost_read_until: BTreeMap<Incarnation, Duration>,
     /// For how long the store has served each worker while whoever holds the active update is dead.
     idle_for: BTreeMap<Incarnation, Duration>,
     /// When the nodes were last looked at.
@@ -346,6 +348,7 @@ impl Judge {
             hands_free: false,
             holder_lives: false,
             unserved: BTreeSet::new(),
+            lost_read_until: BTreeMap::new(),
             idle_for: BTreeMap::new(),
             looked_at: Duration::ZERO,
             breaches: Vec::new(),
@@ -453,7 +456,7 @@ impl Judge {
         }
         for worker in workers {
             let served = ![Asked::Append, Asked::Read].iter().any(|asked| self.unserved.contains(&(worker, *asked)));
-            if !served {
+            if !served || self.lost_read_until.get(&worker).is_some_and(|until| now < *until) {
                 continue;
             }
             let idle = self.idle_for.entry(worker).or_default();
@@ -467,7 +470,11 @@ impl Judge {
     }
 
     /// A read of the store got lost: while nobody who lives holds the update, that is what a take-over waits for.
-    pub fn read_fails(&mut self, now: Duration) {
+    ///
+    /// The worker is not served until that read times out, even if the store responds to another of its reads meanwhile.
+    pub fn read_fails(&mut self, who: Incarnation, now: Duration, timeout: Duration) {
+        let until = self.lost_read_until.entry(who).or_default();
+        *until = (*until).max(now + timeout);
         if !self.holder_lives {
             self.start_may_wait(now);
         }

@@ -294,8 +294,8 @@ impl Wired {
         } else if self.chance(|w| w.read_lost) {
             self.served(Asked::Read, false);
             let now = self.stage.cluster.with(|w| w.now());
-            self.stage.judge(|j| j.read_fails(now));
             let after = self.draw(|r| r.millis(1, 5000));
+            self.stage.judge(|j| j.read_fails(self.life.incarnation, now, after));
             sleep(after).await;
         } else {
             return Ok(());
