@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args};
 
@@ -74,33 +74,42 @@ fn version(text: &str) -> Result<String, String> {
     if is_one { Ok(version.to_owned()) } else { Err("write a version, such as 24.10.14 or 24.10".into()) }
 }
 
-/// The operations that `--strategy` may name although [`Strategy`] has no variant for them.
-fn further_operations() -> [Operation; 2] {
-    [Operation::Reboot, Operation::Scavenge(Scavenge::default())]
+/// Lists the operations that `--strategy` can select.
+fn selectable_operations() -> [Operation; 4] {
+    [Operation::Resize, Operation::Restart, Operation::Reboot, Operation::Scavenge(Scavenge::default())]
 }
 
-/// Parses `--strategy` into a released field, which has two values. For a further operation it gets the strategy that the node lifecycle follows,
-/// and [`named_operation`] takes precedence over it.
+/// Finds an operation by its short name, such as `resize`, or by its stored name, such as `Ec2InstanceTypeUpdate`.
+fn find_operation(name: &str) -> Option<Operation> {
+    let matches = |op: &Operation| [op.name(), op.strategy_name()].iter().any(|known| known.eq_ignore_ascii_case(name));
+    selectable_operations().into_iter().find(matches)
+}
+
+/// Parses `--strategy` into a released field, which has only two values.
+///
+/// A reboot or scavenge parses as `other`, the strategy that the node lifecycle follows for it. [`named_operation`]
+/// then takes precedence.
 pub(super) fn strategy_parser<T: Clone + Send + Sync + 'static>(
     resize: T,
     other: T,
 ) -> impl TypedValueParser<Value = T> {
-    let names = Strategy::NAMES.iter().copied().chain(further_operations().map(|operation| operation.strategy_name()));
-    PossibleValuesParser::new(names).map(move |name| {
-        if name.eq_ignore_ascii_case(Operation::Resize.strategy_name()) { resize.clone() } else { other.clone() }
-    })
+    let names = selectable_operations().map(|op| PossibleValue::new(op.name()).alias(op.strategy_name()));
+    PossibleValuesParser::new(names)
+        .map(move |name| if find_operation(&name) == Some(Operation::Resize) { resize.clone() } else { other.clone() })
 }
 
 /// Extends `--strategy` of `start` and `plan` to every operation.
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
-    let help = "What to do with each node: change its type, restart it on another host, reboot it, or have it scavenge [default: Ec2InstanceTypeUpdate]";
+    let help = "Operation to run on each node. A restart stops and starts the instance, which moves it to another host. \
+                The API names are also accepted: Ec2InstanceTypeUpdate, Ec2InstanceRestart, Ec2InstanceReboot and \
+                Scavenge [default: resize]";
     strategy.value_parser(strategy_parser(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart)).help(help)
 }
 
 /// The operation that `--strategy` names, where [`Strategy`] cannot hold it.
 pub(super) fn named_operation(options: &ArgMatches) -> Option<Operation> {
     let name = options.get_raw("strategy")?.next()?.to_str()?;
-    further_operations().into_iter().find(|operation| operation.strategy_name().eq_ignore_ascii_case(name))
+    find_operation(name).filter(|operation| !operation.stops_the_instance())
 }
 
 fn no_capacity_to_hold(operation: &Operation) -> String {

@@ -135,6 +135,10 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         ),
         (&held, "--strategy Ec2InstanceRestart", json!({ "strategy": "Ec2InstanceRestartWithCapacity" })),
         (&held, "--strategy Ec2InstanceReboot", json!({ "strategy": "Ec2InstanceReboot" })),
+        (&held, "--strategy restart", json!({ "strategy": "Ec2InstanceRestartWithCapacity" })),
+        (&scavenge, "--strategy REBOOT", json!({ "strategy": "Ec2InstanceReboot" })),
+        (&command, "--strategy scavenge", json!({ "strategy": "Scavenge", "scavenge": {} })),
+        (&command, "--strategy resize --target-type m6i.xlarge", json!({ "strategy": "Ec2InstanceTypeUpdate" })),
         (&json!({ "strategy": "ec2-instance-restart" }), "", json!({ "strategy": "Ec2InstanceRestart" })),
     ] {
         let request = start_from(&rig, document, options).await.unwrap_or_else(|e| panic!("{document} {options}: {e}"));
