@@ -1,6 +1,7 @@
 //! The request that the command line and a document make together: what `start` and `plan` share.
 
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -24,13 +25,16 @@ use crate::update::window::check;
 
 /// What is said of `--from` in help texts.
 pub const FROM_HELP: &str = "\
---from reads the request from a JSON file; options on the command line outrank it. Its fields are cluster, strategy, targetInstanceType, nodes,
+--from reads the request from a JSON file of at most 1 MiB; options on the command line outrank it. Its fields are cluster, strategy, targetInstanceType, nodes,
 fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds, acceptDowntime,
 replicasTogether, supersedes, resumes, by, why, run, scavenge and probe. An option replaces only the field that it names.
 
 --from also takes the documents of the article \"Scaling up/down EventStoreDB without downtime\": the input document (UpdateStrategy,
 TargetInstanceType, MaxNumberOfIterationsPerNodeUpdate, each of which allows a node 5 s), and the status document, as `status --output article`
 prints it. From a status document a new update goes on where that one was.";
+
+/// Size limit of a request document, in MiB. A real one, even a status document, has a few KiB.
+const MAX_DOCUMENT_MIB: u64 = 1;
 
 /// Above groups of options, in help texts.
 const WHEN: &str = "When";
@@ -149,14 +153,21 @@ impl RequestArgs {
     }
 }
 
+/// Reads to the end of `source`, up to the size limit. It counts the bytes, because pipes and devices report no size.
+fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
+    let limit = MAX_DOCUMENT_MIB << 20;
+    let mut bytes = Vec::new();
+    if source.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        let message = format!("the request exceeds the limit of {MAX_DOCUMENT_MIB} MiB; check the input of --from");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
 fn read_document(path: &PathBuf) -> Result<Value, Failure> {
     let name = path.display();
-    let bytes = if path.as_os_str() == "-" {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
-    } else {
-        std::fs::read(path)
-    };
+    let bytes =
+        if path.as_os_str() == "-" { read_limited(std::io::stdin()) } else { File::open(path).and_then(read_limited) };
     let usage = |error: anyhow::Error| Failure::usage(format!("{error:#}"));
     let bytes = bytes.with_context(|| format!("cannot read {name}")).map_err(usage)?;
     let text = text::decode(bytes)
@@ -307,6 +318,15 @@ mod tests {
         std::fs::write(&path, b"{ \"why\": \"gr\xf6\xdfer\" }").unwrap();
         let failure = read_document(&path).unwrap_err().to_string();
         assert!(failure.ends_with("input.json: found line 1 in another encoding; save it as UTF-8"), "{failure}");
+    }
+
+    #[test]
+    fn a_document_over_the_size_limit_is_refused() {
+        assert_eq!(read_limited(io::repeat(b' ').take(1 << 20)).unwrap().len(), 1 << 20);
+        assert!(read_limited(io::repeat(b' ').take((1 << 20) + 1)).is_err());
+        let failure = read_document(&"/dev/zero".into()).unwrap_err();
+        assert!(failure.exit() == Exit::Usage && failure.to_string().contains("limit of 1 MiB"), "{failure}");
+        assert!(FROM_HELP.contains("1 MiB"));
     }
 
     #[test]

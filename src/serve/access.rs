@@ -62,7 +62,7 @@ impl Access {
             };
         };
         let shown = path.display();
-        let bytes = std::fs::read(path).map_err(|e| {
+        let bytes = text::read(path).map_err(|e| {
             format!("--tokens {shown}: it cannot be read: {e}; create it, readable by the worker's user only")
         })?;
         let text = text::decode(bytes).map_err(|found| format!("--tokens {shown}: {found}; {}", text::REMEDY))?;
@@ -209,6 +209,12 @@ mod tests {
             let wrong = read(text).unwrap_err();
             assert!(wrong.contains(said) && wrong.contains("; ") && !wrong.contains("0123456789"), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_token_file_over_the_size_limit_is_refused() {
+        let error = Access::new("127.0.0.1:2120".parse().unwrap(), Some("/dev/zero".as_ref())).unwrap_err();
+        assert!(error.contains("4 MiB"), "{error}");
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub(super) async fn steer(
     let unfit = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
     let example =
         "send JSON, such as {\"until\": \"2026-12-28T08:00:00Z\", \"why\": \"Christmas sales\"}, as application/json";
-    let Json(asked) = asked.map_err(|error| ApiProblem::new(error.status(), error.body_text(), example))?;
+    let Json(asked) = asked.map_err(|error| ApiProblem::invalid_body(error, example))?;
     let why = Some(asked.why.trim().to_owned()).filter(|why| !why.is_empty());
     let (log, clock) = (&*shown.log, &*shown.clock);
     if !freezes {

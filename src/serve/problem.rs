@@ -1,6 +1,7 @@
 //! What somebody is told who does not get what they asked for: what is wrong, and what to do.
 
 use axum::Json;
+use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
@@ -10,6 +11,9 @@ use crate::app::failure::Failure;
 use crate::exit::Exit;
 use crate::ports::ReadError;
 use crate::update::event::Reason;
+
+/// Size limit of a request body, in KiB.
+pub(super) const MAX_BODY_KIB: usize = 16;
 
 /// An answer that is none.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,6 +28,17 @@ pub(super) struct ApiProblem {
 impl ApiProblem {
     pub fn new(status: StatusCode, error: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { status, error: error.into(), remedy: remedy.into() }
+    }
+
+    /// Describes a JSON body that could not be read. `remedy` shows a valid body.
+    pub fn invalid_body(rejection: JsonRejection, remedy: &str) -> Self {
+        match rejection.status() {
+            status @ StatusCode::PAYLOAD_TOO_LARGE => {
+                let error = format!("the request body exceeds the limit of {MAX_BODY_KIB} KiB");
+                Self::new(status, error, "send a smaller body")
+            }
+            status => Self::new(status, rejection.body_text(), remedy),
+        }
     }
 }
 

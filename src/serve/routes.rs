@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use super::access::{by_own_name, known};
 use super::board::{Summary, Updates};
 use super::nodes::NodeStatus;
-use super::problem::ApiProblem;
+use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::rights::{Caller, Permission};
 use super::start::StartBody;
 use super::steer::{SteeringBody, outcome, parse_command};
@@ -33,9 +33,6 @@ use crate::app::append::append_command;
 use crate::app::names::{fresh_id, update_id};
 use crate::app::steer::SteeringAction;
 use crate::domain::ids::{ClusterName, UpdateId};
-
-/// The longest body that a command or a request has.
-const BODY_MAX: usize = 16 * 1024;
 
 /// Updates that are listed where nobody says how many.
 const LISTED: usize = 100;
@@ -70,7 +67,7 @@ pub(super) fn router(shown: Arc<Shown>) -> Router {
         .route("/api/updates/:id/report", get(report))
         .route("/api/updates/:id/timeline", get(timeline))
         .route("/api/updates/:id/:command", post(steer))
-        .layer(DefaultBodyLimit::max(BODY_MAX))
+        .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
         .route_layer(from_fn_with_state(shown.access.clone(), known));
     api.merge(page::routes())
         .fallback(|| async {
@@ -330,11 +327,7 @@ async fn steer(
     let state = whole.followed.state();
     let by = caller.may(wanted, state)?.to_owned();
     let Json(asked) = asked.map_err(|error| {
-        ApiProblem::new(
-            error.status(),
-            error.body_text(),
-            "send JSON, such as {\"why\": \"month-end run\"}, as application/json",
-        )
+        ApiProblem::invalid_body(error, "send JSON, such as {\"why\": \"month-end run\"}, as application/json")
     })?;
     match outcome(update, whole.followed.history.update(), wanted, asked, by)? {
         SteeringAction::Append(event) => {

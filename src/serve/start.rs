@@ -65,7 +65,7 @@ impl StartBody {
 /// What was sent, or what is wrong with that.
 pub(super) fn wanted_of(sent: Result<Json<StartBody>, JsonRejection>) -> Result<StartBody, ApiProblem> {
     let remedy = "send a request as JSON, such as {\"targetInstanceType\": \"m6i.xlarge\"}, as application/json";
-    sent.map(|Json(wanted)| wanted).map_err(|error| ApiProblem::new(error.status(), error.body_text(), remedy))
+    sent.map(|Json(wanted)| wanted).map_err(|error| ApiProblem::invalid_body(error, remedy))
 }
 
 /// Which clusters there are, as a remedy.

@@ -243,10 +243,17 @@ async fn the_api_is_as_its_document_says() {
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let at = path.replace("{id}", &second.update.to_string()).replace("{command}", "pause");
         for (method, told) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "get") {
-            let method = method.to_uppercase().parse().unwrap();
-            let (status, problem) = served.send(method, &at, &json!({ "why": "x" })).await;
+            let method: Method = method.to_uppercase().parse().unwrap();
+            let (status, problem) = served.send(method.clone(), &at, &json!({ "why": "x" })).await;
             assert_eq!(status, 403, "{path}: {problem}");
             document.check(&json_of(&told["responses"]["403"]), &problem, path, &mut wrong);
+
+            served.token = Some(ADA);
+            let oversized = json!({ "why": "x".repeat(16 << 10) });
+            let (status, problem) = served.send(method, &at.replace("{name}", "prod"), &oversized).await;
+            assert!(status == 413 && problem["error"].to_string().contains("16 KiB"), "{path}: {problem}");
+            document.check(&json_of(&told["responses"]["413"]), &problem, path, &mut wrong);
+            served.token = Some(PROMETHEUS);
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
