@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{CheckWaived, UpdateRequested};
 use crate::update::strategy::Strategy;
+use crate::update::task::Task;
 use crate::views::article;
 
 /// A check that is waived, for one node or all.
@@ -78,12 +79,31 @@ pub(crate) const FIELDS: &[&str] = &[
     "window",
     "dwellSeconds",
     "acceptDowntime",
-    "replicasTogether",
     "supersedes",
     "resumes",
     "by",
     "why",
 ];
+
+/// A released field that is still parsed but never offered, because validation refuses it when it is `true`.
+const UNSUPPORTED_FIELD: &str = "replicasTogether";
+
+/// Checks a field that remains in a document after [`take_spec`] has removed those of its operation.
+fn check_field(field: &str) -> Result<(), Failure> {
+    let needs = |strategy: &str| {
+        format!("`{field}` requires `strategy` to be {strategy}; set \"strategy\": \"{strategy}\", or remove `{field}`")
+    };
+    let message = match field {
+        _ if FIELDS.contains(&field) || field == UNSUPPORTED_FIELD => return Ok(()),
+        "run" => needs(Task::COMMAND),
+        "scavenge" => needs(Task::SCAVENGE),
+        _ => format!(
+            "there is no field `{field}`; correct or remove it. Fields are {}",
+            [FIELDS, TASK_FIELDS].concat().join(", ")
+        ),
+    };
+    Err(Failure::usage(message).during("the request document"))
+}
 
 /// Parses a request document, or builds the default request if there is none. `cluster` overrides the document's.
 pub(crate) fn from_document(
@@ -106,13 +126,7 @@ pub(crate) fn from_document(
         }
         Some(mut document) => {
             if let Some(map) = document.as_object_mut() {
-                if let Some(unknown) = map.keys().find(|k| !FIELDS.contains(&k.as_str())) {
-                    let text = format!(
-                        "there is no field `{unknown}`; correct or remove it. Fields are {}",
-                        FIELDS.iter().chain(TASK_FIELDS).copied().collect::<Vec<_>>().join(", ")
-                    );
-                    return Err(Failure::usage(text).during("the request document"));
-                }
+                map.keys().try_for_each(|field| check_field(field))?;
                 map.insert("cluster".into(), Value::String(cluster.0));
             }
             read_meant(document).map_err(unread("the request document"))?

@@ -27,7 +27,7 @@ use crate::update::window::check;
 pub const FROM_HELP: &str = "\
 --from reads the request from a JSON file of at most 1 MiB; options on the command line outrank it. Its fields are cluster, strategy, targetInstanceType, nodes,
 fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds, acceptDowntime,
-replicasTogether, supersedes, resumes, by, why, run, scavenge and probe. An option replaces only the field that it names.
+supersedes, resumes, by, why, run, scavenge and probe. An option replaces only the field that it names.
 
 --from also takes the documents of the article \"Scaling up/down EventStoreDB without downtime\": the input document (UpdateStrategy,
 TargetInstanceType, MaxNumberOfIterationsPerNodeUpdate, each of which allows a node 5 s), and the status document, as `status --output article`

@@ -151,12 +151,26 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),
         (json!({ "UpdateStrategy": "Command" }), "", "`run`"),
+        (json!({ "run": { "command": "x" } }), "", "`run` requires `strategy` to be Command"),
+        (json!({ "strategy": "Ec2InstanceReboot", "scavenge": {} }), "", "requires `strategy` to be Scavenge"),
     ] {
         let failure = start_from(&rig, &document, options).await.unwrap_err();
         assert!(
             failure.exit() == Exit::Usage && failure.to_string().contains(error),
             "{document} {options}: {failure}"
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_together_is_refused_and_never_offered() {
+    let (rig, _stop) = world(405).await;
+    let with = |field: &str| json!({ "targetInstanceType": "m6i.xlarge", field: true });
+    let refused = start_from(&rig, &with("replicasTogether"), "").await.unwrap_err();
+    assert!(refused.exit() == Exit::Refused && refused.to_string().contains("unsupportedField"), "{refused}");
+    let unknown = start_from(&rig, &with("other"), "").await.unwrap_err().to_string();
+    for fields in [&unknown, esdb_rollout::cli::request::FROM_HELP] {
+        assert!(fields.contains("acceptDowntime") && !fields.contains("replicasTogether"), "{fields}");
     }
 }
 
