@@ -13,6 +13,7 @@ use crate::app::start::submit;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for, retryable_revision};
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::rollback;
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::heard::silence;
 use crate::cli::start::report_response;
 use crate::cli::{note, print, update_id};
@@ -156,7 +157,7 @@ pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
 /// Appends a cancellation. It does not wait, because the update ends only once every node is running.
 async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
-    print(&revision.to_string())?;
+    ignore_broken_pipe(print(&revision.to_string()))?;
     note(&format!("asked to end; it does so once every node runs. Follow it with: esdb-rollout watch {}", update));
     match Tracked::read(log, clock, update).await {
         Ok(followed) => {
@@ -311,7 +312,7 @@ async fn start_follow_up(
     };
     let later = not_yet(request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
     let update = submit(&submission, &spec, log, clock).await?;
-    print(&update.to_string())?;
+    ignore_broken_pipe(print(&update.to_string()))?;
     note(&format!("{before}{later}"));
     report_response(log, clock, &Config::default(), update).await?;
     Ok(Exit::Completed)
@@ -326,7 +327,7 @@ pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -
 /// Appends a command, prints its revision, and waits a while for its answer.
 async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
-    print(&revision.to_string())?;
+    ignore_broken_pipe(print(&revision.to_string()))?;
     let began = clock.now();
     let mut followed = Tracked::read(log, clock, update).await?;
     loop {

@@ -13,6 +13,7 @@ use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::validation::KnownCommands;
 pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::request::{FROM_HELP, RequestArgs};
 use crate::cli::waiting_requests::unattended;
 use crate::cli::{Output, note, print};
@@ -113,7 +114,7 @@ pub(crate) async fn show(
     let making = std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, nobody));
     let (plan, sizes) = patiently(making, &request.cluster).await;
     let view = plan.view();
-    match args.output {
+    let text = match args.output {
         Output::Table => {
             let mut text = plan.text(verbose);
             if verbose || view.verdict != "refused" {
@@ -125,10 +126,11 @@ pub(crate) async fn show(
             if let Some(line) = digest.and_then(|digest| start_line(typed, digest)) {
                 text.push_str(&format!("\nto start exactly this:\n  {line}\n"));
             }
-            print(&text)?;
+            text
         }
-        Output::Json => print(&serde_json::to_string(&Printed { plan: &plan, sizes }).map_err(Failure::other)?)?,
-    }
+        Output::Json => serde_json::to_string(&Printed { plan: &plan, sizes }).map_err(Failure::other)?,
+    };
+    ignore_broken_pipe(print(&text))?;
     Ok(match view.verdict {
         "ready" => Exit::Completed,
         "readyWithWarnings" if !args.strict => Exit::Completed,

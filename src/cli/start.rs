@@ -11,6 +11,7 @@ use crate::app::tracked::Tracked;
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::{Follow, follow, show_account};
 pub use crate::cli::operation::TaskArgs;
 use crate::cli::request::{FROM_HELP, RequestArgs};
@@ -110,7 +111,7 @@ pub(super) async fn execute(
     let later = not_yet(&submission.request, clock.wall());
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
-        print(&update.to_string())?;
+        ignore_broken_pipe(print(&update.to_string()))?;
     }
     if let Some(when) = later {
         note(&when);
@@ -129,7 +130,8 @@ pub(super) async fn execute(
         Ok(())
     };
     if args.output == Output::Json {
-        show_account(&Tracked::read(log, clock, update).await?.account(&Heard::default(), clock), Output::Json)?;
+        let account = Tracked::read(log, clock, update).await?.account(&Heard::default(), clock);
+        ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
     answer.map(|()| Exit::Completed)
 }
