@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::aggregate::Update;
+use crate::aggregate::{Operation, Update};
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
 use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_in_window};
@@ -380,8 +380,8 @@ fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
     match command {
         Event::RollbackRequested(_) => {
             let effect = match irreversibility_notice(folded) {
-                Some(text) => format!("{text}. The update ends once every node runs"),
-                None => "the nodes that are done get their old type back, and then the update ends".to_owned(),
+                Some(notice) => format!("{notice}. The update is to be cancelled instead, {}", when_cancelled(folded)),
+                None => "rolling back: updated nodes return to their previous type, then the update ends".to_owned(),
             };
             format!("{effect}. Follow it with: esdb-rollout watch {update}")
         }
@@ -403,6 +403,17 @@ fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
             "the update goes on".to_owned()
         }
         _ => format!("{} was obeyed", command.type_name()),
+    }
+}
+
+/// Describes when a cancelled update ends. The worker never interrupts a running command.
+fn when_cancelled(update: &Update) -> String {
+    let current = update.state().in_hand.as_ref().filter(|current| current.has_a_task());
+    match (&update.spec().operation, current) {
+        (Operation::Run(run), Some(current)) => {
+            format!("once command `{}` has finished on {} and every node is running", run.command, current.node)
+        }
+        _ => "once every node is running".to_owned(),
     }
 }
 
@@ -431,4 +442,56 @@ fn refusal(followed: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
         let Event::CommandRefused(refused) = &**event else { return None };
         (refused.command.revision == revision).then(|| refused.reasons.clone())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use esdb_rollout_rig::{Rig, quick_world};
+    use serde_json::json;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::domain::ids::ClusterName;
+    use crate::ports::{Expected, NewEvent};
+    use crate::update::task::Run;
+    use crate::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
+
+    /// Every command runs for a minute and succeeds.
+    struct SlowCommands;
+
+    #[async_trait::async_trait]
+    impl Commands for SlowCommands {
+        fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+            Ok(Terms::new(Duration::from_secs(600), false))
+        }
+
+        async fn run(&self, _: Job) -> RunResult {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            RunResult::default()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn rollback_during_a_command_reports_a_cancellation() {
+        let rig = Rig::new(quick_world(406));
+        let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+        let request = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request.clone()]).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let (_stop, stopped) = watch::channel(Stop::No);
+        let commands = std::sync::Arc::new(SlowCommands);
+        tokio::spawn(rig.worker(0).run_with(commands, StartPoint::CheckpointOrBeginning, stopped));
+        rig.until("TaskStarted", 1).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let rollback = Event::from(RollbackRequested::default());
+        rig.append(rollback.clone(), 2).await;
+
+        let tracked = Tracked::read(&*rig.log, &*rig.clock, rig.update).await.unwrap();
+        let message = said(rig.update, tracked.history.update(), &rollback);
+        let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
+        assert!(message.contains(expected), "{message}");
+        let (_, state) = rig.ended(Duration::from_secs(3600)).await;
+        assert_eq!(verdict_word(&state), "cancelled");
+    }
 }
