@@ -88,6 +88,8 @@ struct ClusterMetrics {
     began: Family<ClusterLabel, Seconds>,
     last_event: Family<ClusterLabel, Seconds>,
     phases: Family<OfPhase, Seconds>,
+    frozen: Family<ClusterLabel, Gauge>,
+    frozen_until: Family<ClusterLabel, Seconds>,
     heartbeats: Family<OfWorker, Seconds>,
 }
 
@@ -156,6 +158,8 @@ impl ClusterMetrics {
             "When the last request was made that was refused before a worker took it, by why",
             self.refusals,
         );
+        to.register("frozen", "1 if a change freeze is in effect for the cluster, otherwise 0", self.frozen);
+        to.register("frozen_until_timestamp_seconds", "Time at which the change freeze ends", self.frozen_until);
         to.register("elections", "Elections that updates caused", self.elections);
         to.register(
             "nodes_out_of_service",
@@ -188,6 +192,11 @@ impl ClusterMetrics {
     fn cluster(&self, name: &ClusterName, updates: &Updates, nodes: &[NodeStatus], clock: &dyn Clock) {
         let cluster = name.to_string();
         let of = ClusterLabel { cluster: cluster.clone() };
+        let freeze = updates.frozen.as_ref().filter(|freeze| freeze.until > clock.wall());
+        self.frozen.get_or_create(&of).set(freeze.is_some().into());
+        if let Some(freeze) = freeze {
+            self.frozen_until.get_or_create(&of).set(seconds(freeze.until));
+        }
         let state = |state| self.updates.get_or_create_owned(&OfState { cluster: cluster.clone(), state });
         UNDER_WAY.iter().for_each(|word| drop(state(word)));
         // Counts that grow only because more has been read would look like news.

@@ -393,11 +393,18 @@ async fn who_may_start_sees_the_plan_before_and_who_may_steer_freezes_the_cluste
     assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 200);
     let found = served.until("/api/clusters", |found| !frozen(found).is_null()).await;
     assert_eq!(frozen(&found), json!({ "until": until, "by": "ada", "why": "sales" }));
+    let metrics = served.get("/metrics").await.text().await.unwrap();
+    for series in ["frozen{cluster=\"prod\"} 1\n", "frozen_until_timestamp_seconds{cluster=\"prod\"} 2208988800"] {
+        assert!(metrics.contains(&format!("esdb_rollout_{series}")), "{metrics}");
+    }
     let plan = served.send(Method::POST, "/api/plan", &json!({ "strategy": "Scavenge" })).await.1;
     let told = [&plan["strategy"], &plan["verdict"], &plan["reasons"][0]["code"], &plan["freeze"]["until"]];
     assert_eq!(told, ["Scavenge", "refused", "frozen", until]);
     assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
     served.until("/api/clusters", |found| frozen(found).is_null()).await;
+    let metrics = served.get("/metrics").await.text().await.unwrap();
+    assert!(metrics.contains("esdb_rollout_frozen{cluster=\"prod\"} 0\n"), "{metrics}");
+    assert!(!metrics.contains("frozen_until_timestamp_seconds{"), "{metrics}");
 }
 
 #[tokio::test]
