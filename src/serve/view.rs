@@ -13,6 +13,7 @@ use crate::aggregate::{History, NewEntry};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, ClusterName, NodeName, Revision};
 use crate::ports::Clock;
+use crate::update::event::Gate;
 use crate::update::state::{Body, End, Recorded, State};
 use crate::views::current_node::{Condition, down_since};
 use crate::views::gate::Override;
@@ -34,6 +35,8 @@ pub(super) struct UpdateView {
     does: BTreeMap<SteeringCommand, String>,
     /// Revision of the fact that `approve` or `retry` would answer.
     awaits: Option<Revision>,
+    /// The gate of the pending approval, if there is one.
+    awaited_gate: Option<Gate>,
     /// The gate that `retry` would skip.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_skips: Option<&'static str>,
@@ -61,6 +64,7 @@ impl UpdateView {
             account,
             next: state.remaining().filter(|_| goes_on).cloned().collect(),
             commands,
+            awaited_gate: state.awaited.as_ref().filter(|_| state.end.is_none()).map(|awaited| awaited.gate),
             retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
             awaits: awaited(state).filter(|_| state.end.is_none()),
         }

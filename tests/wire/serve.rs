@@ -594,6 +594,7 @@ async fn who_asked_for_an_update_does_not_approve_it() {
     let path = format!("/api/updates/{}", rig.update);
     let update = served.until(&path, |update| update["awaits"].is_u64()).await;
     let approval = json!({ "why": "it runs well", "answers": update["awaits"] });
+    assert_eq!(update["awaitedGate"], "afterFirst");
     assert_eq!(update["commands"], json!(["pause", "rollback", "cancel"]));
     let (status, problem) = served.steer(rig.update, "approve", approval.clone()).await;
     assert!(status == 403 && problem["error"].as_str().unwrap().contains("ada asked for this update"), "{problem}");
