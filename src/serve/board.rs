@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::on_demand::{Looker, OnDemand, on_demand};
 use crate::aggregate::{Operation, Warning};
 use crate::app::admissions::{admissions_without_leader, queue_wait_in};
-use crate::app::tracked::Tracked;
+use crate::app::tracked::{Tracked, read_many};
 use crate::codec::{Admissions, written_at};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId, WorkerName};
@@ -38,9 +38,6 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Rest between two looks at what holds back those that no worker has taken.
 const QUEUE_EVERY: Duration = Duration::from_secs(10);
-
-/// Ended updates that are read at a time: the store has other readers.
-const AT_A_TIME: usize = 8;
 
 /// Summaries after which those that run are looked at again.
 const A_TURN: usize = 200;
@@ -144,6 +141,8 @@ pub(super) struct Updates {
     pub announced: Vec<AwsEvent>,
     /// Why they cannot be read now.
     pub trouble: Option<String>,
+    /// Whether the last attempt to read the ended updates failed.
+    pub ended_unreadable: bool,
 }
 
 impl Updates {
@@ -155,6 +154,11 @@ impl Updates {
     /// Whether each is there.
     pub fn are_complete(&self) -> bool {
         self.order.len() == self.whole.len() + self.ended.len()
+    }
+
+    /// Whether some updates are still being read. After a failed read they are missing, but not loading.
+    pub fn is_loading(&self) -> bool {
+        !self.are_complete() && self.trouble.is_none() && !self.ended_unreadable
     }
 
     /// The newest first, as far as they have been read.
@@ -269,18 +273,15 @@ impl BoardReader {
         }
     }
 
-    /// Reads summaries of ended updates that are not there yet. Says whether some were, and more may be missing.
+    /// Reads a batch of ended updates for each cluster. Returns whether the result needs to be published.
     async fn read_ended(&mut self) -> bool {
-        let mut found_some = false;
-        for cluster in &mut self.clusters {
-            if cluster.updates.trouble.is_none() {
-                match cluster.read_ended(&self.ways).await {
-                    Ok(found) => found_some |= found > 0,
-                    Err(error) => cluster.updates.trouble = Some(error.to_string()),
-                }
-            }
+        let mut changed = false;
+        for cluster in self.clusters.iter_mut().filter(|cluster| cluster.updates.trouble.is_none()) {
+            let before = (cluster.updates.ended.len(), cluster.updates.ended_unreadable);
+            cluster.read_ended(&self.ways).await;
+            changed |= before != (cluster.updates.ended.len(), cluster.updates.ended_unreadable);
         }
-        found_some
+        changed
     }
 }
 
@@ -418,34 +419,30 @@ impl ClusterReader {
         Ok(())
     }
 
-    /// Reads some of the updates that have ended and of which no summary is there, and says how many.
-    async fn read_ended(&mut self, ways: &Ways) -> Result<usize, ReadError> {
-        let Updates { order, whole, ended, .. } = &self.updates;
+    /// Reads the newest batch of ended updates that have no summary yet.
+    async fn read_ended(&mut self, ways: &Ways) {
+        let Updates { order, whole, ended, ended_unreadable, .. } = &mut self.updates;
         let missing = order.iter().rev().filter(|id| !whole.contains_key(id) && !ended.contains_key(id));
-        let missing: Vec<UpdateId> = missing.copied().take(A_TURN).collect();
-        let name = &self.name;
-        let read = futures::stream::iter(missing).map(|id| async move { (id, summary(name, id, ways).await) });
-        let mut read = read.buffer_unordered(AT_A_TIME);
-        let mut count = 0;
-        while let Some((id, summary)) = read.next().await {
-            self.updates.ended.insert(id, Arc::new(summary?));
-            count += 1;
+        let mut reads = read_many(&*ways.log, &*ways.clock, missing.copied().take(A_TURN).collect());
+        let summarize = |tracked: Tracked| Summary::of(&self.name, tracked.account(&Heard::default(), &*ways.clock));
+        *ended_unreadable = false;
+        while let Some((id, read)) = reads.next().await {
+            let summary = match read {
+                Ok(tracked) => summarize(tracked),
+                // The stream was deleted permanently, so it is not read again.
+                Err(ReadError::Refused { found, .. }) => Summary {
+                    verdict: UNREADABLE,
+                    standing: UNREADABLE,
+                    why: Some(found),
+                    ..summarize(Tracked::empty(id))
+                },
+                Err(error) => {
+                    tracing::debug!(update = %id, %error, "cannot read an ended update");
+                    *ended_unreadable = true;
+                    return;
+                }
+            };
+            ended.insert(id, Arc::new(summary));
         }
-        Ok(count)
-    }
-}
-
-/// An update that was released.
-async fn summary(cluster: &ClusterName, update: UpdateId, ways: &Ways) -> Result<Summary, ReadError> {
-    let mut followed = Tracked::empty(update);
-    let read = followed.catch_up(&*ways.log, &*ways.clock).await;
-    let summary = Summary::of(cluster, followed.account(&Heard::default(), &*ways.clock));
-    match read {
-        Ok(_) => Ok(summary),
-        // Deleted for good: it stays so.
-        Err(ReadError::Refused { found, .. }) => {
-            Ok(Summary { verdict: UNREADABLE, standing: UNREADABLE, why: Some(found), ..summary })
-        }
-        Err(error) => Err(error),
     }
 }

@@ -143,7 +143,7 @@ struct Shown {
     calls: CallMetrics,
     board: OnDemand<Board>,
     /// Requests that were refused before any worker had taken them.
-    refused: OnDemand<Vec<Summary>>,
+    refused: OnDemand<Option<Vec<Summary>>>,
     clusters: BTreeMap<ClusterName, ServedCluster>,
     /// The ways to nodes and instances, where plans can be made.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,

@@ -46,14 +46,22 @@ pub(super) fn on_demand<T>(again_after: Duration, fresh: Duration, clock: Arc<dy
 impl<T> OnDemand<T> {
     /// What is so now; or the last that was seen, if nothing newer comes within `patience`.
     pub async fn get(&self, patience: Duration) -> Option<Snapshot<T>> {
+        self.get_when(patience, |_| true).await
+    }
+
+    /// Like [`Self::get`], but also waits for a snapshot that satisfies `is_ready`.
+    pub async fn get_when(&self, patience: Duration, is_ready: impl Fn(&T) -> bool) -> Option<Snapshot<T>> {
         let mut last = self.last.clone();
         let asked = self.clock.now();
         let is_younger = |look: &Option<Snapshot<T>>, than| look.as_ref().is_some_and(|l| asked.since(l.began) < than);
         if !is_younger(&last.borrow(), self.again_after) {
             self.ask.notify_one();
         }
+        let is_usable = |look: &Option<Snapshot<T>>| {
+            is_younger(look, self.fresh) && look.as_ref().is_some_and(|l| is_ready(&l.seen))
+        };
         // Without a newer one, or with nobody left who looks, the last one tells how old it is.
-        drop(timeout(patience, last.wait_for(|look| is_younger(look, self.fresh))).await);
+        drop(timeout(patience, last.wait_for(is_usable)).await);
         last.borrow().clone()
     }
 }

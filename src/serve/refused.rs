@@ -28,15 +28,16 @@ const LOOKED_AT: Duration = Duration::from_secs(5 * 60);
 /// The latest that are shown.
 const MOST: usize = 100;
 
-/// The refused requests of these clusters, the newest first.
+/// Tracks the rejected requests of `clusters`, newest first. The snapshot is `None` if every read so far has failed.
 pub(super) fn watch(
     clusters: Vec<ClusterName>,
     log: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
-) -> OnDemand<Vec<Summary>> {
+) -> OnDemand<Option<Vec<Summary>>> {
     let (looker, shown) = on_demand(AGAIN_AFTER, FRESH, clock.clone());
     tokio::spawn(async move {
         let mut listening: Option<Listening> = None;
+        let mut has_succeeded = false;
         loop {
             if timeout(LOOKED_AT, looker.asked()).await.is_err() {
                 listening = None;
@@ -52,8 +53,16 @@ pub(super) fn watch(
                 Ok::<_, Failure>(listening.summaries(&*clock))
             };
             match looked.await {
-                Ok(summaries) => looker.show(began, summaries),
-                Err(error) => tracing::debug!(%error, "which requests were refused cannot be read"),
+                Ok(summaries) => {
+                    has_succeeded = true;
+                    looker.show(began, Some(summaries));
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read the rejected requests");
+                    if !has_succeeded {
+                        looker.show(began, None);
+                    }
+                }
             }
         }
     });

@@ -21,14 +21,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::access::{by_own_name, known};
-use super::board::{Summary, Updates};
+use super::board::{Board, Summary, Updates};
 use super::nodes::NodeStatus;
 use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::rights::{Caller, Permission};
 use super::start::StartBody;
 use super::steer::{SteeringBody, outcome, parse_command};
 use super::view::{ClusterView, Fact, UpdateView};
-use super::{Shown, board, events, frozen, links, metrics, nodes, page, plan, start};
+use super::{Shown, events, frozen, links, metrics, nodes, page, plan, start};
 use crate::app::append::append_command;
 use crate::app::names::{fresh_id, update_id};
 use crate::app::steer::SteeringAction;
@@ -36,6 +36,9 @@ use crate::domain::ids::{ClusterName, UpdateId};
 
 /// Updates that are listed where nobody says how many.
 const LISTED: usize = 100;
+
+/// Maximum time that a list request waits for every update to be read. After that it returns a partial list.
+const LIST_TIMEOUT: Duration = Duration::from_millis(1400);
 
 /// Headers of each answer: nothing is kept by a browser, and nothing from elsewhere runs in the page or around it.
 const HEADERS: [(HeaderName, &str); 4] = [
@@ -111,7 +114,7 @@ async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, ApiProb
     let ((board, read), seen, refused) = tokio::join!(looks.0, looks.1, looks.2);
     let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).map_or(&[][..], |(_, nodes)| nodes);
     let refused = refused.map(|look| look.seen).unwrap_or_default();
-    let text = metrics::text(&board, read, nodes, &refused, &shown.calls, &*shown.clock);
+    let text = metrics::text(&board, read, nodes, refused.as_deref().unwrap_or_default(), &shown.calls, &*shown.clock);
     let text = text.map_err(|error| {
         ApiProblem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -179,20 +182,25 @@ async fn updates(
         ));
     }
     let is_wanted = |name: &ClusterName| wanted.as_ref().is_none_or(|wanted| wanted == name);
-    let ((board, read), refused) = tokio::join!(shown.board(), shown.refused.get(board::PATIENCE));
+    let is_loading =
+        |board: &Board| board.clusters.iter().any(|(name, updates)| is_wanted(name) && updates.is_loading());
+    let board = shown.board.get_when(LIST_TIMEOUT, |board| !is_loading(board));
+    let (board, refused) = tokio::join!(board, shown.refused.get(LIST_TIMEOUT));
+    let loading = board.as_ref().is_none_or(|board| is_loading(&board.seen)) || refused.is_none();
+    let board = board.map(|look| look.seen).unwrap_or_default();
+    let refused = refused.map(|look| look.seen).unwrap_or_default();
     let mut found: Vec<Summary> = Vec::new();
-    let mut complete = read.is_some() && refused.is_some();
+    let mut complete = board.read.is_some() && refused.is_some();
     for (name, updates) in board.clusters.iter().filter(|(name, _)| is_wanted(name)) {
         complete &= updates.are_complete() && updates.trouble.is_none();
         found.extend(updates.summaries(name, &*shown.clock));
     }
-    let refused = refused.map(|look| look.seen).unwrap_or_default();
     let is_new = |one: &&Summary| is_wanted(&one.cluster) && found.iter().all(|known| known.update != one.update);
-    let refused: Vec<Summary> = refused.iter().filter(is_new).cloned().collect();
+    let refused: Vec<Summary> = refused.iter().flatten().filter(is_new).cloned().collect();
     found.extend(refused);
     found.sort_by_key(|summary| std::cmp::Reverse(summary.requested_at));
     found.truncate(limit.unwrap_or(LISTED));
-    Ok(Json(json!({ "complete": complete, "updates": found })))
+    Ok(Json(json!({ "complete": complete, "loading": loading, "updates": found })))
 }
 
 async fn update(

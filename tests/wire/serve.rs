@@ -709,6 +709,36 @@ async fn updates_that_have_ended_are_read_once_and_nothing_while_nobody_looks() 
     assert!(again <= 6, "{again} reads");
 }
 
+/// Delays each read of an update by this many milliseconds.
+struct SlowReads(u64);
+
+#[async_trait]
+impl Tap for SlowReads {
+    async fn before(&self, kind: Kind, stream: &str) -> usize {
+        // The last update is read first, together with the admissions.
+        if kind == Kind::Read && stream.starts_with("clusterUpdate-") && !stream.ends_with("0a00001f") {
+            tokio::time::sleep(Duration::from_millis(self.0)).await;
+        }
+        0
+    }
+
+    async fn after(&self, _number: usize) {}
+}
+
+/// Read one at a time, 31 updates at 100 ms each would take twice as long as the response waits.
+#[tokio::test(start_paused = true)]
+async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
+    let rig = Rig::new(quick_world(80));
+    ended(&rig, 32).await;
+    tokio::time::resume();
+    for (delay, count, loading) in [(100, 32, false), (60_000, 1, true)] {
+        let (_worker, served) = Served::start(tapped(&rig, Arc::new(SlowReads(delay))).worker(0), None);
+        let list = served.json("/api/updates").await;
+        assert_eq!(list["updates"].as_array().unwrap().len(), count, "{list}");
+        assert_eq!([&list["loading"], &list["complete"]], [loading, !loading]);
+    }
+}
+
 /// An alert rests on it: a store that nobody can read must not look as if it had just been read.
 #[tokio::test(start_paused = true)]
 async fn a_look_that_failed_does_not_count_as_the_last_one() {
@@ -722,7 +752,7 @@ async fn a_look_that_failed_does_not_count_as_the_last_one() {
     };
     served.until("/api/updates", |found| found["complete"] == true).await;
     away.0.store(true, Ordering::SeqCst);
-    served.until("/api/updates", |found| found["complete"] == false).await;
+    assert_eq!(served.until("/api/updates", |found| found["complete"] == false).await["loading"], false);
     let before = last_read().await.expect("it was read once");
     tokio::time::sleep(Duration::from_millis(2500)).await;
     assert_eq!(last_read().await, Some(before));
