@@ -1,6 +1,59 @@
 //! Event-sourced rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
 //!
-//! Pure inside, I/O at the rim; dependencies point inwards. `ARCHITECTURE.md` has the map, `tests/world/architecture.rs` keeps it true.
+//! An *update* is a stream of events. A client appends a request to start one, and a [`Worker`](worker::Worker) carries
+//! it out one node at a time. Any client can follow it by reading the stream.
+//!
+//! # Example
+//!
+//! This example resizes a cluster in the in-process [simulator](sim), which provides `worker`. For a real cluster,
+//! `cli::wire::assemble` builds the worker from a configuration.
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! use esdb_rollout::cli::store::{Followed, request};
+//! use esdb_rollout::cli::{failure::Failure, fresh_id};
+//! use esdb_rollout::domain::ids::UpdateId;
+//! use esdb_rollout::update::event::UpdateRequested;
+//! use esdb_rollout::worker::{StartPoint, Stop};
+//! use serde_json::json;
+//!
+//! # #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! # async fn main() -> Result<(), Failure> {
+//! # let simulator = esdb_rollout_rig::Rig::new(esdb_rollout_rig::quick_world(1));
+//! # let worker = simulator.worker(0);
+//! # tokio::time::sleep(Duration::from_secs(30)).await; // The simulated nodes elect a leader.
+//! // Run a worker. It is usually a separate process.
+//! let (log, clock) = (worker.log.clone(), worker.clock.clone());
+//! let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
+//! tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
+//!
+//! // Start the update.
+//! let resize = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
+//! let resize: UpdateRequested = serde_json::from_value(resize).map_err(Failure::usage)?;
+//! let id = UpdateId(fresh_id());
+//! request(&*log, &*clock, id, &[resize.into()]).await?;
+//!
+//! // Follow it until it ends.
+//! let mut update = Followed::read(&*log, &*clock, id).await?;
+//! while update.state.end.is_none() {
+//!     println!("{}", update.progress(&*clock).headline());
+//!     tokio::time::sleep(Duration::from_secs(5)).await;
+//!     if let Err(error) = update.read_on(&*log, &*clock).await {
+//!         // The cluster stores its own updates, so a read can fail during a leader election.
+//!         eprintln!("retrying: {error}");
+//!     }
+//! }
+//! assert_eq!(update.progress(&*clock).verdict, "completed");
+//! # assert!(simulator.world.with(|w| (0..w.node_count()).all(|node| w.instance_type(node) == "m6i.xlarge")));
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Layout
+//!
+//! The rules ([`domain`], [`update`], [`lease`]) are pure functions. All I/O goes through the traits in [`ports`].
+//! `ARCHITECTURE.md` describes each module, and `tests/world/architecture.rs` checks their dependencies.
 
 use esdb_rollout_core::aggregate;
 pub use esdb_rollout_core::{codec, domain, lease, ports, update};
