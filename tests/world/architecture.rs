@@ -417,6 +417,83 @@ fn the_image_is_built_from_all_that_the_sources_take_in() {
     }
 }
 
+/// Returns the root files of a package's test binaries: those that Cargo discovers, and those in its manifest.
+fn test_roots(package: &Path) -> Vec<PathBuf> {
+    let manifest: toml::Table = fs::read_to_string(package.join("Cargo.toml")).unwrap().parse().unwrap();
+    let declared = manifest.get("test").and_then(toml::Value::as_array).into_iter().flatten();
+    let mut roots: Vec<PathBuf> = declared.filter_map(|test| Some(package.join(test.get("path")?.as_str()?))).collect();
+    if manifest["package"].get("autotests").and_then(toml::Value::as_bool) != Some(false) {
+        let entries = fs::read_dir(package.join("tests")).unwrap().map(|entry| entry.unwrap().path());
+        let candidates = entries.map(|path| if path.is_dir() { path.join("main.rs") } else { path });
+        roots.extend(candidates.filter(|path| path.is_file() && path.extension().is_some_and(|e| e == "rs")));
+    }
+    roots
+}
+
+/// Adds `file` and, recursively, the files of its `mod name;` declarations to `found`.
+///
+/// `owns_directory` is true if its submodules are next to it: for a crate root, a `mod.rs` and a `#[path]` module.
+fn collect_modules(file: &Path, owns_directory: bool, found: &mut BTreeSet<PathBuf>) {
+    let file = file.canonicalize().unwrap_or_else(|e| panic!("{}: {e}", file.display()));
+    let source = fs::read_to_string(&file).unwrap();
+    let parent = file.parent().unwrap();
+    let directory = if owns_directory { parent.to_owned() } else { file.with_extension("") };
+    let mut path_attribute = None;
+    for (code, line) in code_only(&source).lines().map(str::trim).zip(source.lines()) {
+        if code.starts_with("#[path") {
+            path_attribute = line.split('"').nth(1);
+        } else if let Some(declaration) = code.strip_suffix(';')
+            && let [.., "mod", name] = declaration.split_whitespace().collect::<Vec<_>>()[..]
+        {
+            let flat = directory.join(format!("{name}.rs"));
+            match path_attribute.take() {
+                Some(path) => collect_modules(&parent.join(path), true, found),
+                None if flat.is_file() => collect_modules(&flat, false, found),
+                None => collect_modules(&directory.join(name).join("mod.rs"), true, found),
+            }
+        }
+    }
+    found.insert(file);
+}
+
+/// Returns the Rust files in the `tests/` directories of a workspace that no test binary includes.
+fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
+    let crates = fs::read_dir(workspace.join("crates")).unwrap().map(|entry| entry.unwrap().path());
+    let (mut all, mut included) = (Vec::new(), BTreeSet::new());
+    for package in crates.chain([workspace.to_owned()]).filter(|package| package.join("tests").is_dir()) {
+        files(&package.join("tests"), &mut all);
+        test_roots(&package).iter().for_each(|root| collect_modules(root, true, &mut included));
+    }
+    all.retain(|file| !included.contains(&file.canonicalize().unwrap()));
+    all.sort();
+    all
+}
+
+/// Cargo silently ignores a file in a test binary's directory that no `mod` declares.
+#[test]
+fn every_test_file_belongs_to_a_test_binary() {
+    let orphans = orphaned_test_files(Path::new(env!("CARGO_MANIFEST_DIR")));
+    assert!(orphans.is_empty(), "these files never run; declare each with `mod` in its test binary: {orphans:#?}");
+
+    let workspace = tempfile::tempdir().unwrap();
+    for (file, text) in [
+        ("Cargo.toml", "[package]"),
+        ("tests/a/main.rs", "mod used;\n// mod forgotten;\n#[path = \"../shared/x.rs\"]\npub mod y;"),
+        ("tests/a/used.rs", "mod inner;"),
+        ("tests/a/used/inner.rs", ""),
+        ("tests/a/forgotten.rs", ""),
+        ("tests/shared/x.rs", ""),
+        ("crates/b/Cargo.toml", "[package]\nautotests = false"),
+        ("crates/b/tests/undeclared.rs", ""),
+    ] {
+        let path = workspace.path().join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let expected = ["crates/b/tests/undeclared.rs", "tests/a/forgotten.rs"].map(|file| workspace.path().join(file));
+    assert_eq!(orphaned_test_files(workspace.path()), expected);
+}
+
 #[test]
 fn the_checker_finds_what_is_wrong() {
     let table = [
