@@ -1,21 +1,21 @@
-# Three EventStoreDB nodes, a read-only replica, an EC2 (moto) and a worker: docs/compose.md says how to use it and what one sees.
+# Three EventStoreDB nodes, a read-only replica, a mock EC2 (moto) and a worker. See docs/compose.md.
 #
-# For trying it out. Insecure: no TLS, no users, and the ports are open on this machine's loopback alone.
+# For evaluation only: there is no TLS or authentication. Ports are published only on the loopback interface.
 name: esdb-rollout
 
 x-ec2: &ec2
   AWS_ENDPOINT_URL_EC2: http://ec2:5000
   AWS_REGION: eu-west-1
   AWS_DEFAULT_REGION: eu-west-1
-  # moto checks none.
+  # moto accepts any credentials.
   AWS_ACCESS_KEY_ID: moto
   AWS_SECRET_ACCESS_KEY: moto
-  # Its instances are none that anybody runs on.
+  # No container runs on a real instance, so there is no metadata service.
   AWS_EC2_METADATA_DISABLED: "true"
 
 x-node: &node
   image: eventstore/eventstore:23.10.2-bookworm-slim
-  # The process runs while the node's instance runs.
+  # Runs the server only while the node's instance is running.
   entrypoint: [/follow-instance.sh, /opt/eventstore/EventStore.ClusterNode]
   restart: unless-stopped
   stop_grace_period: 30s
@@ -50,7 +50,7 @@ services:
     entrypoint: [python, /compose/ec2.py, -H, 0.0.0.0, -p, "5000"]
     volumes:
       - ./compose/ec2.py:/compose/ec2.py:ro
-    # It keeps its instances in memory alone: without them the worker changes nothing, and `docker compose up` makes new ones.
+    # moto keeps instances only in memory. If they are lost, the worker changes nothing until `docker compose up` recreates them.
     restart: unless-stopped
     ports:
       - 127.0.0.1:5000:5000
@@ -61,7 +61,7 @@ services:
       retries: 30
     networks: [cluster]
 
-  # An instance for each node, with the node's address; then it ends.
+  # Creates an instance with each node's address, then exits.
   instances:
     <<: *moto
     entrypoint:
@@ -148,7 +148,7 @@ services:
       cluster:
         ipv4_address: 172.30.240.14
 
-  # Sets the checkpoint from which requests are obeyed; a second time changes nothing.
+  # Sets the checkpoint after which workers process requests. Idempotent.
   init:
     image: esdb-rollout
     build: .
@@ -157,7 +157,7 @@ services:
       ESDB_ROLLOUT_CONFIG: /etc/esdb-rollout.toml
     volumes: &configuration
       - ./compose/esdb-rollout.toml:/etc/esdb-rollout.toml:ro
-    # A store that has no leader yet takes nothing.
+    # Writes fail until the event store has elected a leader.
     restart: on-failure:10
     depends_on:
       esdb-1: {condition: service_healthy}
@@ -173,7 +173,7 @@ services:
       <<: [*client, *ec2]
     volumes: *configuration
     restart: unless-stopped
-    # It ends when no node is out of service by its doing.
+    # On SIGTERM the worker first returns its current node to service.
     stop_grace_period: 45m
     read_only: true
     cap_drop: [ALL]
@@ -182,7 +182,7 @@ services:
       init:
         condition: service_completed_successfully
     healthcheck:
-      # The store answers with this configuration. A worker that has ended is restarted, whatever this says.
+      # Checks that the event store responds with this configuration. A worker that exits is restarted regardless.
       test: [CMD, esdb-rollout, list, --limit, "1"]
       interval: 15s
       timeout: 10s

@@ -1,14 +1,15 @@
 #!/bin/bash
-# Runs a command while an EC2 instance runs, as the instance's own supervisor would: started when the instance is `running`, ended with
-# SIGTERM when it no longer is, started again a second after any exit (a node that truncates after rejoining exits with code 0).
+# Supervises a command according to the state of an EC2 instance. The command starts when the instance is `running` and
+# receives SIGTERM when it leaves that state. It is restarted one second after any exit, because a node that truncates
+# its log after rejoining exits with code 0.
 #
 #     INSTANCE_NAME=esdb-1 follow-instance.sh COMMAND …
 #
-# INSTANCE_NAME is the tag `Name`; EC2 is at AWS_ENDPOINT_URL_EC2. What EC2 does not say changes nothing. moto's StopInstances ends in
-# `stopped` at once, and a start may follow within a second: a type that changed between two looks is taken for a stop and a start. On AWS an
-# instance is `stopping` until its processes are gone; here it may be `stopped` a moment before.
+# INSTANCE_NAME is the instance's `Name` tag, and AWS_ENDPOINT_URL_EC2 is the EC2 endpoint. A failed poll changes nothing.
+# moto stops an instance immediately and a start may follow within a second, so a type change between two polls counts as
+# a stop and a start. On AWS an instance is `stopping` until its processes exit; here it may be `stopped` slightly earlier.
 set -u
-: "${INSTANCE_NAME:?expected the tag Name of an instance}" "${AWS_ENDPOINT_URL_EC2:?expected the URL of an EC2, such as http://moto:5000}"
+: "${INSTANCE_NAME:?expected the Name tag of an instance}" "${AWS_ENDPOINT_URL_EC2:?expected an EC2 endpoint URL, such as http://moto:5000}"
 : "${AWS_ACCESS_KEY_ID:?}" "${AWS_SECRET_ACCESS_KEY:?}" "${AWS_REGION:?}" "${1:?expected a command to run}"
 
 child=
@@ -17,7 +18,7 @@ trap 'ended=1' TERM INT
 
 say() { echo "$INSTANCE_NAME: $*" >&2; }
 
-# State and type of the instance, `running m6i.large`; nothing if EC2 does not say, or knows not exactly one.
+# Prints the instance's state and type (`running m6i.large`), or nothing unless EC2 returns exactly one instance.
 look() {
     local answer
     answer=$(curl --silent --fail --max-time 2 --aws-sigv4 "aws:amz:$AWS_REGION:ec2" --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
@@ -33,15 +34,15 @@ look() {
 }
 
 begin() {
-    say "$1: starts ${*:2}"
+    say "$1: starting ${*:2}"
     "${@:2}" &
     child=$!
 }
 
-# Ends the command and waits for it, for as long as it takes: the container's own grace period is the limit.
+# Stops the command and waits for it without a timeout. The container's grace period is the limit.
 finish() {
     if [[ -z $child ]]; then return; fi
-    say "$1: stops process $child"
+    say "$1: stopping process $child"
     kill -TERM "$child" 2>/dev/null
     while kill -0 "$child" 2>/dev/null; do wait "$child"; done
     child=
@@ -60,15 +61,15 @@ while ((!ended)); do
     fi
     if [[ -n $child ]] && ! kill -0 "$child" 2>/dev/null; then
         wait "$child"
-        say "$seen: process $child ended by itself with code $?"
+        say "$seen: process $child exited with code $?"
         child=
         again=$((SECONDS + 1))
     fi
     if [[ -z $child && $seen == running\ * ]] && ((SECONDS >= again && !ended)); then
         begin "$seen" "$@"
     fi
-    # In the background, so that a signal is obeyed at once.
+    # Sleep in the background so that signals are handled immediately.
     sleep 0.2 &
     wait $!
 done
-finish "this container ends"
+finish "container shutdown"

@@ -1,9 +1,9 @@
-"""Gives each node an instance in an EC2 that has none: its private address, its name as tag `Name`. Twice in a row changes nothing.
+"""Creates an EC2 instance for each node, with the node's private address and its name as the `Name` tag. Idempotent.
 
     seed.py SUBNET TYPE NAME=ADDRESS …        such as: seed.py 172.30.240.0/24 m6i.large esdb-1=172.30.240.11
 
-EC2 is found as by every AWS tool: AWS_ENDPOINT_URL_EC2, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The endpoint must be set:
-instances in a real account cost money, and this script is for moto alone.
+Uses the standard AWS variables: AWS_ENDPOINT_URL_EC2, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The endpoint must be set:
+instances in a real account cost money, and this script is only for moto.
 """
 
 import os
@@ -32,7 +32,7 @@ def image(ec2):
     found = ec2.describe_images(Filters=filters(architecture="x86_64"))["Images"]
     linux = [i["ImageId"] for i in found if not i.get("Platform")]
     if not linux:
-        sys.exit(f"an image: expected one of Linux on x86_64, found none among {len(found)}")
+        sys.exit(f"no Linux x86_64 image found among {len(found)} images")
     return min(linux)
 
 
@@ -41,9 +41,9 @@ def instance(ec2, subnet_id, kind, name, address):
     known = [i for r in ec2.describe_instances(Filters=wanted)["Reservations"] for i in r["Instances"]]
     if len(known) > 1 or (known and known[0]["PrivateIpAddress"] != address):
         found = ", ".join(f"{i['InstanceId']} at {i['PrivateIpAddress']}" for i in known)
-        sys.exit(f"the instance of {name}: expected none or one at {address}, found {found}; start with an empty moto")
+        sys.exit(f"expected at most one instance named {name}, at {address}, found {found}; restart moto to clear its instances")
     if known:
-        return known[0]["InstanceId"], "is there"
+        return known[0]["InstanceId"], "exists"
     made = ec2.run_instances(
         ImageId=image(ec2),
         InstanceType=kind,
@@ -53,7 +53,7 @@ def instance(ec2, subnet_id, kind, name, address):
         PrivateIpAddress=address,
         TagSpecifications=[{"ResourceType": "instance", "Tags": [{"Key": "Name", "Value": name}]}],
     )
-    return made["Instances"][0]["InstanceId"], "made"
+    return made["Instances"][0]["InstanceId"], "created"
 
 
 def main(arguments):
@@ -61,7 +61,7 @@ def main(arguments):
     if not nodes or not all(name and address for name, _, address in nodes):
         sys.exit(__doc__)
     if not os.environ.get("AWS_ENDPOINT_URL_EC2"):
-        sys.exit("AWS_ENDPOINT_URL_EC2: expected moto's URL, found nothing; set it, such as http://moto:5000")
+        sys.exit("AWS_ENDPOINT_URL_EC2 is not set; set it to moto's URL, such as http://moto:5000")
     ec2 = boto3.client("ec2")
     subnet_id = subnet(ec2, arguments[0])
     for name, _, address in nodes:

@@ -31,7 +31,7 @@ jobs:
       - run: .ci/run
 
   image:
-    name: What needs a container engine
+    name: Container image
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

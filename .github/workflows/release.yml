@@ -1,4 +1,4 @@
-# A tag vX.Y.Z, pushed: static binaries for Linux on x86_64 and aarch64 with checksums and provenance, and the image for both.
+# On a tag vX.Y.Z, publishes static Linux binaries (x86_64, aarch64) with checksums and provenance, and a multi-arch image.
 name: release
 on:
   push:
@@ -34,11 +34,11 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - name: The tag is the version of Cargo.toml
+      - name: Check that the tag matches Cargo.toml
         run: grep -qxF "version = \"${VERSION#v}\"" Cargo.toml
-      - name: Image
+      - name: Build the image
         run: docker build --tag "$IMAGE:${VERSION#v}-$ARCH" .
-      - name: Binary, as it is in the image
+      - name: Extract the binary from the image
         run: |
           name="esdb-rollout-$VERSION-$ARCH-unknown-linux-musl"
           mkdir "$name"
@@ -69,10 +69,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
-      contents: write # to make the release
-      packages: write # to name both images by one tag
-      id-token: write # to sign where the binaries come from
-      attestations: write # to keep those signatures
+      contents: write # to create the release
+      packages: write # to push the multi-arch tag
+      id-token: write # to sign the build provenance
+      attestations: write # to store the attestations
     env:
       VERSION: ${{ github.ref_name }}
       GH_TOKEN: ${{ github.token }}
@@ -87,7 +87,7 @@ jobs:
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
         with:
           subject-checksums: SHA256SUMS
-      - name: One image for both
+      - name: Create the multi-arch image
         run: |
           docker login ghcr.io --username "$ACTOR" --password-stdin <<<"$GH_TOKEN"
           docker buildx imagetools create --tag "$IMAGE:${VERSION#v}" "$IMAGE:${VERSION#v}-x86_64" "$IMAGE:${VERSION#v}-aarch64"

@@ -1,4 +1,4 @@
-# Alerts on what workers tell at /metrics. Each worker tells the same of an update, so the highest value counts.
+# Alerts on the workers' /metrics. Every worker reports the same updates, so the rules aggregate across workers.
 groups:
   - name: esdb-rollout
     rules:
@@ -9,7 +9,7 @@ groups:
         annotations:
           summary: "{{ $labels.node }} of {{ $labels.cluster }} has been out of service for {{ $value | humanizeDuration }}"
           description: >-
-            An update took it out of service, and it has not caught up since. Look at what the update waits for:
+            An update took the node out of service, and it has not caught up. To see what the update is waiting for, run:
             esdb-rollout status --cluster {{ $labels.cluster }}
 
       - alert: EsdbRolloutNodeLeftDown
@@ -20,9 +20,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "An update of {{ $labels.cluster }} has ended and left a node down"
+          summary: "An update of {{ $labels.cluster }} finished with a node down"
           description: >-
-            Nobody brings it back by itself. Which node it is, and what to do:
+            The node will not recover automatically. To see the node and the next step, run:
             esdb-rollout status --cluster {{ $labels.cluster }}
 
       - alert: EsdbRolloutNeedsPerson
@@ -33,9 +33,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The update of {{ $labels.cluster }} needs a person{{ with $labels.node }}, for {{ . }}{{ end }}"
+          summary: "The update of {{ $labels.cluster }} needs attention{{ with $labels.node }} (node {{ . }}){{ end }}"
           description: >-
-            What the trouble is, and what to type: esdb-rollout status --cluster {{ $labels.cluster }}
+            To see the problem and the next step, run: esdb-rollout status --cluster {{ $labels.cluster }}
 
       - alert: EsdbRolloutWorkerSilent
         expr: time() - max by (worker) (esdb_rollout_worker_last_heartbeat_timestamp_seconds) > 60
@@ -43,10 +43,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Worker {{ $labels.worker }} has given no sign of life for {{ $value | humanizeDuration }}"
+          summary: "Worker {{ $labels.worker }} has sent no heartbeat for {{ $value | humanizeDuration }}"
           description: >-
-            It may hold an update with a node out of service. Another worker that knows the cluster takes over within
-            half a minute: see that one runs.
+            The worker may hold the lease of an update that has a node out of service. Make sure that another worker is
+            running with this cluster in its configuration. It takes over within 30 seconds.
 
       - alert: EsdbRolloutNoWorker
         expr: absent(esdb_rollout_build_info)
@@ -54,10 +54,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No worker of esdb-rollout is seen"
+          summary: "No esdb-rollout worker is reporting metrics"
           description: >-
-            A node that an update has stopped stays down until a worker runs. See that one runs with --listen, and that
-            Prometheus reaches it.
+            A node that an update has stopped stays down until a worker runs. Check that a worker is running with
+            --listen and that Prometheus can reach it.
 
       - alert: EsdbRolloutWorkerDown
         expr: up{job="esdb-rollout"} == 0
@@ -65,10 +65,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The worker at {{ $labels.instance }} does not answer"
+          summary: "The worker at {{ $labels.instance }} is not responding"
           description: >-
-            It has ended, or Prometheus has no way to it. One that holds no update is missed by nobody else. Look at its
-            machine: systemctl status esdb-rollout
+            The worker has exited, or Prometheus cannot reach it. No other alert detects the loss of an idle worker.
+            On its host, run: systemctl status esdb-rollout
 
       - alert: EsdbRolloutStoreUnread
         expr: >-
@@ -78,6 +78,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "No worker can read the store"
+          summary: "No worker can read the event store"
           description: >-
-            What the other alerts say is as old as the last time that one could. See that the store has a leader.
+            The other alerts are based on the last successful read. Check that the event store has a leader.

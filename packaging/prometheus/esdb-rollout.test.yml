@@ -4,7 +4,7 @@ rule_files:
 evaluation_interval: 1m
 
 tests:
-  - name: a node that is stopped, changed and started raises nothing
+  - name: a node that is stopped, changed and started fires no alert
     interval: 1m
     input_series:
       - series: esdb_rollout_build_info{version="1"}
@@ -21,7 +21,7 @@ tests:
       - {eval_time: 8m, alertname: EsdbRolloutNeedsPerson}
       - {eval_time: 8m, alertname: EsdbRolloutNoWorker}
 
-  - name: a node that does not come back, as two workers tell it
+  - name: a node that does not rejoin, reported by two workers
     interval: 1m
     input_series:
       - series: esdb_rollout_node_out_of_service_start_timestamp_seconds{cluster="prod", node="esdb-2", instance="a"}
@@ -37,10 +37,10 @@ tests:
             exp_annotations:
               summary: esdb-2 of prod has been out of service for 31m 0s
               description: >-
-                An update took it out of service, and it has not caught up since. Look at what the update waits for:
+                An update took the node out of service, and it has not caught up. To see what the update is waiting for, run:
                 esdb-rollout status --cluster prod
 
-  - name: an update that ended with a node down, and one that waits for a person
+  - name: an update that ended with a node down, and one that needs attention
     interval: 1m
     input_series:
       - series: esdb_rollout_nodes_out_of_service{cluster="left"}
@@ -51,7 +51,7 @@ tests:
         values: 1x5
       - series: esdb_rollout_updates{cluster="waits", state="parked"}
         values: 1x5
-      # What is tried meanwhile changes the reason, and not that somebody is needed.
+      # A retry changes the code, which must not reset the alert.
       - series: esdb_rollout_trouble{cluster="waits", node="esdb-4", code="instanceUnseen"}
         values: 1x1 stale
       - series: esdb_rollout_trouble{cluster="waits", node="esdb-4", code="instanceWillNotStart"}
@@ -62,20 +62,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: left}
             exp_annotations:
-              summary: An update of left has ended and left a node down
+              summary: An update of left finished with a node down
               description: >-
-                Nobody brings it back by itself. Which node it is, and what to do:
+                The node will not recover automatically. To see the node and the next step, run:
                 esdb-rollout status --cluster left
       - eval_time: 3m
         alertname: EsdbRolloutNeedsPerson
         exp_alerts:
           - exp_labels: {severity: warning, cluster: waits, node: esdb-4}
             exp_annotations:
-              summary: The update of waits needs a person, for esdb-4
+              summary: The update of waits needs attention (node esdb-4)
               description: >-
-                What the trouble is, and what to type: esdb-rollout status --cluster waits
+                To see the problem and the next step, run: esdb-rollout status --cluster waits
 
-  - name: nobody works, and nobody reads
+  - name: no worker is running or reading the event store
     interval: 1m
     input_series:
       - series: esdb_rollout_worker_last_heartbeat_timestamp_seconds{worker="w1"}
@@ -88,29 +88,29 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No worker of esdb-rollout is seen
+              summary: No esdb-rollout worker is reporting metrics
               description: >-
-                A node that an update has stopped stays down until a worker runs. See that one runs with --listen, and that
-                Prometheus reaches it.
+                A node that an update has stopped stays down until a worker runs. Check that a worker is running with
+                --listen and that Prometheus can reach it.
       - eval_time: 4m
         alertname: EsdbRolloutWorkerSilent
         exp_alerts:
           - exp_labels: {severity: critical, worker: w1}
             exp_annotations:
-              summary: Worker w1 has given no sign of life for 4m 0s
+              summary: Worker w1 has sent no heartbeat for 4m 0s
               description: >-
-                It may hold an update with a node out of service. Another worker that knows the cluster takes over within
-                half a minute: see that one runs.
+                The worker may hold the lease of an update that has a node out of service. Make sure that another worker is
+                running with this cluster in its configuration. It takes over within 30 seconds.
       - eval_time: 4m
         alertname: EsdbRolloutStoreUnread
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: No worker can read the store
+              summary: No worker can read the event store
               description: >-
-                What the other alerts say is as old as the last time that one could. See that the store has a leader.
+                The other alerts are based on the last successful read. Check that the event store has a leader.
 
-  - name: an idle worker that died, and one that never could read the store
+  - name: an idle worker that died, and one that has never read the event store
     interval: 1m
     input_series:
       - series: up{job="esdb-rollout", instance="10.0.1.5:2120"}
@@ -125,15 +125,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: esdb-rollout, instance: "10.0.1.5:2120"}
             exp_annotations:
-              summary: The worker at 10.0.1.5:2120 does not answer
+              summary: The worker at 10.0.1.5:2120 is not responding
               description: >-
-                It has ended, or Prometheus has no way to it. One that holds no update is missed by nobody else. Look at its
-                machine: systemctl status esdb-rollout
+                The worker has exited, or Prometheus cannot reach it. No other alert detects the loss of an idle worker.
+                On its host, run: systemctl status esdb-rollout
       - eval_time: 4m
         alertname: EsdbRolloutStoreUnread
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: No worker can read the store
+              summary: No worker can read the event store
               description: >-
-                What the other alerts say is as old as the last time that one could. See that the store has a leader.
+                The other alerts are based on the last successful read. Check that the event store has a leader.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs the patches that the node's patch baseline approves, and reboots the node if they ask for it.
+# Installs the patches that the node's patch baseline approves, and reboots the node if they require it.
 #
-# Where the baseline approves every package, hold the server's (apt-mark hold eventstoredb-ee): it would be upgraded as well.
+# If the baseline approves every package, pin the server (apt-mark hold eventstoredb-ee), or it is upgraded too.
 source "$(dirname "$0")/ssm.sh"
 
 # The document succeeds only after its own reboot.

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Commands on the node in hand, by AWS Systems Manager, for the scripts beside this file.
+# Runs commands on the current node through AWS Systems Manager. The other scripts in this directory source this file.
 #
-# A command that is sent twice runs twice. So each carries the id of this run, is looked for before it is sent, and is sent by a single call.
+# SendCommand is not idempotent. Each command is therefore labelled with the run id, looked up before it is sent, and
+# sent without retries.
 set -euo pipefail
 : "${ESDB_ROLLOUT_RUN_ID:?}" "${ESDB_ROLLOUT_INSTANCE:?}"
 export AWS_PAGER='' AWS_MAX_ATTEMPTS=10
-# `aws` writes the credentials of a role that it assumes below HOME. The packaged service has no home.
+# `aws` caches the credentials of an assumed role under HOME. The packaged service has no home directory.
 export HOME="${HOME:-$(mktemp -d)}"
 
-# Signals that the node will not restart after this script has ended, so that the worker need not wait for a restart.
-# Call it only where that is certain: never after a time-out, a cancellation or an unknown result.
+# Signals that the node will not restart after this script exits, so that the worker does not wait for a restart.
+# Call it only when that is certain: never after a timeout, a cancellation or an unknown result.
 no_restart_pending() {
     [ -z "${ESDB_ROLLOUT_NO_RESTART_FILE:-}" ] || : >"$ESDB_ROLLOUT_NO_RESTART_FILE" || echo 'the worker will wait for a restart' >&2
 }
@@ -21,30 +22,30 @@ refuse() {
     exit 2
 }
 
-# Set this to `yes` before a script's last document, if every restart is over when that document has ended. `on_node` then gives the signal.
-# Leave it where a restart is only scheduled: shutdown -r +1, systemctl --no-block.
+# Set this to `yes` before a script's last document if all restarts finish before that document does. `on_node` then
+# calls `no_restart_pending`. Leave it if a restart is only scheduled: shutdown -r +1, systemctl --no-block.
 restarts_synchronously=no
 
-# The last line of a script on the node. Systems Manager also reports `Failed` where its agent lost a script that still runs.
+# Marks the end of a script's output. Systems Manager also reports `Failed` if its agent loses track of a running script.
 ended='esdb-rollout: the script has ended'
 
 invocation() {
     aws ssm list-command-invocations --command-id "$command" --details --output text --query "CommandInvocations[].$1"
 }
 
-# on_node DOCUMENT PARAMETERS: runs a document, prints what it said, and fails unless it succeeded.
+# on_node DOCUMENT PARAMETERS: runs a document, prints its output, and fails unless it succeeded.
 on_node() {
     command=$(aws ssm list-commands --instance-id "$ESDB_ROLLOUT_INSTANCE" --output text \
         --query "Commands[?Comment=='$ESDB_ROLLOUT_RUN_ID'].CommandId")
     if [ -z "$command" ]; then
-        # An agent that does not take it within a minute never does: else the node might restart hours later.
+        # The command expires unless the agent picks it up within a minute. Otherwise the node might restart hours later.
         command=$(AWS_MAX_ATTEMPTS=1 aws ssm send-command --instance-ids "$ESDB_ROLLOUT_INSTANCE" --comment "$ESDB_ROLLOUT_RUN_ID" \
             --timeout-seconds 60 --document-name "$1" --parameters "$2" --output text --query Command.CommandId)
     fi
-    # Whoever leaves before the end, as at SIGTERM, leaves nothing behind that may restart the node later.
+    # Cancel the command on an early exit, such as SIGTERM, so that it cannot restart the node later.
     trap 'aws ssm cancel-command --command-id "$command"; echo "cancelled: $command" >&2' EXIT
     local state=''
-    # For a moment after it took a command, Systems Manager does not know it.
+    # Systems Manager is eventually consistent: a new command has no status at first.
     while [[ -z $state || $state =~ ^(Pending|InProgress|Delayed|Cancelling)$ ]]; do
         sleep 5
         state=$(invocation Status)
@@ -60,7 +61,8 @@ on_node() {
     [ "$state" = Success ]
 }
 
-# shell_on_node VARIABLES <SCRIPT: runs a script there, as root. Let it say little: Systems Manager keeps the first 2,500 characters.
+# shell_on_node VARIABLES <SCRIPT: runs a script on the node as root. Systems Manager keeps only the first 2,500
+# characters of its output.
 shell_on_node() {
     local script
     script="(set -e; $1"$'\n'$(cat)$'\n'"); code=\$?; echo '$ended'; exit \$code"

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Upgrades the server from 23.10 to 24.10, on Debian and Ubuntu: --argument version=24.10.14
 #
-# The node must know the vendor's repository: https://docs.kurrent.io/server/v24.10/quick-start/installation.html
-# There is no way back. Upgrade one node by hand first, and look at its certificates and its log.
+# The vendor's package repository must be configured on the node: https://docs.kurrent.io/server/v24.10/quick-start/installation.html
+# The upgrade cannot be rolled back. Upgrade one node manually first, and check its certificates and its log.
 source "$(dirname "$0")/ssm.sh"
 
 version=${ESDB_ROLLOUT_ARGUMENT_VERSION:?}
-# It becomes part of a script that root runs.
+# The version is interpolated into a script that runs as root.
 [[ $version =~ ^24\.10\.[0-9]+$ ]] || refuse "expected a version such as 24.10.14, found $version"
 
 restarts_synchronously=yes
@@ -21,11 +21,11 @@ install="apt-get -qq --allow-change-held-packages -o Dpkg::Options::=--force-con
 apt-get -qq update
 $install --download-only >/dev/null
 systemctl stop eventstore
-# Whatever fails from here, the server that is installed runs again.
+# If a later step fails, start whichever server version is installed.
 trap 'systemctl start eventstore' EXIT
 dpkg --remove eventstore-oss >/dev/null
 $install >/dev/null
-# Nobody else shall restart the server, such as unattended upgrades.
+# Prevent unattended upgrades and similar tools from restarting the server.
 apt-mark hold eventstoredb-ee
 systemctl enable --now eventstore
 SCRIPT
