@@ -114,7 +114,7 @@ function left(update) {
   if (!seconds) return '';
   const minutes = Math.round(seconds / 60);
   const hours = minutes < 60 ? '' : `${Math.floor(minutes / 60)} h `;
-  return `, about ${seconds < 120 ? `${seconds} s` : `${hours}${minutes % 60} min`} left`;
+  return `, about ${seconds < 120 ? `${seconds}s` : `${hours}${minutes % 60} min`} left`;
 }
 
 function clock(at, withDay) {
@@ -357,7 +357,7 @@ async function showTimeline(update) {
   drawn = last;
 }
 
-const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel update' };
+const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel' };
 
 /** Whoever holds an update up, or lets it go on, may do so without a reason. */
 const needsNoReason = ['pause', 'resume', 'thaw'];
@@ -370,7 +370,7 @@ function showCommands(cluster, update, offered, seen) {
   const ofUpdate = offered.map(command => [command, command === 'retry' && update.retrySkips ? `Skip ${update.retrySkips}` : words[command], update.does[command]]);
   const ofCluster = [
     seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'Start', 'Configure an update and review its plan before it starts.'],
-    seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Block all updates of ${cluster.name} from starting on another node until a time that you choose.`],
+    seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update starts until the time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
   show('commands', [cluster.name, update?.update, update?.awaits, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does], place) => {
