@@ -61,7 +61,9 @@ async function ask(path, options = {}) {
 }
 
 const post = what => ({ method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(what) });
-const read = async path => (await ask(path)).json();
+/** A JSON reviver that removes ANSI escape sequences, which the API returns as they were stored. */
+const withoutAnsi = (_key, value) => typeof value === 'string' ? value.replace(/\x1b\[[0-9;:?]*[A-Za-z]/g, '') : value;
+const read = async path => JSON.parse(await (await ask(path)).text(), withoutAnsi);
 const pause = ms => new Promise(resolve => setTimeout(resolve, ms));
 
 /** Gives each event of an update to `take` as it comes, until the update has ended or `signal` says to stop. */
@@ -470,7 +472,7 @@ $('save').addEventListener('click', async () => {
 function showPast(cluster, updates, current) {
   $('past-section').hidden = updates.length === 0 && past.isComplete;
   $('past-status').hidden = past.isComplete;
-  show('past-status', isListLoading(), isLoading => [isLoading ? 'Loading updates…' : 'This list may be incomplete because the worker has not read all updates.']);
+  show('past-status', past.isLoading, isLoading => [isLoading ? 'Loading updates…' : 'This list may be incomplete because the worker could not read all updates.']);
   show('past', [updates.map(({ seconds, ...update }) => update), current], () => updates.map(update => {
     const isDown = update.notRunning.length > 0 && update.verdict !== 'running';
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
@@ -502,16 +504,13 @@ function stale(text) {
 
 let past = { cluster: undefined, at: 0, update: undefined, updates: [], old: undefined };
 
-/** Whether the worker is still reading the list. It never finishes if it lacks a permission, so the page gives it 30 seconds. */
-const isListLoading = () => !past.isComplete && Date.now() - past.since < 30000;
-
 /** Reads the list of updates while it is loading, when the latest update changes, and otherwise every 30 seconds. */
 async function refreshList(cluster, update) {
   const latest = `${cluster.update?.update} ${cluster.update?.verdict}`;
-  if (!isListLoading() && past.update === latest && now() - past.at <= 30000) return;
-  const { updates, complete } = await read(`api/updates?limit=20&cluster=${encodeURIComponent(cluster.name)}`);
+  if (!past.isLoading && past.update === latest && now() - past.at <= 30000) return;
+  const { updates, complete, loading } = await read(`api/updates?limit=20&cluster=${encodeURIComponent(cluster.name)}`);
   if (past.cluster !== cluster.name) return;
-  past = { ...past, update: latest, at: now(), updates, isComplete: complete };
+  past = { ...past, update: latest, at: now(), updates, isComplete: complete, isLoading: Boolean(loading) };
   showPast(cluster, past.updates, update?.update);
 }
 
@@ -526,7 +525,7 @@ async function look() {
   for (const cluster of seen.clusters) cluster.isLoading = isLoading;
   const { cluster, update: wanted } = chosen(seen.clusters);
   const foremost = cluster.update?.update;
-  if (past.cluster !== cluster.name) past = { ...past, cluster: cluster.name, updates: [], isComplete: false, since: Date.now() };
+  if (past.cluster !== cluster.name) past = { ...past, cluster: cluster.name, updates: [], isComplete: false, isLoading: true };
   if (wanted && wanted !== foremost && past.old?.update !== wanted) past.old = await read(`api/updates/${encodeURIComponent(wanted)}`);
   const isPast = Boolean(wanted) && wanted !== foremost;
   const update = isPast ? past.old : cluster.update;
