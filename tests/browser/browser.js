@@ -1,0 +1,94 @@
+// Launches the system's Chromium and performs an operator's actions on the page.
+
+import { existsSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+import { chromium } from 'playwright-core';
+import { TIMEOUT_MS } from './cluster.js';
+
+/** @typedef {import('playwright-core').Browser} Browser */
+/** @typedef {import('playwright-core').Locator} Locator */
+/** @typedef {import('playwright-core').Page} Page */
+
+/** @returns {Promise<Browser>} */
+export function launch() {
+  const directories = (process.env.PATH ?? '').split(delimiter);
+  const names = ['chromium', 'chromium-browser'];
+  const candidates = names.flatMap((name) => directories.map((directory) => join(directory, name)));
+  const executablePath = process.env.ESDB_ROLLOUT_CHROMIUM ?? candidates.find((path) => existsSync(path));
+  if (!executablePath) throw new Error('chromium is not on PATH; install it, or set ESDB_ROLLOUT_CHROMIUM');
+  return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'], timeout: TIMEOUT_MS });
+}
+
+/**
+ * Opens a blank tab that appends its console errors and uncaught exceptions to `errors`.
+ * @param {Browser} browser
+ * @param {string[]} errors
+ * @param {import('playwright-core').BrowserContextOptions} [options]
+ * @returns {Promise<Page>}
+ */
+export async function newPage(browser, errors, options) {
+  const page = await browser.newPage({ timezoneId: 'UTC', reducedMotion: 'reduce', ...options });
+  page.setDefaultTimeout(TIMEOUT_MS);
+  page.on('pageerror', (error) => errors.push(`uncaught: ${error.stack}`));
+  page.on('console', (message) => {
+    if (message.type() === 'error') errors.push(`${message.location().url}: ${message.text()}`);
+  });
+  return page;
+}
+
+/**
+ * Plans and starts a resize. The form's default approval gate stops it before the leader.
+ * @param {Page} page
+ * @param {string} type
+ * @param {string} reason
+ * @returns {Promise<void>}
+ */
+export async function startResize(page, type, reason) {
+  const dialog = page.getByRole('dialog');
+  await clickUntil(page.getByRole('button', { name: 'Start…' }), dialog);
+  await dialog.getByLabel('Target instance type').fill(type);
+  await dialog.getByLabel('Reason').fill(reason);
+  await dialog.getByRole('button', { name: 'Show plan' }).click();
+  await submit(page, 'Start this plan');
+}
+
+/**
+ * Clicks the button `action` and confirms its dialog.
+ * @param {Page} page
+ * @param {string} action
+ * @param {string} reason
+ * @returns {Promise<void>}
+ */
+export async function perform(page, action, reason) {
+  await clickUntil(page.getByRole('button', { name: `${action}…` }), page.getByRole('dialog'));
+  await page.getByRole('dialog').getByLabel('Reason').fill(reason);
+  await submit(page, action);
+}
+
+/**
+ * Expands the list of events. The button appears once the update has more than ten.
+ * @param {Page} page
+ * @returns {Promise<void>}
+ */
+export function showAllEvents(page) {
+  return clickUntil(page.getByRole('button', { name: 'Show all' }), page.getByRole('button', { name: 'Show latest' }));
+}
+
+/** Clicks until `result` is visible. A click is lost if a refresh replaces or moves the button while it is pressed. */
+async function clickUntil(/** @type {Locator} */ button, /** @type {Locator} */ result) {
+  for (let attempt = 0; attempt < 5; attempt++) {
+    await button.click();
+    if (await result.isVisible()) return;
+  }
+  throw new Error(`clicking ${button} did not show ${result}`);
+}
+
+/** Clicks a button in the open dialog and checks that its request succeeds. */
+async function submit(/** @type {Page} */ page, /** @type {string} */ name) {
+  const [response] = await Promise.all([
+    page.waitForResponse((response) => response.request().method() === 'POST' && response.url().includes('/updates')),
+    page.getByRole('dialog').getByRole('button', { name, exact: true }).click(),
+  ]);
+  if (!response.ok()) throw new Error(`${name}: ${response.status()} ${await response.text()}`);
+  await page.getByRole('dialog').waitFor({ state: 'hidden' });
+}

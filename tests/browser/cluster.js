@@ -1,0 +1,147 @@
+// Runs the real binary for a test: a simulated cluster, and a worker that serves the page.
+
+import { execFile, spawn } from 'node:child_process';
+import { randomInt, randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+
+const repository = fileURLToPath(new URL('../..', import.meta.url));
+const binary = resolve(repository, process.env.ESDB_ROLLOUT_BINARY ?? 'target/debug/esdb-rollout');
+
+/** The limit for any one wait. It is generous because other tests compete for the CPU. */
+export const TIMEOUT_MS = 120_000;
+
+/**
+ * The fields of GET /api/updates/ID that the test reads.
+ * @typedef {object} Update
+ * @property {string} verdict
+ * @property {{ code: string }} [waiting]
+ * @property {{ type: string }[]} nodes
+ */
+
+/**
+ * An entry of GET /api/updates/ID/history.
+ * @typedef {{ type: string, node: string | null, data: Record<string, unknown> }} StoredEvent
+ */
+
+/** @returns {Promise<number>} A port that is currently free on `host`. */
+async function freePort(/** @type {string} */ host) {
+  const server = createServer().listen(0, host);
+  await once(server, 'listening');
+  const { port } = /** @type {import('node:net').AddressInfo} */ (server.address());
+  await once(server.close(), 'close');
+  return port;
+}
+
+export class Cluster {
+  /** The page's URL, once `start` has finished. */
+  url = '';
+  /** The token of the operator `ada`. */
+  token = randomUUID();
+  directory = mkdtempSync(join(tmpdir(), 'esdb-rollout-browser-'));
+  /** The output of the simulator and the worker. */
+  log = '';
+
+  /** @type {import('node:child_process').ChildProcess[]} */
+  #children = [];
+  /** Inherits nothing, so that the caller's AWS profile, store or proxy cannot be used. */
+  #options = {
+    cwd: this.directory,
+    env: {
+      ESDB_ROLLOUT_CONFIG: 'sim.toml',
+      AWS_ACCESS_KEY_ID: 'simulated',
+      AWS_SECRET_ACCESS_KEY: 'simulated',
+      AWS_EC2_METADATA_DISABLED: 'true',
+      HOME: this.directory,
+    },
+  };
+
+  /** Starts the simulator with the extra arguments `simulator`, runs `init`, and starts the worker. */
+  async start(/** @type {string[]} */ ...simulator) {
+    if (!existsSync(binary)) throw new Error(`${binary} does not exist; run cargo build, or set ESDB_ROLLOUT_BINARY`);
+    process.once('exit', () => this.stop());
+    // Each node needs its own address. A random loopback subnet keeps concurrent runs apart.
+    const subnet = process.platform === 'linux' ? `127.${randomInt(100, 250)}.${randomInt(256)}` : '127.0.10';
+    const [nodes, other] = [`${subnet}.1`, `${subnet}.100`];
+    const addresses = ['--base-ip', nodes, '--port', `${await freePort(nodes)}`, '--ec2-ip', other, '--ec2-port', '0'];
+    this.#spawn('sim', '--seed', '1', '--write-config', 'sim.toml', ...addresses, ...simulator);
+    const config = join(this.directory, 'sim.toml');
+    await this.until('the simulator to start', () => existsSync(config) && readFileSync(config).includes('[clusters.'));
+    await this.run('init');
+
+    writeFileSync(join(this.directory, 'tokens'), `ada steer,start,approve ${this.token}\n`, { mode: 0o600 });
+    const address = `${other}:${await freePort(other)}`;
+    this.url = `http://${address}/`;
+    this.#spawn('worker', '--name', 'ops-1', '--listen', address, '--tokens', 'tokens');
+    const isListening = () =>
+      fetch(this.url).then(
+        (response) => response.text(),
+        () => false,
+      );
+    await this.until('the worker to listen', isListening);
+  }
+
+  /** Kills the processes and deletes their files. A worker would delay SIGTERM until its node is back in service. */
+  stop() {
+    for (const child of this.#children.splice(0)) child.kill('SIGKILL');
+    rmSync(this.directory, { recursive: true, force: true });
+  }
+
+  /** @returns {Promise<string>} The stdout of a command, which must succeed. */
+  async run(/** @type {string[]} */ ...args) {
+    const { stdout } = await promisify(execFile)(binary, args, { ...this.#options, timeout: TIMEOUT_MS });
+    return stdout.trim();
+  }
+
+  /** @returns {Promise<string>} The id of the cluster's update, as soon as it has one. */
+  async updateId() {
+    const read = async () => (await this.#get('api/clusters')).clusters[0].update?.update;
+    await this.until('the update to be admitted', read);
+    return read();
+  }
+
+  /** @returns {Promise<Update>} */
+  update(/** @type {string} */ id) {
+    return this.#get(`api/updates/${id}`);
+  }
+
+  /** @returns {Promise<StoredEvent[]>} */
+  history(/** @type {string} */ id) {
+    return this.#get(`api/updates/${id}/history`);
+  }
+
+  /** Polls until `condition` holds. Fails as soon as the simulator or the worker exits. */
+  async until(/** @type {string} */ what, /** @type {() => unknown} */ condition) {
+    const deadline = performance.now() + TIMEOUT_MS;
+    while (!(await condition())) {
+      const exited = this.#children.find((child) => child.exitCode !== null || child.signalCode !== null);
+      if (exited) throw new Error(`${exited.spawnargs[1]} exited while the test was waiting for ${what}`);
+      if (performance.now() > deadline) throw new Error(`timed out waiting for ${what}`);
+      await delay(250);
+    }
+  }
+
+  async #get(/** @type {string} */ path) {
+    const headers = { authorization: `Bearer ${this.token}` };
+    const response = await fetch(this.url + path, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (!response.ok) throw new Error(`GET ${path}: ${response.status} ${await response.text()}`);
+    return response.json();
+  }
+
+  #spawn(/** @type {string[]} */ ...args) {
+    const child = spawn(binary, args, { ...this.#options, stdio: ['ignore', 'ignore', 'pipe'] });
+    child.stderr.setEncoding('utf8').on('data', (text) => {
+      this.log += text;
+    });
+    this.#children.push(child);
+  }
+}
+
+// Node.js runs `exit` handlers only if a signal is handled.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () => process.exit(1));

@@ -1,0 +1,130 @@
+// Operates the worker's page in Chromium against a simulated cluster, and checks the results through the API.
+//
+// Run `npm ci && npm test` in this directory. Environment variables:
+//   ESDB_ROLLOUT_BINARY       the binary, absolute or relative to the repository (default: target/debug/esdb-rollout)
+//   ESDB_ROLLOUT_CHROMIUM     the browser (default: chromium on PATH)
+//   ESDB_ROLLOUT_SCREENSHOTS  a directory for the manual's screenshots; `npm run screenshots` sets it to docs/
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { launch, newPage, perform, showAllEvents, startResize } from './browser.js';
+import { Cluster } from './cluster.js';
+import { takeScreenshots } from './screenshots.js';
+
+/** @typedef {import('playwright-core').Page} Page */
+
+const [OLD_TYPE, NEW_TYPE] = ['m6i.large', 'm6i.xlarge'];
+
+/** @returns {string} A reason that creates an element if it is parsed as HTML. */
+const markup = (/** @type {string} */ word) => `"><b data-injected>${word}</b> &amp;`;
+
+/** Waits until each element of `ids` shows the reason `markup(word)`, and checks that it is shown as text. */
+async function assertShownAsText(/** @type {Page} */ page, /** @type {string} */ word, /** @type {string[]} */ ids) {
+  for (const id of ids) {
+    const text = await page.locator(`#${id}`, { hasText: word }).textContent();
+    assert.ok(text?.includes(markup(word)), `#${id} does not show the reason literally: ${text}`);
+  }
+  assert.equal(await page.locator('[data-injected]').count(), 0, 'a reason was parsed as HTML');
+}
+
+/** Opens the page while the responses of its API are held back, and checks each loading state. */
+async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster} */ cluster) {
+  /** @type {(value?: unknown) => void} */
+  let release = () => {};
+  const released = new Promise((resolve) => {
+    release = resolve;
+  });
+  let isLoading = true;
+  // These are the responses of a worker that has not finished its first read of the event store.
+  await page.route('**/api/clusters', async (route) => {
+    await released;
+    if (!isLoading) return route.continue();
+    await route.fulfill({ json: { ...(await (await route.fetch()).json()), readAt: null } });
+  });
+  await page.route('**/api/updates?*', (route) =>
+    isLoading ? route.fulfill({ json: { complete: false, loading: true, updates: [] } }) : route.continue(),
+  );
+
+  await page.goto(`${cluster.url}#token=${cluster.token}`);
+  await page.getByText('Loading…').waitFor();
+  release();
+  await page.getByRole('heading', { name: 'Loading cluster status…' }).waitFor();
+  await page.getByText('Loading updates…').waitFor();
+  assert.equal(await page.getByRole('button', { name: 'Start…' }).count(), 0);
+
+  isLoading = false;
+  await page.getByRole('heading', { name: 'All 3 nodes are in service.' }).waitFor();
+  await page.getByRole('status').first().waitFor({ state: 'hidden' });
+}
+
+/** Starts, pauses, resumes and rolls back a resize through the page. */
+async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cluster) {
+  await startResize(page, NEW_TYPE, markup('start-reason'));
+  const id = await cluster.updateId();
+  const waitsFor = (/** @type {string} */ code) =>
+    cluster.until(code, async () => (await cluster.update(id)).waiting?.code === code);
+  const types = async () => (await cluster.update(id)).nodes.map((node) => node.type);
+  await showAllEvents(page);
+  await assertShownAsText(page, 'start-reason', ['about', 'past', 'facts', 'timeline']);
+
+  await perform(page, 'Pause', markup('pause-reason'));
+  await waitsFor('paused');
+  await page.getByRole('heading', { name: 'Paused.' }).waitFor();
+  await assertShownAsText(page, 'pause-reason', ['lead', 'facts', 'timeline']);
+  assert.equal(await page.locator('#remedy').textContent(), '', 'the Resume button replaces the command');
+
+  await perform(page, 'Resume', '');
+  await waitsFor('approvalAwaited');
+  assert.deepEqual(await types(), [NEW_TYPE, NEW_TYPE, OLD_TYPE]);
+  const banner = page.locator('#verdict.asks, #verdict.alarm');
+  assert.equal(await banner.getAttribute('class'), 'asks', 'a requested approval must not be shown as an alert');
+
+  await perform(page, 'Roll back', markup('rollback-reason'));
+  await assertShownAsText(page, 'rollback-reason', ['timeline']);
+  await cluster.until('the rollback to finish', async () => (await cluster.update(id)).verdict === 'cancelled');
+  assert.deepEqual(await types(), [OLD_TYPE, OLD_TYPE, OLD_TYPE]);
+  await page.locator('#about', { hasText: 'was rolled back' }).waitFor();
+
+  const history = await cluster.history(id);
+  const commands = history.filter((event) => event.data.by === 'ada' && event.type.endsWith('Requested'));
+  assert.deepEqual(
+    commands.map(({ type, data }) => [type, data.why ?? '']),
+    [
+      ['UpdateRequested', markup('start-reason')],
+      ['PauseRequested', markup('pause-reason')],
+      ['ResumeRequested', ''],
+      ['RollbackRequested', markup('rollback-reason')],
+    ],
+  );
+  const nodesOf = (/** @type {string} */ type) =>
+    history.filter((event) => event.type === type).map((event) => event.node);
+  assert.deepEqual(nodesOf('NodeRolledBack').sort(), nodesOf('NodeUpdated').sort());
+}
+
+test('an operator starts, pauses, resumes and rolls back an update', { timeout: 600_000 }, async (t) => {
+  const cluster = new Cluster();
+  t.after(() => cluster.stop());
+  const browser = await launch();
+  t.after(() => browser.close());
+  /** @type {string[]} */
+  const errors = [];
+  try {
+    await cluster.start('--replicas', '0', '--speed', '30');
+    const page = await newPage(browser, errors);
+    await assertLoadingStates(page, cluster);
+    await assertActions(page, cluster);
+
+    const coloured = markup('\x1b[31mcli-reason\x1b[0m');
+    await cluster.run('start', '--target-type', NEW_TYPE, '--by', 'bob', '--why', coloured);
+    await assertShownAsText(page, 'cli-reason', ['about', 'past']);
+    await page.close();
+  } catch (error) {
+    t.diagnostic(`browser errors: ${JSON.stringify(errors)}\n${cluster.log}`);
+    throw error;
+  }
+  cluster.stop();
+
+  const screenshots = process.env.ESDB_ROLLOUT_SCREENSHOTS;
+  if (screenshots) await takeScreenshots(browser, errors, screenshots);
+  assert.deepEqual(errors, []);
+});
