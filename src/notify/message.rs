@@ -3,7 +3,7 @@
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::standing::{Down, Standing, command_of};
+use super::standing::{Down, Standing};
 use super::told::{Due, Told, incident};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
@@ -331,7 +331,7 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
                 code: Some(code.clone()),
                 found: Some(detail.clone()),
                 remedy: remedy.clone(),
-                command: command_of(need, *update),
+                command: now.command.clone(),
             }
         }
         (Due::GoesOn | Due::NeedsPerson, _) => {

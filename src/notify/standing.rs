@@ -7,9 +7,10 @@ use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revisio
 use crate::update::event::{AssignedBecause, Event, NodeResult};
 use crate::update::state::{Body, DATA_LOST, Recorded};
 use crate::views::current_node::down_since;
+use crate::views::gate::Override;
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
-use crate::views::trouble::{Account, Heard, Trouble};
+use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 
 /// The reason of the incident that an update leaves where it ends with a node down.
 const LEFT_DOWN: &str = "leftDown";
@@ -55,6 +56,8 @@ pub(super) struct Standing {
     pub begun: bool,
     /// Why a person is needed.
     pub need: Option<Trouble>,
+    /// The command that an alert offers for copying.
+    pub command: String,
     pub took_over: Option<TookOver>,
     pub down: Vec<Down>,
     /// When it ended.
@@ -96,6 +99,7 @@ impl Standing {
             cluster: cluster.clone(),
             holder: state.holder.as_ref().map(|h| Process { worker: h.worker.clone(), incarnation: h.incarnation }),
             begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
+            command: next_command(update, history, trouble.as_ref()),
             // That it ended with a node down is told with its end.
             need: trouble.filter(|_| state.end.is_none()),
             took_over: took_over(history.recorded()),
@@ -107,21 +111,23 @@ impl Standing {
     }
 }
 
-/// What a person is to type, with which a remedy ends; else what tells more.
-pub(super) fn command_of(need: &Trouble, update: UpdateId) -> String {
-    need.why.remedy.as_deref().and_then(command_in).unwrap_or_else(|| format!("esdb-rollout status {update}"))
-}
-
-/// The command with which a remedy ends.
-fn command_in(remedy: &str) -> Option<String> {
-    let at = ["esdb-rollout ", "aws ec2 start-instances "].iter().filter_map(|program| remedy.rfind(program)).max()?;
-    // What comes before it is to be done first.
-    if remedy[..at].ends_with("&& ") {
-        return None;
+/// The command that resolves the problem, if there is exactly one and it does not end the update. Otherwise `status`,
+/// which shows the whole remedy.
+fn next_command(update: UpdateId, history: &History, problem: Option<&Trouble>) -> String {
+    let state = history.state();
+    let code = problem.map(|problem| problem.why.code.as_str());
+    let out_of_service = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
+    let is_parked = state.parked.as_ref().is_some_and(|parked| code == Some(parked.code.as_str()));
+    let can_override = history.update().parked_gate().is_some_and(|gate| Override::of(gate, None).is_some());
+    match (code, out_of_service, &state.awaited) {
+        (Some(STORE_AWAY), Some(current), _) => format!("aws ec2 start-instances --instance-ids {}", current.instance),
+        (Some("paused"), ..) => format!("esdb-rollout resume {update}"),
+        (Some("approvalAwaited"), _, Some(awaited)) => {
+            format!("esdb-rollout approve {update} --answers {}", awaited.revision)
+        }
+        _ if is_parked && can_override => format!("esdb-rollout retry {update}"),
+        _ => format!("esdb-rollout status {update}"),
     }
-    let command = remedy[at..].trim_end_matches(['.', '`', ' ']);
-    let is_whole = !command.contains([';', ',', '`']) && command.split(' ').count() > 2;
-    is_whole.then(|| command.to_owned())
 }
 
 fn took_over(history: &[Recorded]) -> Option<TookOver> {
@@ -139,23 +145,55 @@ fn took_over(history: &[Recorded]) -> Option<TookOver> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+    use uuid::Uuid;
+
     use super::*;
+    use crate::aggregate::Entry;
+    use crate::domain::time::Moment;
+    use crate::ports::StoredEvent;
+    use crate::views::timeline::Line;
+
+    const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc));
+
+    /// The command of the alert for a recorded update that is cut off after its first event of this type.
+    fn command_after(fixture: &str, last: &str) -> String {
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let mut history = History::default();
+        for (revision, line) in (0..).zip(fixture.lines()) {
+            let event: Value = serde_json::from_str(line).unwrap();
+            let mut data = event["data"].clone();
+            if data.get("remedy").is_some() {
+                data["remedy"] = json!("any wording: esdb-rollout cancel 1");
+            }
+            let stored = StoredEvent {
+                stream: UPDATE.stream(),
+                revision: Revision(revision),
+                position: None,
+                id: Uuid::from_u128(u128::from(revision) + 1),
+                event_type: event["type"].as_str().unwrap().to_owned(),
+                data,
+                metadata: event["metadata"].clone(),
+                is_json: true,
+                created: now,
+            };
+            history.push(Entry::decode(&stored, Moment::default()));
+            if stored.event_type == last {
+                break;
+            }
+        }
+        assert_eq!(Line::of(history.recorded().last().unwrap()).type_name, last);
+        Standing::of(UPDATE, &"prod".into(), &history, &Heard::default(), now).command
+    }
 
     #[test]
-    fn the_command_with_which_a_remedy_ends() {
-        let table = [
-            ("to go on: esdb-rollout resume 1", Some("esdb-rollout resume 1")),
-            ("to grant it: esdb-rollout approve 1 --answers 45", Some("esdb-rollout approve 1 --answers 45")),
-            ("`esdb-rollout retry 1` takes it again, `esdb-rollout cancel 1` ends it", None),
-            (
-                "start it by hand: aws ec2 start-instances --instance-ids i-1",
-                Some("aws ec2 start-instances --instance-ids i-1"),
-            ),
-            ("aws ec2 modify-instance-attribute --x && aws ec2 start-instances --instance-ids i-1", None),
-            ("look at the node's own log", None),
-        ];
-        for (remedy, command) in table {
-            assert_eq!(command_in(remedy).as_deref(), command, "{remedy}");
-        }
+    fn the_command_of_an_alert_follows_from_the_state_and_not_from_the_remedy() {
+        let paused = include_str!("../../tests/fixtures/projections/changed-by-others.jsonl");
+        assert_eq!(command_after(paused, "UpdatePaused"), format!("esdb-rollout resume {UPDATE}"));
+        let parked = include_str!("../../tests/fixtures/projections/held-and-retried.jsonl");
+        assert_eq!(command_after(parked, "UpdateParked"), format!("esdb-rollout status {UPDATE}"));
+        let gated = include_str!("../../tests/fixtures/projections/steered.jsonl");
+        let gate = gated.lines().position(|line| line.contains("\"ApprovalAwaited\"")).unwrap();
+        assert_eq!(command_after(gated, "ApprovalAwaited"), format!("esdb-rollout approve {UPDATE} --answers {gate}"));
     }
 }

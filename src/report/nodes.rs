@@ -39,12 +39,10 @@ pub fn result(node: &NodeProgress, is_in_hand: bool) -> &'static str {
     }
 }
 
-/// What a node was left in, beside its type.
-pub fn left_in(node: &NodeProgress) -> Option<&str> {
-    let left = node.left_in.as_deref()?;
-    let type_told = format!("running as {}", node.instance_type);
-    let rest = left.strip_prefix(type_told.as_str()).unwrap_or(left).trim_start_matches(", ");
-    (!rest.is_empty()).then_some(rest)
+/// The condition in which a node was left, apart from its instance type.
+pub fn left_in<'a>(node: &NodeProgress, state: &'a State) -> Option<&'a str> {
+    node.left_in.as_ref()?;
+    state.results.get(&node.name)?.left_in.as_deref()
 }
 
 /// What takes less than half a second is not worth a word.
@@ -117,7 +115,7 @@ fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Marku
             div.became {
                 strong.alarm[is_left_down] { (became) }
                 p { (node.from_type) @if node.instance_type != node.from_type { " → " (node.instance_type) } }
-                @if let Some(left) = left_in(node) { p { (left) } }
+                @if let Some(left) = left_in(node, state) { p { (left) } }
             }
         }
     }

@@ -18,7 +18,7 @@ use super::turns::{Phase, Turn};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
-use crate::update::event::NodeResult;
+use crate::update::event::{NodeResult, Role};
 use crate::update::state::State;
 use crate::views::overview::Overview;
 use crate::views::progress::{HOOKS_RAN, HOOKS_UNDONE, NodeProgress};
@@ -117,8 +117,9 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
         (.., true) => "to come",
         _ => result(node, false),
     };
+    let role = if node.planned_role == Role::ReadOnlyReplica { "replica" } else { role(node.planned_role) };
     let row = html! {
-        p.who { strong { (node.name) } " " span { (role(node.planned_role).trim_start_matches("read-only ")) } }
+        p.who { strong { (node.name) } " " span { (role) } }
         (track(node, &turns, scene))
         p.became {
             strong.alarm[is_left_down] { (became) } " "

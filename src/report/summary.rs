@@ -167,7 +167,7 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
                 "See whether this is as you want it: " bdi { (node.name) } " runs as " (node.instance_type) ", and not as " (expected)
             });
         }
-        left.extend(left_in(node).map(|how| html! { "See to " bdi { (node.name) } ": " (how) }));
+        left.extend(left_in(node, state).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
     }
     for instance in tagged(history) {
         left.push(html! {
@@ -177,12 +177,11 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
     }
     let changed = state.left_changed().count();
     let is_half_done = changed > 0 && changed < progress.nodes.len();
-    let is_told = progress.remedy.as_ref().is_some_and(|remedy| remedy.contains("esdb-rollout retry"));
     match end {
         End::Superseded(e) => {
             left.push(html! { "See what the other update did: " code { "esdb-rollout report " (e.superseded_by) } });
         }
-        End::Cancelled(_) | End::Failed(_) if is_half_done && !is_told => {
+        End::Cancelled(_) | End::Failed(_) if is_half_done => {
             left.push(html! {
                 (count(changed, "node")) " of " (progress.nodes.len()) " kept the new type; to change the others as well: "
                 code { "esdb-rollout retry " (update) }

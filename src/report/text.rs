@@ -73,7 +73,7 @@ fn first_command(text: &str) -> Option<(&str, &str, &str)> {
             Some((&text[..open], command, after))
         }
         (_, Some(begin)) => {
-            let ends = ["; ", ", ", "\n"].iter().filter_map(|end| text[begin..].find(end)).min();
+            let ends = ["; ", ", ", ". ", "\n"].iter().filter_map(|end| text[begin..].find(end)).min();
             let end = ends.map_or(text.len(), |end| begin + end);
             Some((&text[..begin], &text[begin..end], &text[end..]))
         }
