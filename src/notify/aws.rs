@@ -35,7 +35,7 @@ pub async fn look_out_for_aws(worker: Worker, addressees: Vec<Addressee>) {
                         addressees.iter().filter(|to| is_told(to, cluster)).for_each(|to| tell(to, &message));
                     }
                 }
-                Err(why) => tracing::debug!(%cluster, why, "what AWS will do to its machines is not known"),
+                Err(why) => tracing::debug!(%cluster, why, "cannot check for AWS scheduled events"),
             }
         }
         tokio::time::sleep(EVERY).await;
@@ -53,11 +53,11 @@ fn tell(to: &Addressee, message: &Message) {
             match to.receiver.take(&message).await {
                 Ok(_) => return,
                 Err(error @ NotTaken::Never(_)) => {
-                    tracing::warn!(receiver = to.name, %error, "was not told what AWS will do");
+                    tracing::warn!(receiver = to.name, %error, "cannot deliver the notification of an AWS scheduled event");
                     return;
                 }
                 Err(error @ NotTaken::Later { .. }) => {
-                    tracing::warn!(receiver = to.name, %error, "is told later what AWS will do");
+                    tracing::warn!(receiver = to.name, %error, "notification of an AWS scheduled event failed; will retry");
                     tokio::time::sleep(AGAIN_AFTER).await;
                 }
             }

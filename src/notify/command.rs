@@ -48,15 +48,14 @@ fn said(output: &[u8]) -> String {
 impl Receiver for Program {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let (program, arguments) =
-            self.line.split_first().ok_or_else(|| NotTaken::Never("no program is named".into()))?;
+            self.line.split_first().ok_or_else(|| NotTaken::Never("the command is empty".into()))?;
         let json = serde_json::to_vec(message).map_err(|error| NotTaken::Never(error.to_string()))?;
         let mut command = Command::new(program);
         command.args(arguments).envs(variables(message));
         // What else the worker was given, such as AWS's variables, may be what it needs.
         command.env_remove("ESDB_ROLLOUT_STORE_PASSWORD").env_remove("ESDB_ROLLOUT_STORE");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        let mut child =
-            command.spawn().map_err(|error| NotTaken::later(format!("{program} cannot be run: {error}")))?;
+        let mut child = command.spawn().map_err(|error| NotTaken::later(format!("cannot run {program}: {error}")))?;
         let input = child.stdin.take();
         let run = async {
             let write = async {
@@ -71,13 +70,13 @@ impl Receiver for Program {
         let output = match tokio::time::timeout(TIME_OUT, run).await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => return Err(NotTaken::later(format!("{program}: {error}"))),
-            Err(_) => return Err(NotTaken::later(format!("{program} had not ended after {} s", TIME_OUT.as_secs()))),
+            Err(_) => return Err(NotTaken::later(format!("{program} timed out after {} s", TIME_OUT.as_secs()))),
         };
         if output.status.success() {
-            return Ok(format!("{program} ended with code 0"));
+            return Ok(format!("{program} exited with code 0"));
         }
         let said = said(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
         let said = if said.is_empty() { said } else { format!(": {said}") };
-        Err(NotTaken::later(format!("{program} ended with {}{said}", output.status)))
+        Err(NotTaken::later(format!("{program} failed with {}{said}", output.status)))
     }
 }

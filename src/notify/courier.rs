@@ -196,12 +196,12 @@ impl Courier {
             Ok(Some(_)) => return true,
             Ok(None) => {}
             Err(error @ ReadError::Unavailable { .. }) => {
-                tracing::debug!(receiver = self.name, %error, "what was told is not known yet");
+                tracing::debug!(receiver = self.name, %error, "cannot read the notification checkpoint yet");
                 return false;
             }
             Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => tracing::warn!(
                 receiver = self.name, %error,
-                "who was told of what cannot be kept: after a restart it is told again, and by each worker; let the workers' user read and write there"
+                "cannot access the notification checkpoint, so notifications are repeated by each worker and after a restart; give the workers' user read and write permission on that stream"
             ),
         }
         let old = admitted.iter().rev().find(|update| Some(**update) != active);
@@ -238,9 +238,9 @@ impl Courier {
         let message = Message::of(due, standing, &told, self.clock.wall());
         let (receiver, update) = (self.name.as_str(), standing.update);
         let taken = tokio::time::timeout(TAKEN_WITHIN, self.to.take(&message)).await;
-        match taken.unwrap_or_else(|_| Err(NotTaken::later("no answer"))) {
+        match taken.unwrap_or_else(|_| Err(NotTaken::later("timed out"))) {
             Ok(answer) => {
-                tracing::info!(receiver, %update, moment = message.moment, answer, "told");
+                tracing::info!(receiver, %update, moment = message.moment, answer, "notification sent");
                 self.desk.settle(told.sent(due, standing)).await;
                 true
             }
@@ -249,12 +249,12 @@ impl Courier {
                 let rest = AGAIN_AFTER.saturating_mul(1 << (task.tries - 1).min(10)).min(AGAIN_AFTER_MAX);
                 let rest = after.map_or(rest, |after| after.min(AGAIN_AFTER_MAX).max(rest));
                 task.next_try = self.clock.now().after(rest);
-                tracing::warn!(receiver, %update, moment = message.moment, found, again_in = ?rest, "not told yet");
+                tracing::warn!(receiver, %update, moment = message.moment, found, again_in = ?rest, "notification failed; will retry");
                 let given_up = due != Due::NeedsPerson && task.tries >= TRIES_MAX;
                 // What is more urgent than that it began does not wait for it.
                 let overtaken = due == Due::Started && standing.need.is_some();
                 if given_up {
-                    tracing::error!(receiver, %update, moment = message.moment, "gave up to tell this");
+                    tracing::error!(receiver, %update, moment = message.moment, "notification dropped after too many attempts");
                 }
                 if given_up || overtaken {
                     self.desk.settle(told.sent(due, standing)).await;
@@ -264,7 +264,7 @@ impl Courier {
             Err(NotTaken::Never(found)) => {
                 tracing::error!(
                     receiver, %update, moment = message.moment, found,
-                    "cannot be told: correct the receiver's section of the configuration, and try it with `esdb-rollout notify test`"
+                    "notification rejected; correct the channel's configuration, then test it with `esdb-rollout notify test`"
                 );
                 self.desk.settle(told.sent(due, standing)).await;
                 true
@@ -310,11 +310,11 @@ impl Courier {
             Err(AppendError::Conflict { .. }) => {
                 // Somebody else was first, or has told it.
                 if let Err(error) = self.desk.read().await {
-                    tracing::debug!(receiver = self.name, %error, "what was told is not known");
+                    tracing::debug!(receiver = self.name, %error, "cannot read the notification checkpoint");
                 }
             }
             Err(error) => {
-                tracing::debug!(receiver = self.name, %error, "cannot say that a message is sent");
+                tracing::debug!(receiver = self.name, %error, "cannot claim the notification in its checkpoint");
                 let untaken = self.clock.now().since(*task.untaken.get_or_insert(began));
                 let patience = if is_to_send { UNWRITTEN_AFTER } else { OTHERS_AFTER };
                 if untaken >= patience {

@@ -124,7 +124,7 @@ impl Desk {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "what was told is not written down yet");
+                    tracing::debug!(%error, "cannot write the notification checkpoint; will retry");
                     self.next_write = self.clock.now().after(WRITE_AGAIN_AFTER);
                     return;
                 }
@@ -141,7 +141,7 @@ impl Desk {
         if !self.limited {
             self.limited = true;
             if let Err(error) = self.log.set_max_count(&self.stream, 1).await {
-                tracing::debug!(%error, "the store keeps every event of this stream: some for each update");
+                tracing::debug!(%error, "cannot limit the length of the notification checkpoint stream; it grows by a few events per update");
             }
         }
         Ok(())

@@ -174,7 +174,7 @@ impl Eyes {
 
     /// A refusal is an answer: nothing is to be had there, and the store is not away.
     fn is_answer(&self, error: &ReadError) -> bool {
-        tracing::debug!(cluster = %self.cluster, %error, "what people are to be told cannot be read");
+        tracing::debug!(cluster = %self.cluster, %error, "cannot read updates for notifications");
         !matches!(error, ReadError::Unavailable { .. })
     }
 

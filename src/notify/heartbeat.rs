@@ -88,15 +88,15 @@ pub(super) async fn run(sign: Sign, log: Arc<dyn EventLog>, clock: Arc<dyn Clock
         let began = clock.now();
         if !pulse.beats().await {
             if !std::mem::replace(&mut is_silent, true) {
-                tracing::warn!(to, "gives no sign of life: the store has taken no heartbeat of this worker");
+                tracing::warn!(to, "skipping the heartbeat URL: the event store has no new heartbeat from this worker");
             }
             tokio::time::sleep(AGAIN_AFTER).await;
             continue;
         }
         is_silent = false;
         match sign.give().await {
-            Ok(answer) => tracing::debug!(answer, "gave a sign of life"),
-            Err(error) => tracing::warn!(%error, "no sign of life could be given"),
+            Ok(answer) => tracing::debug!(answer, "pinged the heartbeat URL"),
+            Err(error) => tracing::warn!(%error, "cannot ping the heartbeat URL"),
         }
         tokio::time::sleep(EVERY.saturating_sub(clock.now().since(began))).await;
     }

@@ -64,9 +64,9 @@ fn secret(file: &Path) -> Result<String, NotTaken> {
     let bytes = std::fs::read(file).map_err(|error| bad(error.to_string()))?;
     let text = text::decode(bytes).map_err(|found| bad(format!("{found}; {}", text::REMEDY)))?;
     match text.trim() {
-        "" => Err(bad("expected the secret on its only line, found nothing".into())),
+        "" => Err(bad("expected one line with the secret, but the file is empty".into())),
         line if line.contains(char::is_whitespace) => {
-            Err(bad("expected the secret alone on its only line, found more (not shown)".into()))
+            Err(bad("expected one line with only the secret, found more text (not shown)".into()))
         }
         line => Ok(line.to_owned()),
     }
@@ -74,7 +74,7 @@ fn secret(file: &Path) -> Result<String, NotTaken> {
 
 /// An address on the one line of a file. Whatever else stands there is as secret.
 fn secret_address(file: &Path) -> Result<String, NotTaken> {
-    let bad = || NotTaken::later(format!("{}: expected {AN_ADDRESS}, found another text (not shown)", file.display()));
+    let bad = || NotTaken::later(format!("{}: expected {AN_ADDRESS}, found other text (not shown)", file.display()));
     Some(secret(file)?).filter(|line| is_address(line)).ok_or_else(bad)
 }
 
@@ -125,7 +125,7 @@ impl Receiver for Post {
             Err(NotTaken::Never(_)) => 1,
             Ok(_) => 2,
         });
-        first.unwrap_or_else(|| Ok("nobody to call".to_owned()))
+        first.unwrap_or_else(|| Ok("nothing to send".to_owned()))
     }
 
     async fn try_out(&self, test: &Message) -> Result<String, NotTaken> {
@@ -150,12 +150,12 @@ async fn answer(response: Response, from: &str) -> Result<String, NotTaken> {
     let status = response.status();
     let after = response.headers().get(RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());
     let elsewhere = response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).filter(|to| is_address(to));
-    let moved = elsewhere.map(|to| format!(", and names another address, at {}: use that one", host(to)));
+    let moved = elsewhere.map(|to| format!(" with a redirect to {}: configure the new URL", host(to)));
     let moved = moved.filter(|_| status.is_redirection()).unwrap_or_default();
     let body = response.text().await.unwrap_or_default();
     let said: String = plain(body.trim()).chars().take(ANSWER_MAX).collect();
     let said = if said.is_empty() { said } else { format!(": {said}") };
-    let found = format!("{from} answered {status}{moved}{said}");
+    let found = format!("{from} responded {status}{moved}{said}");
     if status.is_success() {
         Ok(found)
     } else if FOR_GOOD.contains(&status) {
@@ -186,6 +186,6 @@ mod tests {
             assert!(matches!(answered(status).await, Err(NotTaken::Later { .. })), "{status}");
         }
         let moved = answered(308).await.unwrap_err().to_string();
-        assert!(moved.contains("at elsewhere.example.com: use that one") && !moved.contains("topsecret"), "{moved}");
+        assert!(moved.contains("redirect to elsewhere.example.com:") && !moved.contains("topsecret"), "{moved}");
     }
 }

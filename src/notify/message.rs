@@ -9,7 +9,6 @@ use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::state::round_ms;
-use crate::views::operation::preposition;
 use crate::views::task_failure::TaskFailure;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::Why;
@@ -115,11 +114,10 @@ impl Message {
     /// The message that is due, for a receiver that has been told so much.
     pub(super) fn of(due: Due, now: &Standing, told: &Told, at: jiff::Timestamp) -> Self {
         let Wording { subject, lines, code, found, remedy, command } = say(due, now, at);
-        let by = now.progress.by.as_ref().map(|by| format!(", asked for by {by}")).unwrap_or_default();
+        let by = now.progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
         let why = now.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let worker = now.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
-        let preposition = now.progress.operation().map_or("of", preposition);
-        let about = format!("This is {} {preposition} {}{by}{why}{worker}.", now.what, now.cluster);
+        let about = format!("Cluster {}, {}{by}{why}{worker}.", now.cluster, now.progress.what());
         let task_failure = now.progress.task_failure.clone().filter(|_| matches!(due, Due::NeedsPerson | Due::Ended));
         let failure = task_failure.iter().flat_map(failure_lines).collect::<Vec<_>>();
         let lines = failure.iter().chain(&lines).chain([&about, &command]).map(|line| shown(line));
@@ -197,11 +195,10 @@ impl Message {
     /// One that tells that messages arrive.
     pub fn test(cluster: ClusterName, at: jiff::Timestamp) -> Self {
         let said = Wording {
-            subject: format!("{cluster}: a test of esdb-rollout's messages"),
+            subject: format!("{cluster}: test notification from esdb-rollout"),
             lines: vec![
-                "Nothing is wrong: somebody typed `esdb-rollout notify test`.".to_owned(),
-                "When an update needs you, it says here which node is down, since when, why, and what to do."
-                    .to_owned(),
+                "This is a test, sent by `esdb-rollout notify test`. No action is required.".to_owned(),
+                "A real alert shows which node is down, since when, why, and what to do.".to_owned(),
             ],
             code: None,
             found: None,
@@ -215,7 +212,7 @@ impl Message {
     /// One that tells what AWS will do to a node's machine.
     pub(super) fn of_aws(cluster: &ClusterName, event: &AwsEvent, at: jiff::Timestamp) -> Self {
         let found = event.what(at);
-        let remedy = "move the node to another host before, at a time that suits you; it hands the lead over first";
+        let remedy = "move the node to another host before then, at a time of your choice; a leader resigns first";
         let said = Wording {
             subject: format!("{cluster}: {found}"),
             lines: vec![format!("What to do: {remedy}.")],
@@ -231,7 +228,7 @@ impl Message {
     /// The same test, sent by a worker that was asked for it.
     pub(super) fn sent_by(self, worker: &WorkerName) -> Self {
         let id = Uuid::new_v5(&self.id, worker.as_str().as_bytes());
-        let text = format!("Worker {worker} sent this.\n{}", self.text);
+        let text = format!("Sent by worker {worker}.\n{}", self.text);
         Self { id, opens: Some(id), text, worker: Some(worker.clone()), ..self }
     }
 
@@ -313,17 +310,17 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
     match (due, &now.need) {
         (Due::Started, _) => {
             let order: Vec<&str> = progress.nodes.iter().map(|node| NodeName::as_str(&node.name)).collect();
-            let nodes = format!("One node after the other: {}.", order.join(", "));
-            plainly(format!("{cluster}: {what} begins"), vec![nodes])
+            let nodes = format!("Nodes are updated one at a time: {}.", order.join(", "));
+            plainly(format!("{cluster}: {what} has started"), vec![nodes])
         }
         (Due::NeedsPerson, Some(need)) => {
             let subject = if now.down.is_empty() && need.why.code != STORE_AWAY {
-                format!("{cluster}: {what} needs you: {}", need.why.code)
+                format!("{cluster}: {what} needs attention: {}", need.why.code)
             } else {
-                format!("{cluster}: {}, and {what} needs you", need.title)
+                format!("{cluster}: {}; {what} needs attention", need.title)
             };
             let Why { code, detail, remedy, .. } = &need.why;
-            let why = format!("Why: {code}: {detail}");
+            let why = format!("Cause: {code}: {detail}");
             let what_to_do = remedy.as_ref().map(|remedy| format!("What to do: {remedy}"));
             Wording {
                 subject,
@@ -335,19 +332,17 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
             }
         }
         (Due::GoesOn | Due::NeedsPerson, _) => {
-            plainly(format!("{cluster}: {what} goes on again"), vec!["Nobody is needed any more.".to_owned()])
+            plainly(format!("{cluster}: {what} is running again"), vec!["No further action is required.".to_owned()])
         }
         (Due::TookOver, _) => {
-            let from = now.took_over.as_ref().map_or("another worker", |by| by.from.as_str());
-            let by = progress.worker.as_ref().map_or("another", |worker| worker.as_str());
+            let from = now.took_over.as_ref().map_or("(unknown)", |by| by.from.as_str());
+            let by = progress.worker.as_ref().map_or("(unknown)", |worker| worker.as_str());
             let lines = [
-                format!("Worker {from} fell silent with the update in hand. Worker {by} took it over."),
-                format!(
-                    "What to do: see that {from} runs again. Until then nobody may be left to take over from {by}."
-                ),
+                format!("Worker {from} stopped sending heartbeats during the update. Worker {by} took over."),
+                format!("What to do: restart {from}. Until then, there may be no worker left to take over from {by}."),
             ];
             plainly(
-                format!("{cluster}: worker {from} fell silent, and {by} took {what} over"),
+                format!("{cluster}: worker {by} took over {what} from unresponsive worker {from}"),
                 down.chain(lines).collect(),
             )
         }
@@ -359,11 +354,11 @@ fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Wording {
     let Standing { cluster, what, progress, .. } = now;
     let subject = match (now.down.is_empty(), progress.verdict) {
         (false, verdict) => {
-            let left = if now.down.len() == 1 { "is left" } else { "are left" };
+            let left = if now.down.len() == 1 { "was left" } else { "were left" };
             format!("{cluster}: {} {left} DOWN: {what} has ended ({verdict})", names(&now.down))
         }
-        (true, "failed") => format!("{cluster}: {what} FAILED; every node runs"),
-        (true, "completed") => format!("{cluster}: {what} is completed"),
+        (true, "failed") => format!("{cluster}: {what} FAILED; all nodes are running"),
+        (true, "completed") => format!("{cluster}: {what} has completed"),
         (true, _) => format!("{cluster}: {what} was {}", progress.standing()),
     };
     let subject = match progress.warnings.len() {
@@ -380,10 +375,10 @@ fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Wording {
     let found = reason.map(|reason| reason.found.clone());
     if let Some(code) = &code {
         let found = found.as_ref().map(|found| format!(": {found}")).unwrap_or_default();
-        lines.push(format!("Why: {code}{found}"));
+        lines.push(format!("Cause: {code}{found}"));
     }
     if !now.down.is_empty() {
-        lines.push("Bring it back before anything else: nobody does it any more.".to_owned());
+        lines.push("Restore the node first: the update has ended, so no worker will start it.".to_owned());
     }
     lines.extend(remedy.as_ref().map(|remedy| format!("What to do: {remedy}")));
     Wording { subject, lines, code, found, remedy, command: status }

@@ -117,7 +117,7 @@ impl Notifier {
             parts.spawn(async move {
                 while let Err(panic) = notifier.cluster(place, &bell, ending.clone()).await {
                     let cluster = &notifier.clusters[place];
-                    tracing::error!(%cluster, error = %panic, "what tells people of it died; it is begun anew");
+                    tracing::error!(%cluster, error = %panic, "the notification task panicked; restarting it");
                     tokio::time::sleep(BEGIN_ANEW_AFTER).await;
                 }
             });
@@ -143,7 +143,7 @@ impl Notifier {
         match http::client() {
             Ok(client) => Some(Sign::of(client, url, &self.writer.worker)),
             Err(error) => {
-                tracing::error!(error = http::chain(error), "the heartbeat's address cannot be called");
+                tracing::error!(error = http::chain(error), "cannot create an HTTP client for the heartbeat URL");
                 None
             }
         }

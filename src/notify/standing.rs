@@ -90,7 +90,7 @@ impl Standing {
             since: down_since(history, node),
         });
         let what = match (progress.operation(), &progress.target_instance_type) {
-            (Some(Operation::Resize), Some(target)) => format!("the update to {target}"),
+            (Some(Operation::Resize), Some(target)) => format!("the resize to {target}"),
             (Some(Operation::Resize) | None, _) => "the update".to_owned(),
             (Some(operation), _) => format!("the {}", with_arguments(operation)),
         };

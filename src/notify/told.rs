@@ -242,14 +242,14 @@ mod tests {
         let (trouble, mut opened) = told((0..3 * KEYS_MAX).map(|n| format!("reason {n}")));
         assert!(opened.iter().all(|incident| trouble.incidents(UPDATE).contains(incident)), "{opened:?}\n{trouble:?}");
         opened.dedup();
-        assert_eq!(opened.len(), KEYS_MAX, "one who appends in a loop opens no more");
+        assert_eq!(opened.len(), KEYS_MAX, "the number of incidents is bounded");
     }
 
     #[test]
     fn an_incident_of_the_first_release_is_closed_with_the_key_that_it_has() {
         let stored = r#"{"keys":["instanceWillNotStart esdb-2"],"down":["esdb-2"]}"#;
         let trouble: OpenTrouble = serde_json::from_str(stored).unwrap();
-        assert!(trouble.is_told("instanceWillNotStart esdb-2"), "nobody is called twice for it");
+        assert!(trouble.is_told("instanceWillNotStart esdb-2"), "the alert is not sent twice");
         assert!(trouble.incidents(UPDATE).contains(&UPDATE.0));
     }
 

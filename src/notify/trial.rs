@@ -116,7 +116,7 @@ pub async fn try_out(
         message = message.sent_by(worker);
     }
     let answer = tokio::time::timeout(TRIED_WITHIN, to.receiver.try_out(&message)).await;
-    let answer = answer.unwrap_or_else(|_| Err(NotTaken::later("no answer")));
+    let answer = answer.unwrap_or_else(|_| Err(NotTaken::later("timed out")));
     TrialOutcome {
         receiver: to.name.clone(),
         taken: answer.is_ok(),
@@ -154,7 +154,7 @@ impl Tester {
                         answers.spawn(self.clone().answer(test, receivers));
                     }
                 }
-                Err(error) => tracing::debug!(%error, "whether a test was asked for is not known"),
+                Err(error) => tracing::debug!(%error, "cannot read notification test requests"),
             }
         }
     }
@@ -167,14 +167,14 @@ impl Tester {
         let tried = wanted.into_iter().map(|to| try_out(to, &self.clusters, Some(&worker), self.clock.wall()));
         let outcomes = join_all(tried).await;
         for TrialOutcome { receiver, taken, answer, .. } in &outcomes {
-            tracing::info!(receiver, taken, answer, "sent a test message, as somebody asked for");
+            tracing::info!(receiver, taken, answer, "sent a test notification on request");
         }
         self.say(&TrialEvent::Done { test, worker, outcomes }).await;
     }
 
     async fn say(&self, said: &TrialEvent) {
         if let Err(error) = say(&*self.log, &*self.clock, &self.writer, said).await {
-            tracing::warn!(error, "who asked for a test cannot be answered");
+            tracing::warn!(error, "cannot record the response to a notification test");
         }
     }
 }
@@ -227,7 +227,7 @@ impl Answers {
             let silent = |receiver| TrialOutcome {
                 receiver,
                 taken: false,
-                answer: format!("worker {worker} did not say within {} s what came of it", DONE_WITHIN.as_secs()),
+                answer: format!("worker {worker} did not report a result within {} s", DONE_WITHIN.as_secs()),
                 worker: Some(worker.clone()),
             };
             match self.done.remove(&worker) {
@@ -252,10 +252,10 @@ pub async fn ask_workers(
     let test = writer.incarnation.0;
     let ask = TrialEvent::Asked { test, receivers };
     let asked = tokio::time::timeout(HEARD_WITHIN, say(log, clock, writer, &ask)).await;
-    let asked = asked.map_err(|_| format!("the store has not answered within {} s", HEARD_WITHIN.as_secs()))??;
+    let asked = asked.map_err(|_| format!("the event store did not respond within {} s", HEARD_WITHIN.as_secs()))??;
     let began = clock.now();
     if let Err(error) = log.set_max_count(&stream(), KEPT).await {
-        tracing::debug!(%error, "the store keeps every event of the tests");
+        tracing::debug!(%error, "cannot limit the length of the notification test stream");
     }
     let mut answers = Answers::default();
     loop {
@@ -276,7 +276,7 @@ pub async fn ask_workers(
         }
     }
     if let Err(error) = say(log, clock, writer, &TrialEvent::Over { test }).await {
-        tracing::debug!(error, "the workers are not told that the test is over");
+        tracing::debug!(error, "cannot record the end of the notification test");
     }
     Ok(answers.outcomes())
 }

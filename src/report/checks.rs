@@ -47,12 +47,12 @@ fn objection(check: &PlannedCheck, nodes: &[&str]) -> Markup {
                     @else { bdi { (list(nodes)) } ": " (unknown) (check.found) }
                     " " code.soft { (check.code) }
                 }
-                @if let Some(wanted) = &check.wanted { p.soft { "Wanted: " (wanted) } }
+                @if let Some(wanted) = &check.wanted { p.soft { "Expected: " (wanted) } }
                 @if check.waived_by.is_some() {
                     p {
                         "Waived by " (who(check.waived_by.as_deref()))
                         @if let Some(until) = check.until { " until " (moment(until)) " UTC" }
-                        @if let Some(why) = &check.why { ": " (said(why)) } @else { ", without a reason" }
+                        @if let Some(why) = &check.why { ": " (said(why)) } @else { ", no reason given" }
                     }
                 }
             }
@@ -65,9 +65,9 @@ pub fn checks(state: &State) -> Markup {
     let (passed, others): (Vec<_>, Vec<_>) = plan.checks.iter().partition(|check| has_passed(check));
     html! {
         section aria-labelledby="checks" {
-            h2 #checks { "Checks before the update" }
+            h2 #checks { "Preflight checks" }
             @if others.is_empty() {
-                p { "Every check passed." }
+                p { "All checks passed." }
             } @else {
                 ul.rows { @for (check, nodes) in objections(&others) { (objection(check, &nodes)) } }
             }

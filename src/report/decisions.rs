@@ -22,38 +22,41 @@ struct DecisionRow<'a> {
 
 pub fn where_asked(gate: Gate) -> &'static str {
     match gate {
-        Gate::BeforeLeader => "before the leader’s turn",
+        Gate::BeforeLeader => "before the leader",
         Gate::AfterFirst => "after the first node",
         Gate::EachNode => "before the next node",
-        Gate::DataUnknown => "where it was unknown whether a node had kept its data",
+        Gate::DataUnknown => "because a node may have lost its data",
     }
 }
 
 /// Who did what, and why, if the event is a decision.
 pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option<(Markup, Option<&'a str>)> {
     let by = |by: &Option<String>, did: Markup| {
-        html! { strong { @if let Some(by) = by { bdi { (by) } } @else { "Somebody unnamed" } } " " (did) }
+        html! { strong { @if let Some(by) = by { bdi { (by) } } @else { "An unknown user" } } " " (did) }
     };
     Some(match event {
         Event::PauseRequested(e) => (by(&e.by, html! { "paused the update" }), e.why.as_deref()),
-        Event::ResumeRequested(e) => (by(&e.by, html! { "let it go on" }), e.why.as_deref()),
-        Event::RetryRequested(e) => (by(&e.by, html! { "had it try again" }), e.why.as_deref()),
-        Event::RollbackRequested(e) => (by(&e.by, html! { "had it rolled back" }), e.why.as_deref()),
+        Event::ResumeRequested(e) => (by(&e.by, html! { "resumed the update" }), e.why.as_deref()),
+        Event::RetryRequested(e) => (by(&e.by, html! { "requested a retry" }), e.why.as_deref()),
+        Event::RollbackRequested(e) => (by(&e.by, html! { "requested a rollback" }), e.why.as_deref()),
         Event::CancelRequested(e) => {
             let did = match e.superseded_by {
-                Some(other) => html! { "ended it in favour of update " code { (other) } },
-                None => html! { "cancelled it" },
+                Some(other) => html! { "superseded the update with update " code { (other) } },
+                None => html! { "cancelled the update" },
             };
             (by(&e.by, did), e.why.as_deref())
         }
         Event::ApprovalGranted(e) => {
             let gate = gates.get(&e.answers).map(|gate| where_asked(*gate));
-            (by(&e.by, html! { "approved" @if let Some(gate) = gate { ", " (gate) } }), e.why.as_deref())
+            (
+                by(&e.by, html! { "gave the approval" @if let Some(gate) = gate { " required " (gate) } }),
+                e.why.as_deref(),
+            )
         }
         Event::CheckWaived(e) => {
             let did = html! {
-                "waived the check " @if let Some(check) = &e.check { code { (check) } } @else { "that had refused it" }
-                @if let Some(node) = &e.node { " of " bdi { (node) } }
+                "waived the check " @if let Some(check) = &e.check { code { (check) } } @else { "that had failed" }
+                @if let Some(node) = &e.node { " for " bdi { (node) } }
             };
             (by(&e.by, did), e.why.as_deref())
         }
@@ -65,14 +68,14 @@ pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option
 fn asked(event: &Event, was_to_pause: bool) -> Option<(Markup, Option<&str>)> {
     match event {
         Event::ApprovalAwaited(e) => {
-            Some((html! { "The update asked for an approval " (where_asked(e.gate)) ": " (e.detail) }, None))
+            Some((html! { "The update required approval " (where_asked(e.gate)) ": " (e.detail) }, None))
         }
         // It was not told to: somebody else changed an instance.
         Event::UpdatePaused(e) if !was_to_pause => {
-            Some((html! { "The update paused by itself" @if let Some(why) = &e.why { ": " (why) } }, None))
+            Some((html! { "The update paused automatically" @if let Some(why) = &e.why { ": " (why) } }, None))
         }
         Event::UpdateParked(e) => {
-            Some((html! { "The update could not go on by itself: " (e.found) ". " (remedy(&e.remedy)) }, None))
+            Some((html! { "The update needed attention: " (e.found) ". " (remedy(&e.remedy)) }, None))
         }
         _ => None,
     }
@@ -112,7 +115,7 @@ fn all(history: &[Recorded]) -> Vec<DecisionRow<'_>> {
                 found
             }
             Body::Unreadable { type_name, .. } if !refused.is_empty() => {
-                Some((html! { "Somebody wrote “" (words(type_name)) "”, which cannot be read" }, None))
+                Some((html! { "An unreadable “" (words(type_name)) "” event was appended" }, None))
             }
             Body::Unreadable { .. } | Body::Newer { .. } => None,
         };
@@ -125,9 +128,9 @@ pub fn decisions(history: &[Recorded], began: Timestamp) -> Markup {
     let decisions = all(history);
     html! {
         section aria-labelledby="decisions" {
-            h2 #decisions { "Decisions" }
+            h2 #decisions { "Operator actions" }
             @if decisions.is_empty() {
-                p { "Nobody paused, approved, waived or stopped anything." }
+                p { "No operator paused, approved, waived or cancelled anything." }
             } @else {
                 ol.rows {
                     @for DecisionRow { at, what, why, refused } in &decisions {

@@ -79,27 +79,27 @@ pub fn elections(progress: &Overview, state: &State, history: &[Recorded], turns
             }
             @for Handover { from, to, seen, within } in &handovers {
                 p {
-                    bdi { (from) } " handed the lead over to " bdi { (to) } " at " (since(began, *seen)) "."
+                    "Leadership moved from " bdi { (from) } " to " bdi { (to) } " at " (since(began, *seen)) "."
                     // Rounded up: it is a bound.
                     @if let Some(within) = within.filter(|_| measured.is_none()) {
-                        " Before that, writes may have stood still for up to " (short_seconds(within.ceil())) "."
+                        " Writes may have been blocked for up to " (short_seconds(within.ceil())) " before that."
                     }
                 }
             }
             @if without_quorum > 0.0 {
                 p {
-                    "With " (count(plan.voters.0 as usize, "voter")) " the cluster takes no writes while one is out of service: "
-                    (short_seconds(without_quorum)) " in all."
+                    "With " (count(plan.voters.0 as usize, "voter")) ", the cluster accepts no writes while one is out of service: "
+                    (short_seconds(without_quorum)) " in total."
                 }
             }
             @for outage in outages(history) {
                 p {
                     (begun(&outage.detail)) " (" (numbers(&outage.numbers)) ")"
-                    @if let Some(node) = &outage.node { ", with " bdi { (node) } " in hand" } "."
+                    @if let Some(node) = &outage.node { ", during the update of " bdi { (node) } } "."
                 }
             }
-            @if let Some(measured) = &measured { p { "The write probe: " (measured) "." } }
-            @else { p.soft { "The history does not say whether an application noticed." } }
+            @if let Some(measured) = &measured { p { "Write probe: " (measured) "." } }
+            @else { p.soft { "The effect on applications was not measured." } }
         }
     }
 }

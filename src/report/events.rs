@@ -13,7 +13,7 @@ pub fn events(history: &History) -> Markup {
         section aria-labelledby="events" {
             h2 #events { "Events" }
             details {
-                summary { "All " (count(history.recorded().len(), "event")) " of the update’s stream" }
+                summary { "All " (count(history.recorded().len(), "event")) " in the update’s stream" }
                 table.events {
                     thead {
                         tr {
@@ -21,7 +21,7 @@ pub fn events(history: &History) -> Markup {
                             th scope="col" { "Revision" }
                             th scope="col" { "Event" }
                             th scope="col" { "Node" }
-                            th scope="col" { "What" }
+                            th scope="col" { "Details" }
                         }
                     }
                     @for day in days {

@@ -59,19 +59,19 @@ pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Op
             body.report {
                 header {
                     p.product { "esdb-rollout" }
-                    p { "Report of an update" }
+                    p { "Update report" }
                 }
                 main {
                     @if state.end.is_none() {
                         p.notice {
-                            strong { "This is not the last word." }
-                            " The update had not ended on " (text::moment(at)) " UTC. Make the report again when it has."
+                            strong { "This report is not final." }
+                            " The update was still in progress on " (text::moment(at)) " UTC. Generate the report again after it ends."
                         }
                     }
                     (summary::summary(&title, account, &state, history, at, zone))
                     @let picture = picture::picture(progress, &state, &turns, whole, at, &TimeZone::UTC, false);
                     @if !picture.0.is_empty() {
-                        section aria-labelledby="timeline" { h2 #timeline { "What happened" } (picture) }
+                        section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (picture) }
                     }
                     (nodes::nodes(progress, &state, &turns, began))
                     (elections::elections(progress, &state, history, &turns, began))
@@ -81,11 +81,11 @@ pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Op
                 }
                 footer {
                     p {
-                        "Made on " (text::moment(at)) " UTC by esdb-rollout " (env!("CARGO_PKG_VERSION")) " from events 0 to " (last) " of "
+                        "Generated on " (text::moment(at)) " UTC by esdb-rollout " (env!("CARGO_PKG_VERSION")) " from events 0 to " (last) " of "
                         code { (progress.update.stream()) }
                     }
                     p {
-                        "To see each event as it is stored: " code { "esdb-rollout history " (progress.update) " --output json" }
+                        "To see the stored events: " code { "esdb-rollout history " (progress.update) " --output json" }
                     }
                 }
             }

@@ -24,15 +24,15 @@ pub fn role(role: Role) -> &'static str {
 /// What has become of a node.
 pub fn result(node: &NodeProgress, is_in_hand: bool) -> &'static str {
     match node.result {
-        NodeResult::Pending if is_in_hand => "in hand",
+        NodeResult::Pending if is_in_hand => "in progress",
         NodeResult::Pending if [HOOKS_RAN, HOOKS_UNDONE].contains(&&*node.phase) => {
             "prepared by before_node, not changed"
         }
         NodeResult::Pending if node.phase == TASK_UNKNOWN => "with unknown outcome",
         NodeResult::Pending if node.phase == TASK_STOPPED => TASK_STOPPED,
         NodeResult::RolledBack if node.phase == NOT_COMPLETED => NOT_COMPLETED,
-        NodeResult::Pending => "not touched",
-        NodeResult::Skipped => "needed nothing",
+        NodeResult::Pending => "not changed",
+        NodeResult::Skipped => "skipped",
         NodeResult::Updated => "updated",
         NodeResult::RolledBack => "rolled back",
         NodeResult::Failed => "failed",
@@ -69,10 +69,10 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
                     // The stream does not say when during its task the node went down.
                     @if out.spent.iter().any(|(phase, _)| *phase == Phase::Task) { "Up to " }
                     strong { (short_seconds(out.seconds())) } " out of service"
-                    @if turn.is_way_back { " to get its old type back" }
+                    @if turn.is_way_back { " for the rollback" }
                     ", " (since(scene.began, out.from))
                     @if let Some(to) = out.to { " to " (since(scene.began, to)) }
-                    @else if turn.is_over { " on, and it was not seen to come back" }
+                    @else if turn.is_over { " onwards; it was not seen to return" }
                     @else { " to now" }
                 }
                 ul.phases {
@@ -82,9 +82,9 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
                 }
             }
         } @else if let Some(started) = turn.task {
-            p.turn { "Its task began at " (since(scene.began, started)) ", and no outage was seen" }
+            p.turn { "The task started at " (since(scene.began, started)) "; no outage was observed" }
         } @else {
-            p.turn { "In hand, and never stopped" }
+            p.turn { "Selected, but not stopped" }
         }
         @if let Some((code, what)) = trouble {
             p.turn { strong { (code) } @if !stands_above(what) { ": " (remedy(what)) } }
@@ -95,7 +95,7 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
 fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Markup {
     let NodesContext { progress, state, .. } = scene;
     let became = match (progress.not_running.contains(&node.name), &state.end) {
-        (true, Some(_)) => "does not run",
+        (true, Some(_)) => "not running",
         (true, None) => "out of service",
         (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name)),
     };
@@ -130,8 +130,8 @@ pub fn nodes(progress: &Progress, state: &State, turns: &[Turn], began: Timestam
     let of = |name: &NodeName| turns.iter().filter(|turn| turn.node == *name).collect::<Vec<_>>();
     html! {
         section aria-labelledby="nodes" {
-            h2 #nodes { "Nodes, in the order in which they were taken" }
-            @if out > 0.0 { p { "The update took one node at a time out of service, " (short_seconds(out)) " in all." } }
+            h2 #nodes { "Nodes, in update order" }
+            @if out > 0.0 { p { "Nodes were out of service one at a time, for " (short_seconds(out)) " in total." } }
             ol.nodes { @for one in &progress.nodes { (node(one, &of(&one.name), &scene)) } }
             @if let Some(others) = others(progress, state) { p.soft { (others) } }
         }

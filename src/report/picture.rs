@@ -112,9 +112,9 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
         && node.phase != HOOKS_UNDONE
         && scene.state.end.is_none();
     let became = match (is_left_down, is_in_hand, is_to_come) {
-        (true, ..) => "does not run",
+        (true, ..) => "not running",
         (_, true, _) => node.phase.as_str(),
-        (.., true) => "to come",
+        (.., true) => "not started",
         _ => result(node, false),
     };
     let role = if node.planned_role == Role::ReadOnlyReplica { "replica" } else { role(node.planned_role) };
@@ -192,7 +192,7 @@ fn behind(holds: &[Held], notes: &[Note], clock: &TimeAxis) -> Markup {
 fn times(clock: &TimeAxis, zone: &TimeZone) -> Markup {
     html! {
         div.times {
-            p { (zone.iana_name().unwrap_or("your time")) }
+            p { (zone.iana_name().unwrap_or("local time")) }
             svg height="18" {
                 @for gap in clock.gaps() { text.gap x=(percent(gap)) y="6" text-anchor="middle" { "//" } }
                 @for (at, time) in clock.marks(zone) {
@@ -208,22 +208,23 @@ fn times(clock: &TimeAxis, zone: &TimeZone) -> Markup {
 /// What the marks mean, of those that are there.
 fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup {
     let drawn: BTreeSet<&str> = scene.turns.iter().flat_map(parts).map(|(class, ..)| class).collect();
-    let parts =
-        [("hand", "in hand, serves"), ("task", "at work"), ("out", "out of service"), ("catchUp", "catches up")];
-    let has = |hold: Hold| holds.iter().any(|held| held.hold.names().0 == hold.names().0);
-    let waits = [
-        (Hold::Paused, "waits, as asked"),
-        (Hold::Obstacle, "waits until it is safe"),
-        (Hold::Person, "needs a person"),
+    let parts = [
+        ("hand", "selected, in service"),
+        ("task", "running task"),
+        ("out", "out of service"),
+        ("catchUp", "catching up"),
     ];
+    let has = |hold: Hold| holds.iter().any(|held| held.hold.names().0 == hold.names().0);
+    let waits =
+        [(Hold::Paused, "requested wait"), (Hold::Obstacle, "blocked by a check"), (Hold::Person, "needs attention")];
     html! {
         ul.legend {
             @for (class, word) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (word) } }
-            @if scene.turns.iter().any(|turn| turn.is_way_back) { li { i.back {} "gets its old type back" } }
-            @if !scene.leads.is_empty() { li { i.leads {} "leads" } }
-            @if holds.iter().any(|held| !held.silent.is_empty()) { li { i.silent {} "does not answer" } }
+            @if scene.turns.iter().any(|turn| turn.is_way_back) { li { i.back {} "rollback" } }
+            @if !scene.leads.is_empty() { li { i.leads {} "leader" } }
+            @if holds.iter().any(|held| !held.silent.is_empty()) { li { i.silent {} "not responding" } }
             @for (hold, word) in waits.into_iter().filter(|(hold, _)| has(*hold)) { li { i class=(hold.names().0) {} (word) } }
-            @if has_gaps { li { b { "//" } " a long wait, drawn shorter" } }
+            @if has_gaps { li { b { "//" } " long wait, not to scale" } }
         }
     }
 }
@@ -234,7 +235,7 @@ fn writes(scene: &PictureContext<'_>) -> Markup {
     let (label, spans, total) = match &scene.progress.writes {
         Some(writes) => {
             let span = writes.longest_gap_since.map(|since| (since, later(since, writes.longest_gap_seconds)));
-            ("Longest write wait", span.into_iter().collect(), at_most(writes.longest_gap_seconds))
+            ("Longest write gap", span.into_iter().collect(), at_most(writes.longest_gap_seconds))
         }
         None => {
             let spans = without_writes(scene.state, scene.turns, scene.history.recorded());
@@ -242,7 +243,7 @@ fn writes(scene: &PictureContext<'_>) -> Markup {
                 return html! {};
             }
             let lasted: f64 = spans.iter().map(|(from, to)| to.duration_since(*from).as_secs_f64()).sum();
-            let in_all = if spans.len() > 1 { " in all" } else { "" };
+            let in_all = if spans.len() > 1 { " in total" } else { "" };
             ("No writes", spans, format!("up to {}{in_all}", short_seconds(lasted.ceil())))
         }
     };

@@ -47,9 +47,9 @@ impl StepKind {
 
     fn name(self, operation: &Operation) -> &'static str {
         match self {
-            StepKind::Take => "Wait until it is safe",
+            StepKind::Take => "Pre-stop checks",
             StepKind::Tag => "Tag",
-            StepKind::HandOver => "Hand over the lead",
+            StepKind::HandOver => "Transfer leadership",
             StepKind::Task => match operation {
                 Operation::Reboot => "Reboot",
                 Operation::Scavenge(_) => "Scavenge",
@@ -58,9 +58,9 @@ impl StepKind {
             StepKind::Stop => "Stop",
             StepKind::ChangeType => "Change type",
             StepKind::Start => "Start",
-            StepKind::Answer => "Answer",
+            StepKind::Answer => "Rejoin",
             StepKind::CatchUp => "Catch up",
-            StepKind::LetGo => "Let go",
+            StepKind::LetGo => "Untag",
         }
     }
 
@@ -124,38 +124,38 @@ impl StepKind {
     /// What follows if it fails.
     fn if_it_fails(self, node: &NodeName, state: &State, operation: &Operation) -> Markup {
         let then = match state.on_failure() {
-            OnFailure::RollBackAll if !operation.is_reversible() => "the update ends as failed",
-            OnFailure::RollBackNode => "the update ends as failed",
-            OnFailure::RollBackAll => "the update fails, and the nodes that are done get their old type back",
-            OnFailure::Hold => "the update waits for a person",
+            OnFailure::RollBackAll if !operation.is_reversible() => "the update fails",
+            OnFailure::RollBackNode => "the update fails",
+            OnFailure::RollBackAll => "the update fails and rolls back the updated nodes",
+            OnFailure::Hold => "the update waits for an operator",
         };
         let silent = state.request.as_ref().and_then(|request| request.on_silent_node);
         let hand = state.in_hand.as_ref().filter(|hand| hand.node == *node);
         let next = hand.and_then(|hand| hand.return_types.get(1..)).unwrap_or_default();
         html! {
             @match self {
-                StepKind::Take => "As long as anything speaks against it, nothing is stopped.",
-                StepKind::Tag => { "It is tried " (CALL_TRIES_MAX) " times. Then " (node) " goes on serving as it is, and " (then) "." }
-                StepKind::HandOver => { "It is asked " (RESIGNATIONS_MAX) " times. Then " (node) " goes on leading, is not stopped, and " (then) "." }
-                StepKind::Task => { (node) " is brought back into service where it is not, and " (then) "." }
+                StepKind::Take => "No node is stopped until all pre-stop checks pass.",
+                StepKind::Tag => { "After " (CALL_TRIES_MAX) " attempts, " (node) " stays in service unchanged, and " (then) "." }
+                StepKind::HandOver => { "After " (RESIGNATIONS_MAX) " attempts, " (node) " remains the leader and is not stopped, and " (then) "." }
+                StepKind::Task => { (node) " is returned to service if necessary, and " (then) "." }
                 StepKind::Stop => {
-                    "If EC2 refuses, " (node) " goes on serving as it is, and " (then) ". If it takes longer than " (lasting(STOP_TIMEOUT))
-                    ", a person is called."
+                    "If EC2 rejects the call, " (node) " stays in service unchanged, and " (then) ". If the stop takes longer than "
+                    (lasting(STOP_TIMEOUT)) ", an alert is sent."
                 }
                 StepKind::ChangeType | StepKind::Start => {
-                    @if next.is_empty() { "It is tried again, with the type that it had in the end." }
-                    @else { "It is tried again, and then as " @for (n, other) in next.iter().enumerate() { @if n > 0 { ", then as " } (other) } "." }
-                    " It is not left down."
+                    @if next.is_empty() { "The worker retries, and finally falls back to the previous instance type." }
+                    @else { "The worker retries, then falls back to " @for (n, other) in next.iter().enumerate() { @if n > 0 { ", then to " } (other) } "." }
+                    " The node is not left down."
                 }
                 StepKind::Answer => {
-                    @if silent == Some(OnSilentNode::Reboot) { "After a long silence it is rebooted, once. Then a person is called." }
-                    @else { "After a long silence a person is called." }
+                    @if silent == Some(OnSilentNode::Reboot) { "If the node stays unresponsive, it is rebooted once. After that, an alert is sent." }
+                    @else { "If the node stays unresponsive, an alert is sent." }
                 }
                 StepKind::CatchUp => {
-                    "After " (lasting(CATCH_UP_STALL)) " without progress a person is called. If its data is gone, " (then)
+                    "After " (lasting(CATCH_UP_STALL)) " without progress, an alert is sent. If the node has lost its data, " (then)
                     ", and no other voter is stopped."
                 }
-                StepKind::LetGo => "The update goes on, and says at its end what is left to do.",
+                StepKind::LetGo => "The update continues, and lists the remaining cleanup when it ends.",
             }
         }
     }
@@ -229,12 +229,12 @@ fn beneath(event: &Event) -> Markup {
     html! {
         @if answer.is_some() || !seen.is_empty() {
             ul {
-                @if let Some(answer) = answer { li { "EC2 says: " (answer) } }
+                @if let Some(answer) = answer { li { "EC2 response: " (answer) } }
                 @for one in seen {
                     li {
                         (text(one, "by").unwrap_or_default()) ": " (text(one, "what").unwrap_or_default())
                         @if let Some(age) = one.get("ageSeconds").and_then(Value::as_f64).filter(|age| *age >= 0.1) {
-                            " (" (format!("{age:.1}")) " s before)"
+                            " (" (format!("{age:.1}")) " s earlier)"
                         }
                     }
                 }

@@ -48,10 +48,10 @@ impl Hold {
             Hold::Paused => ("asked", "paused"),
             Hold::Gate => ("asked", "approval"),
             Hold::Window => ("asked", "window"),
-            Hold::Rest => ("asked", "rest"),
+            Hold::Rest => ("asked", "delay"),
             Hold::Frozen => ("asked", "frozen"),
-            Hold::Obstacle => ("obstacle", "not safe"),
-            Hold::Person => ("person", "a person"),
+            Hold::Obstacle => ("obstacle", "blocked"),
+            Hold::Person => ("person", "parked"),
         }
     }
 }
@@ -93,15 +93,15 @@ fn held(update: UpdateId, state: &State, at: Timestamp) -> Option<(Hold, String,
     let is_told = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
     let (hold, told) = match why.code.as_str() {
         _ if state.parked.is_some() || state.broken.is_some() => {
-            (Hold::Person, html! { "The update needed a person: " (why.detail) })
+            (Hold::Person, html! { "The update needed attention: " (why.detail) })
         }
         "paused" => (Hold::Paused, paused(state)),
         "approvalAwaited" => {
             let gate = state.awaited.as_ref().map(|awaited| where_asked(awaited.gate)).unwrap_or_default();
-            (Hold::Gate, html! { "The update waited for an approval " (gate) })
+            (Hold::Gate, html! { "The update waited for approval " (gate) })
         }
-        WINDOW_CLOSED => (Hold::Window, html! { "The update’s window was closed" }),
-        DWELLING => (Hold::Rest, html! { "The rest between two nodes that was asked for" }),
+        WINDOW_CLOSED => (Hold::Window, html! { "The maintenance window was closed" }),
+        DWELLING => (Hold::Rest, html! { "Requested delay between nodes" }),
         FROZEN => (Hold::Frozen, remedy(&why.detail)),
         // It is told with its length once it is over. What delays a node that is down is seen in its row.
         STORE_AWAY => return None,
@@ -115,8 +115,8 @@ fn paused(state: &State) -> Markup {
     let (by, why) =
         state.paused.as_ref().map(|paused| (paused.by.as_deref(), paused.why.as_deref())).unwrap_or_default();
     html! {
-        @if state.foreign.is_some() { "The update paused by itself" @if let Some(why) = why { ": " (why) } }
-        @else { (who(by)) " paused the update" @if let Some(why) = why { ": " (said(why)) } }
+        @if state.foreign.is_some() { "The update paused automatically" @if let Some(why) = why { ": " (why) } }
+        @else { "Paused by " (who(by)) @if let Some(why) = why { ": " (said(why)) } }
     }
 }
 
@@ -151,7 +151,7 @@ pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
                 && let Event::ApprovalGranted(granted) = &**event
             {
                 let told = std::mem::take(&mut open.told.0);
-                open.told = html! { (maud::PreEscaped(told)) ", which " (who(granted.by.as_deref())) " gave" };
+                open.told = html! { (maud::PreEscaped(told)) "; approved by " (who(granted.by.as_deref())) };
             }
         }
         let Some((hold, code, told)) = found else { continue };
@@ -251,32 +251,32 @@ pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> 
     for (recorded, event) in events(history) {
         let told = match event {
             Event::UpdateRequested(e) if recorded.revision == Revision(0) => Some(
-                html! { (who(e.by.as_deref())) " asked for " (wanted(progress)) @if let Some(why) = &e.why { ": " (said(why)) } },
+                html! { (who(e.by.as_deref())) " requested " (wanted(progress)) @if let Some(why) = &e.why { ": " (said(why)) } },
             ),
             Event::RollbackRequested(_) | Event::CancelRequested(_) if !refused.contains(&recorded.revision) => {
                 decided(event, &BTreeMap::new())
                     .map(|(what, why)| html! { (what) @if let Some(why) = why { ": " (said(why)) } })
             }
             Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
-                Some(html! { "Worker " bdi { (e.worker) } " took over from one that had fallen silent" })
+                Some(html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" })
             }
             Event::LeadershipTransferred(e) => {
-                Some(html! { bdi { (e.node) } " handed the lead over to " bdi { (e.new_leader) } })
+                Some(html! { "Leadership moved from " bdi { (e.node) } " to " bdi { (e.new_leader) } })
             }
             Event::InstanceStartFailed(e) if failed.insert((&e.node, &e.instance_type)) => {
-                Some(html! { bdi { (e.node) } " did not start as " (e.instance_type) ": " (e.code) })
+                Some(html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) })
             }
             Event::ForeignChangeSeen(e) => {
-                Some(html! { "Not by this update: " bdi { (e.node) } ", " (change_in_words(&e.what, &e.found)) })
+                Some(html! { "External change to " bdi { (e.node) } ": " (change_in_words(&e.what, &e.found)) })
             }
             Event::StepDelayed(e) if e.reason == STORE_AWAY && !e.numbers.is_empty() => {
                 Some(html! { (begun(&e.detail)) })
             }
             Event::NodeRolledBack(e) if progress.operation().is_some_and(|operation| !operation.is_reversible()) => {
-                Some(html! { bdi { (e.node) } " was not completed: " (e.code) })
+                Some(html! { "The update of " bdi { (e.node) } " was not completed: " (e.code) })
             }
             Event::NodeRolledBack(e) if ![CANCELLED, ROLLED_BACK].contains(&e.code.as_str()) => {
-                Some(html! { bdi { (e.node) } " runs again as it was, as " (e.instance_type) })
+                Some(html! { bdi { (e.node) } " was rolled back to " (e.instance_type) })
             }
             Event::NodeFailed(e) => {
                 notes.push(Note {
@@ -285,7 +285,7 @@ pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> 
                 });
                 None
             }
-            Event::UpdateRejected(_) => Some(html! { "Refused" }),
+            Event::UpdateRejected(_) => Some(html! { "Rejected" }),
             _ if event.ends_the_update() => {
                 notes.push(end(progress, recorded.at));
                 None
@@ -314,7 +314,7 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
 fn wanted(progress: &Overview) -> String {
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Restart), _) => "a restart of each node".to_owned(),
-        (Some(Operation::Resize), Some(target)) => target.to_string(),
+        (Some(Operation::Resize), Some(target)) => format!("a resize to {target}"),
         (Some(Operation::Resize) | None, _) => "an update".to_owned(),
         (Some(operation), _) => format!("the {} on each node", with_arguments(operation)),
     }
@@ -323,6 +323,6 @@ fn wanted(progress: &Overview) -> String {
 fn end(progress: &Overview, at: Timestamp) -> Note {
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
     let (how, is_trouble) = (begun(progress.standing()), !down.is_empty());
-    let told = html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". Every node runs" } };
+    let told = html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". All nodes are running" } };
     Note { at, told, is_trouble }
 }

@@ -45,19 +45,19 @@ pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> S
     let cluster = progress.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
     let run = match down.len() {
-        0 => "Every node runs.".to_owned(),
-        1 => format!("{} does not run.", list(&down)),
-        _ => format!("{} do not run.", list(&down)),
+        0 => "All nodes are running.".to_owned(),
+        1 => format!("{} is not running.", list(&down)),
+        _ => format!("{} are not running.", list(&down)),
     };
     if let (None, Some(trouble)) = (&state.end, trouble) {
-        return format!("The update of {cluster} needs a person: {}.", trouble.headline());
+        return format!("The update of {cluster} needs attention: {}.", trouble.headline());
     }
     match &state.end {
         Some(End::Completed(_)) if down.is_empty() => match progress.warnings.len() {
             0 => completed(progress, state, cluster),
-            some => format!("The update of {cluster} was completed, with {}.", count(some, "warning")),
+            some => format!("The update of {cluster} completed with {}.", count(some, "warning")),
         },
-        Some(End::Completed(_)) => format!("The update of {cluster} was completed. {run}"),
+        Some(End::Completed(_)) => format!("The update of {cluster} completed. {run}"),
         Some(End::Failed(_)) => format!("The update of {cluster} failed. {run}"),
         Some(End::Cancelled(_) | End::Superseded(_)) if state.plan.is_none() => {
             format!("The update of {cluster} was cancelled before it started. Nothing was changed.")
@@ -66,11 +66,11 @@ pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> S
             format!("The update of {cluster} was rolled back. {run}")
         }
         Some(End::Cancelled(_)) => format!("The update of {cluster} was cancelled. {run}"),
-        Some(End::Superseded(_)) => format!("Another update of {cluster} took the place of this one. {run}"),
-        Some(End::Rejected(_)) => format!("The update of {cluster} was refused. Nothing was changed."),
-        None if state.holder.is_none() => format!("The update of {cluster} has not begun."),
+        Some(End::Superseded(_)) => format!("The update of {cluster} was superseded by another update. {run}"),
+        Some(End::Rejected(_)) => format!("The update of {cluster} was rejected. Nothing was changed."),
+        None if state.holder.is_none() => format!("The update of {cluster} has not started."),
         None if progress.rollback.is_some() => format!("The update of {cluster} is being rolled back."),
-        None => format!("The update of {cluster} is under way."),
+        None => format!("The update of {cluster} is in progress."),
     }
 }
 
@@ -81,14 +81,14 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
         some if some < members => format!("{some} nodes"),
         all => format!("All {all} nodes"),
     };
-    let (run, were) = if progress.nodes.len() == 1 { ("runs", "was") } else { ("run", "were") };
+    let (are, were) = if progress.nodes.len() == 1 { ("is", "was") } else { ("are", "were") };
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Restart), _) => format!("{nodes} of {cluster} {were} restarted."),
         (Some(Operation::Reboot), _) => format!("{nodes} of {cluster} {were} rebooted."),
         (Some(Operation::Scavenge(_)), _) => format!("{nodes} of {cluster} {were} scavenged."),
         (Some(command @ Operation::Run(_)), _) => format!("{nodes} of {cluster} ran {}.", noun(command)),
         (_, Some(target)) if progress.nodes.iter().all(|node| node.instance_type == *target) => {
-            format!("{nodes} of {cluster} {run} as {target}.")
+            format!("{nodes} of {cluster} {are} running as {target}.")
         }
         (_, _) => format!("{nodes} of {cluster} {were} updated."),
     }
@@ -100,13 +100,13 @@ fn wanted(progress: &Overview, state: &State) -> Markup {
     let only: Option<Vec<&str>> = only.map(|nodes| nodes.iter().map(NodeName::as_str).collect());
     html! {
         @match (progress.operation(), &progress.target_instance_type) {
-            (Some(Operation::Restart), _) => "Restart of the instances",
-            (Some(Operation::Resize), Some(target)) => { "New instance type " (target) },
-            (Some(Operation::Resize) | None, _) => "A request that cannot be read",
+            (Some(Operation::Restart), _) => "Restart the instances",
+            (Some(Operation::Resize), Some(target)) => { "Resize to " (target) },
+            (Some(Operation::Resize) | None, _) => "Unreadable request",
             (Some(operation), _) => { (begun(&with_arguments(operation))) " on each node" },
         }
         @for option in progress.spec.iter().flat_map(options) { ", " (option) }
-        @if let Some(nodes) = only { ", of " (list(&nodes)) " only" }
+        @if let Some(nodes) = only { ", limited to " (list(&nodes)) }
     }
 }
 
@@ -153,7 +153,7 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
             progress.code.as_deref().is_some_and(|code| [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&code));
         let instance = state.member(name).map(|member| &member.instance).filter(|_| !is_gone);
         left.push(html! {
-            bdi { (name) } " does not run"
+            bdi { (name) } " is not running"
             @if let Some(instance) = instance { "; start it: " code { "aws ec2 start-instances --instance-ids " (instance) } }
         });
     }
@@ -164,14 +164,14 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
         let expected = if is_done && !is_rolled_back(progress, state) { &node.to_type } else { &node.from_type };
         if node.instance_type != *expected {
             left.push(html! {
-                "See whether this is as you want it: " bdi { (node.name) } " runs as " (node.instance_type) ", and not as " (expected)
+                "Check that this is intended: " bdi { (node.name) } " is running as " (node.instance_type) " instead of " (expected)
             });
         }
         left.extend(left_in(node, state).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
     }
     for instance in tagged(history) {
         left.push(html! {
-            "Remove the tag of this update, which may stand still and would refuse the next one: "
+            "The tag of this update may still be on the instance and would block the next update. Remove it: "
             code { "aws ec2 delete-tags --resources " (instance) " --tags Key=esdb-rollout:update" }
         });
     }
@@ -179,14 +179,14 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
     let is_half_done = changed > 0 && changed < progress.nodes.len();
     match end {
         End::Superseded(e) => {
-            left.push(html! { "See what the other update did: " code { "esdb-rollout report " (e.superseded_by) } });
+            left.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
         }
         End::Cancelled(_) | End::Failed(_) if is_half_done => {
             left.push(html! {
-                (count(changed, "node")) " of " (progress.nodes.len()) " kept the new type; to change the others as well: "
+                "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
                 code { "esdb-rollout retry " (update) }
             });
-            left.push(html! { "Or, to change back: " code { "esdb-rollout rollback " (update) } });
+            left.push(html! { "Or, to roll back: " code { "esdb-rollout rollback " (update) } });
         }
         End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => {}
     }
@@ -223,13 +223,13 @@ pub fn summary(
                         @if !failure.output.is_empty() { pre.output { (failure.output.join("\n")) } }
                     }
                 }
-                dt { "Wanted" }
+                dt { "Request" }
                 dd { (wanted(progress, state)) }
-                dt { "By" }
+                dt { "Requested by" }
                 dd {
                     (who(progress.by.as_deref()))
-                    @if let Some(why) = &progress.why { ": " (said(why)) } @else { ", without a reason" }
-                    @if let Some((asked, _)) = asked_before { p.soft { "Asked for on " (moment(asked)) " UTC" } }
+                    @if let Some(why) = &progress.why { ": " (said(why)) } @else { ", no reason given" }
+                    @if let Some((asked, _)) = asked_before { p.soft { "Requested on " (moment(asked)) " UTC" } }
                 }
                 dt { "Result" }
                 dd {
@@ -252,12 +252,12 @@ pub fn summary(
                     }
                 }
                 @if let Some(writes) = progress.writes_in_words() {
-                    dt { "Writes meanwhile" }
+                    dt { "Write availability" }
                     dd { (begun(&writes)) }
                 }
-                dt { @if state.end.is_some() { "Left to do" } @else { "Now" } }
+                dt { @if state.end.is_some() { "Follow-up" } @else { "Status" } }
                 dd {
-                    @if left.is_empty() { "Nothing" }
+                    @if left.is_empty() { "None" }
                     @else { ul { @for what in left { li { (what) } } } }
                 }
             }

@@ -88,7 +88,7 @@ pub fn said(words: &str) -> Markup {
 
 /// Who did something.
 pub fn who(by: Option<&str>) -> Markup {
-    html! { @if let Some(by) = by { bdi { (by) } } @else { "somebody unnamed" } }
+    html! { @if let Some(by) = by { bdi { (by) } } @else { "an unknown user" } }
 }
 
 fn day(at: &Zoned) -> String {

@@ -71,7 +71,7 @@ impl Mailbox {
     fn told(&self) -> (Vec<&'static str>, usize) {
         let mut seen = BTreeSet::new();
         let mut messages = self.messages();
-        messages.retain(|message| !message.subject.contains("fell silent"));
+        messages.retain(|message| !message.subject.contains(" took over "));
         let first: Vec<&Message> = messages.iter().filter(|message| seen.insert(message.id)).collect();
         (first.iter().map(|message| message.moment).collect(), messages.len() - first.len())
     }
@@ -101,7 +101,7 @@ impl Mailbox {
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        panic!("{moment} is not told\n{}", self.shown());
+        panic!("no {moment} notification arrived\n{}", self.shown());
     }
 }
 
@@ -266,15 +266,15 @@ async fn a_person_in_bed_learns_what_is_down_since_when_why_and_what_to_do() {
 
     let down = &needed.down[0];
     assert_eq!((needed.down.len(), needed.code.as_deref()), (1, Some("instanceWillNotStart")));
-    assert_eq!(needed.subject, format!("prod: {} is DOWN, and the update to m6i.xlarge needs you", down.node));
+    assert_eq!(needed.subject, format!("prod: {} is DOWN; the resize to m6i.xlarge needs attention", down.node));
     let (instance, since) = (down.instance.as_ref().unwrap(), down.since.unwrap());
     let told = [
         format!("{} ({instance}) has been down for ", down.node),
         format!("since {}", since.strftime("%Y-%m-%d %H:%M:%S UTC")),
-        "Why: instanceWillNotStart: ".to_owned(),
+        "Cause: instanceWillNotStart: ".to_owned(),
         "InsufficientInstanceCapacity".to_owned(),
         "What to do: ".to_owned(),
-        "asked for by test".to_owned(),
+        "requested by test".to_owned(),
     ];
     for part in &told {
         assert!(needed.text.contains(part), "{part}\n{}", needed.text);
@@ -294,9 +294,9 @@ async fn whoever_is_called_for_trouble_alone_is_called_for_a_node_that_lost_its_
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
-    let last = mailbox.messages().pop().expect("somebody is called");
+    let last = mailbox.messages().pop().expect("an alert was sent");
     assert_eq!((last.code.as_deref(), last.incident), (Some("dataLost"), Some(Incident::Trigger)), "{}", last.text);
-    assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "until somebody has looked");
+    assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "the incident stays open");
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,7 +321,7 @@ async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let told = mailbox.messages();
     assert_eq!((told.len(), told[0].incident, told[0].code.as_deref()), (1, None, Some("scheduledEvent")));
-    assert!(told[0].subject.contains("AWS retires the machine of esdb-2"), "{}", mailbox.shown());
+    assert!(told[0].subject.contains("retire") && told[0].subject.contains("esdb-2"), "{}", mailbox.shown());
     assert_eq!(told[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
     let known = events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await.unwrap();
     assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
@@ -366,9 +366,9 @@ async fn dies_at_each(next: &str, is_there: bool) -> (usize, usize) {
     let (mut at, mut repeated) = (0, 0);
     while let Some(mailbox) = dies_at(at, next, is_there).await {
         let (told, repeats) = mailbox.told();
-        let which = format!("died at point {at}, {next} goes on\n{}", mailbox.shown());
+        let which = format!("crashed at point {at}, {next} continues\n{}", mailbox.shown());
         for moment in Occasion::ALL.map(Occasion::name) {
-            assert!(told.contains(&moment), "{moment} was never told: {which}");
+            assert!(told.contains(&moment), "{moment} was never sent: {which}");
         }
         assert!(repeats <= 1, "{repeats} repeats: {which}");
         repeated += repeats;
@@ -463,7 +463,7 @@ async fn a_person_is_called_every_five_minutes_for_as_long_as_the_call_is_not_ta
     let calls = calls.lock().unwrap().clone();
     let gaps: Vec<u64> = calls.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
     assert!(gaps.len() > 30 && gaps.iter().all(|gap| *gap <= 310), "{gaps:?}");
-    assert!(calls.last().unwrap().elapsed().as_secs() <= 310, "it was given up\n{gaps:?}");
+    assert!(calls.last().unwrap().elapsed().as_secs() <= 310, "the retries stopped\n{gaps:?}");
 }
 
 /// The worst case: the store may be the very cluster in hand.
@@ -532,7 +532,7 @@ async fn every_worker_that_runs_sends_a_test() {
     let mailbox = Mailbox::default();
     let _workers = (sound(&rig, "w1", 0, &mailbox), sound(&rig, "w2", 1, &mailbox));
     tokio::time::sleep(AT_ONCE).await;
-    assert_eq!(mailbox.moments(), [""; 0], "nobody waits for the first test any more");
+    assert_eq!(mailbox.moments(), [""; 0], "workers ignore a test that is over");
     let ((workers, outcomes), took) = ask(91).await;
     assert!(workers.len() == 2 && took < Duration::from_secs(5), "{workers:?}, {took:?}");
     let by: Vec<_> = outcomes
@@ -572,7 +572,9 @@ async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another(
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
     assert_eq!(mailbox.told(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", mailbox.shown());
-    let took_over = |message: &&Message| message.subject.starts_with("prod: worker w1 fell silent, and w3 took ");
+    let took_over = |message: &&Message| {
+        message.subject == "prod: worker w3 took over the resize to m6i.xlarge from unresponsive worker w1"
+    };
     assert_eq!(mailbox.messages().iter().filter(took_over).count(), 1, "{}", mailbox.shown());
 }
 

@@ -121,7 +121,10 @@ fn what_reports_say_is_as_kept() {
     }
     let kept = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let differs = kept.lines().zip(said.lines()).find(|(kept, said)| kept != said);
-    assert!(kept == said, "reports say something else: {differs:?}; if that is meant: ESDB_ROLLOUT_REFRESH_GOLDEN=1");
+    assert!(
+        kept == said,
+        "the reports differ from the golden file: {differs:?}; to accept the change: ESDB_ROLLOUT_REFRESH_GOLDEN=1"
+    );
 }
 
 #[test]

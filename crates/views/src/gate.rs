@@ -34,19 +34,19 @@ impl Override {
     pub fn of(gate: GateName, node: Option<&NodeName>) -> Option<Self> {
         let node = node.map_or("the next node", NodeName::as_str);
         let (skips, effect) = match gate {
-            GateName::BeforeNode => ("before_node", format!("{node} is changed although the hook has not prepared it")),
+            GateName::BeforeNode => ("before_node", format!("{node} is updated although the hook has not prepared it")),
             GateName::AfterNode => ("after_node", format!("the update continues, and {node} may stay drained")),
-            GateName::WhileOut => ("while_out", format!("{node} is changed although the health check fails")),
+            GateName::WhileOut => ("while_out", format!("{node} is updated although the health check is failing")),
             GateName::WriteGap => {
-                ("the write gap limit", format!("{node} is changed although writes may wait as long again"))
+                ("the write gap limit", format!("{node} is updated although this may cause another long write gap"))
             }
-            GateName::HooksMissing => ("the missing hooks", format!("{node} is changed without them")),
+            GateName::HooksMissing => ("the missing hooks", format!("{node} is updated without them")),
             GateName::Restart => (
                 "the wait for the restart",
                 format!("the update continues, and {node} may restart while another node is down"),
             ),
             _ => return None,
         };
-        Some(Self { skips, effect: format!("Skips {skips}, once: {effect}.") })
+        Some(Self { skips, effect: format!("Skips {skips} once: {effect}.") })
     }
 }

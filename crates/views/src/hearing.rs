@@ -196,7 +196,7 @@ mod tests {
         hearing.read(of_another(2, &[(1, 25)]), Duration::from_secs(2), at(0));
         assert_eq!((hearing.silent(at(0)), hearing.in_doubt(at(0))), (None, false));
         hearing.read(of_another(2, &[(1, 70)]), Duration::from_secs(2), at(45));
-        assert_eq!(hearing.silent(at(45)), Some(72.0), "it does not know the cluster");
+        assert_eq!(hearing.silent(at(45)), Some(72.0), "the new process has not taken the update over");
         // Where that one has ended as well nobody is there.
         hearing.read(of_another(2, &[(1, 70)]), Duration::from_secs(90), at(135));
         assert!(hearing.silent(at(135)).is_some());
@@ -210,10 +210,10 @@ mod tests {
             hearing.read(of_another(times + 1, &elders), Duration::from_secs(1), at(0));
             hearing.heard(at(0)).restarts
         };
-        let restarts = ends_every(11, 20).expect("it ends every 11 s");
+        let restarts = ends_every(11, 20).expect("the worker exits every 11 s");
         assert_eq!((restarts.times, restarts.within, restarts.lived), (20, 214.0, 11.0));
-        assert_eq!(ends_every(11, 3), None, "that may be an upgrade");
-        assert_eq!(ends_every(300, 20), None, "it works in between");
+        assert_eq!(ends_every(11, 3), None, "three restarts may be a deployment");
+        assert_eq!(ends_every(300, 20), None, "the worker makes progress between restarts");
     }
 
     #[test]

@@ -52,6 +52,6 @@ pub fn options(spec: &Spec) -> Vec<String> {
         Some(limit) => format!("with a write probe (limit {limit} s)"),
         None => "with a write probe".to_owned(),
     });
-    let undone = spec.rolls_back.map(|update| format!("undoes update {update}"));
+    let undone = spec.rolls_back.map(|update| format!("rolls back update {update}"));
     capacity.into_iter().chain(probe).chain(undone).collect()
 }

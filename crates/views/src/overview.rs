@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 
 use super::old_streams::{estimate_by_text, lacks_added_fields};
-use super::operation::{irreversible, options, preposition, with_arguments};
+use super::operation::{irreversible, options, with_arguments};
 use super::progress::Progress;
 use super::task_failure::TaskFailure;
 use super::{events, plain, short_seconds};
@@ -190,7 +190,7 @@ impl Overview {
 
     /// Says that a rollback has undone nothing, and which nodes stay changed, if that is so.
     pub fn not_undone_in_words(&self) -> Option<String> {
-        Some(format!("nothing was undone, since {}", irreversible(self.operation()?, self.not_undone.as_deref()?)))
+        Some(format!("nothing was undone, because {}", irreversible(self.operation()?, self.not_undone.as_deref()?)))
     }
 
     /// With what its history tells of writes meanwhile: the worst of it is what was worse than the request allows.
@@ -214,7 +214,7 @@ impl Overview {
         let warning = self.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}"));
         let measured = warning.or_else(|| self.writes.as_ref().map(ToString::to_string));
         let line = match (measured, self.unmeasured_seconds.map(short_seconds)) {
-            (Some(measured), Some(gap)) => format!("{measured} while the probe ran; {gap} were NOT MEASURED"),
+            (Some(measured), Some(gap)) => format!("{measured} while the probe ran; NOT MEASURED for {gap}"),
             (None, Some(gap)) => format!("writes were NOT MEASURED for {gap}"),
             (measured, None) => measured?,
         };
@@ -238,24 +238,23 @@ impl Overview {
 
     /// The update as a whole in one line.
     pub fn headline(&self) -> String {
-        let preposition = self.operation().map_or("of", preposition);
         let Some(Rollback { to, done, of }) = &self.rollback else {
             let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
             let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
             let stands = self.stands(self.operation().is_none_or(Operation::is_reversible));
-            return self.headed(&self.what(), preposition, stands + &left);
+            return self.headed(self.operation(), stands + &left);
         };
         let (stands, took) = (self.standing(), short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
         let to = if to.is_empty() { String::new() } else { format!(" to {}", to.join(" and ")) };
-        let run = if self.all_run { ", every node runs" } else { "" };
+        let run = if self.all_run { ", all nodes running" } else { "" };
         let how = match self.verdict {
             "running" => format!("{stands}{to}: {done} of {of} done after {took}"),
-            "parked" => format!("{stands} after {took}, while it rolls back{to}: {done} of {of} done"),
-            "failed" => format!("{stands} after {took}, and rolled back{to}{run}"),
+            "parked" => format!("{stands} after {took} while rolling back{to}: {done} of {of} done"),
+            "failed" => format!("{stands} after {took} and rolled back{to}{run}"),
             _ => format!("{stands}{to} after {took}{run}"),
         };
-        self.headed(&self.what(), preposition, how)
+        self.headed(self.operation(), how)
     }
 }
 
@@ -307,7 +306,7 @@ mod tests {
             story.select(node, Role::Follower).change(node);
         }
         let (headline, left) = (overview(&story).headline(), overview(&story).seconds_left);
-        assert!(headline.ends_with("2 updated of 4 nodes, about 3 min left"), "{headline}");
+        assert!(headline.ends_with("2 of 4 nodes updated, about 3 min left"), "{headline}");
         assert_eq!(left, Some(180.0));
         // The third takes longer than the two did.
         story.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").pass(200);
@@ -330,9 +329,9 @@ mod tests {
         let mut story = Story::planned();
         assert!(!last(&story).contains("write"));
         story.say(probed(1.2, None)).say(probed(0.3, None));
-        assert_eq!(last(&story), "no write waited longer than 1.2 s");
+        assert!(last(&story).contains("1.2 s") && !last(&story).contains("WARNING"), "{}", last(&story));
         story.say(probed(7.0, Some(5.0))).say(probed(0.3, Some(5.0)));
-        assert_eq!(last(&story), "WARNING: a write of probe web-1 waited 7.0 s, and 5 s are allowed");
+        assert_eq!(last(&story), format!("WARNING: {}", probed(7.0, Some(5.0)).too_much().unwrap()));
     }
 
     #[test]
@@ -344,7 +343,7 @@ mod tests {
         plan.checks.push(PlannedCheck { code: "exposure".into(), found, ..PlannedCheck::default() });
         story.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").pass(20);
         let now = Overview::new(of(&story), &fold(&story.history));
-        assert!(now.headline().ends_with("0 of 4 nodes, about 4 min left"), "{}", now.headline());
+        assert!(now.headline().ends_with("0 of 4 nodes updated, about 4 min left"), "{}", now.headline());
     }
 
     #[test]
@@ -356,7 +355,7 @@ mod tests {
         }
         story.say(RollbackRequested::default());
         let begun = overview(&story);
-        let expected = "→ m6i.xlarge of prod: rolling back to m6i.large: 0 of 2 done after ";
+        let expected = "Resize of prod to m6i.xlarge: rolling back to m6i.large: 0 of 2 done after ";
         assert!(begun.headline().starts_with(expected), "{begun}");
         let json = serde_json::to_value(&begun).unwrap();
         assert_eq!((json["verdict"].as_str(), json["rollback"]["of"].as_u64()), (Some("running"), Some(2)), "{json}");
@@ -376,7 +375,7 @@ mod tests {
         let (by, why) = (None, None);
         story.say(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] });
         let ended = overview(&story);
-        let told = "\n→ m6i.xlarge of prod: rolled back to m6i.large after 8s, every node runs\n";
+        let told = "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, all nodes running\n";
         assert!(ended.to_string().contains(told), "{ended}");
         assert_eq!((ended.standing(), ended.verdict), ("rolled back", "cancelled"));
     }

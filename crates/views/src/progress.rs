@@ -6,12 +6,13 @@ use std::fmt;
 use serde::Serialize;
 
 use super::current_node::{Condition, is_in_task};
+use super::operation::{preposition, with_arguments};
 use super::trouble::called_for;
 use super::why::{START_ANOTHER, Why, why_in};
 use super::{
     Span, columns, events, in_ec2s_words, is_reversible, members, names, plain, seconds_between, short_seconds, spans,
 };
-use crate::aggregate::{Entry, History, Operation, Outcome};
+use crate::aggregate::{Entry, History, Operation, Outcome, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
@@ -87,10 +88,10 @@ pub struct LiveWaiver {
 
 impl fmt::Display for LiveWaiver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let of = self.node.as_ref().map(|n| format!(" of {n}")).unwrap_or_default();
+        let of = self.node.as_ref().map(|n| format!(" on {n}")).unwrap_or_default();
         let until = self.until.map(|at| format!(" until {at}")).unwrap_or_default();
         let (by, why) =
-            (self.by.as_deref().unwrap_or("somebody unnamed"), self.why.as_deref().unwrap_or("no reason given"));
+            (self.by.as_deref().unwrap_or("an unknown user"), self.why.as_deref().unwrap_or("no reason given"));
         write!(f, "{}{of} by {by}{until}: {why}", self.check)
     }
 }
@@ -184,12 +185,12 @@ impl Progress {
         progress.waiting = called_for(state, history).or(progress.waiting);
         let Some((code, message)) = why_not_started(history.recorded()) else { return progress };
         if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
-            *remedy = format!("EC2 says \"{message}\"; {remedy}");
+            *remedy = format!("EC2 error: \"{message}\"; {remedy}");
         }
         let is_not_started =
             state.in_hand.as_ref().is_some_and(|h| !h.failed_starts.is_empty() && h.step < Step::Started);
         if let Some(waiting) = progress.waiting.as_mut().filter(|why| is_not_started && !why.detail.contains(message)) {
-            waiting.detail.push_str(&format!("; EC2 says \"{message}\""));
+            waiting.detail.push_str(&format!("; EC2 error: \"{message}\""));
         }
         progress
     }
@@ -258,8 +259,8 @@ impl Progress {
     /// What was asked for, in a few words.
     pub fn what(&self) -> String {
         match (&self.strategy, &self.target_instance_type) {
-            (Some(Strategy::Ec2InstanceTypeUpdate), Some(target)) => format!("→ {target}"),
-            (Some(Strategy::Ec2InstanceTypeUpdate), None) => "→ ?".into(),
+            (Some(Strategy::Ec2InstanceTypeUpdate), Some(target)) => format!("resize to {target}"),
+            (Some(Strategy::Ec2InstanceTypeUpdate), None) => "resize".into(),
             (Some(Strategy::Ec2InstanceRestart), _) => "restart".into(),
             (None, _) => "unreadable request".into(),
         }
@@ -267,7 +268,7 @@ impl Progress {
 
     /// The update as a whole in one line.
     pub fn headline(&self) -> String {
-        self.headed(&self.what(), "of", self.stands(true))
+        self.headed(None, self.stands(true))
     }
 
     /// `reversible`: whether a node that ended as `rolledBack` has had anything undone.
@@ -277,21 +278,30 @@ impl Progress {
             text.push_str(&format!(" after {}", short_seconds(self.seconds)));
         }
         if !self.nodes.is_empty() {
-            text.push_str(&format!(", {} of {}", self.done(reversible), count(self.nodes.len(), "node")));
+            text.push_str(&format!(", {}", self.done(reversible)));
         }
-        text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} of them as {t}")));
+        text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} running as {t}")));
         text
     }
 
     /// What was asked for and where, how it stands, and what holds it.
-    pub(super) fn headed(&self, what: &str, preposition: &str, stands: String) -> String {
+    pub(super) fn headed(&self, operation: Option<&Operation>, stands: String) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
-        let mut text = format!("{what} {preposition} {cluster}: {stands}");
+        let requested = self.strategy.map(|strategy| Spec::from(strategy).operation);
+        let subject = match (operation.or(requested.as_ref()), &self.target_instance_type) {
+            (Some(Operation::Resize), Some(target)) => format!("resize of {cluster} to {target}"),
+            (Some(operation), _) => format!("{} {} {cluster}", with_arguments(operation), preposition(operation)),
+            (None, _) => format!("unreadable request for {cluster}"),
+        };
+        let mut text = format!("{subject}: {stands}");
+        if let Some(initial) = text.get_mut(..1) {
+            initial.make_ascii_uppercase();
+        }
         if self.paused {
             text.push_str(", paused");
         }
         if self.cancelling {
-            text.push_str(", to be cancelled");
+            text.push_str(", cancelling");
         }
         plain(&text)
     }
@@ -302,23 +312,20 @@ impl Progress {
 
     /// The verdict, for people: what nobody has taken is not running.
     pub fn standing(&self) -> &'static str {
-        if self.has_begun() { self.verdict } else { "not begun" }
+        if self.has_begun() { self.verdict } else { "not started" }
     }
 
     /// What became of the nodes that are done: `2 updated, 1 skipped`; `0` before there are any.
     fn done(&self, reversible: bool) -> String {
-        let all = [
-            (NodeResult::Updated, "updated"),
-            (NodeResult::RolledBack, if reversible { "rolled back" } else { NOT_COMPLETED }),
-            (NodeResult::Failed, "failed"),
-            (NodeResult::Skipped, "skipped"),
+        let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
+        let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
+        let others = [
+            (with(NodeResult::RolledBack), if reversible { "rolled back" } else { NOT_COMPLETED }),
+            (with(NodeResult::Failed), "failed"),
+            (with(NodeResult::Skipped), "skipped"),
         ];
-        let counted = all.iter().filter_map(|(result, word)| {
-            let count = self.nodes.iter().filter(|n| n.result == *result).count();
-            (count > 0).then(|| format!("{count} {word}"))
-        });
-        let counted: Vec<String> = counted.collect();
-        if counted.is_empty() { "0".into() } else { counted.join(", ") }
+        text.extend(others.iter().filter(|(nodes, _)| *nodes > 0).map(|(nodes, label)| format!(", {nodes} {label}")));
+        text
     }
 
     /// How many nodes are done with each type that is not the planned one.
@@ -347,13 +354,13 @@ impl Progress {
     /// Says that the worker is silent, and what to do, where that was found.
     pub fn silence(&self) -> Option<String> {
         let silent = self.worker_silent_seconds?;
-        let worker = self.worker.as_ref().map_or("the worker", WorkerName::as_str);
+        let worker = self.worker.as_ref().map_or("(unknown)", WorkerName::as_str);
         let down = match self.not_running.as_slice() {
             [] => String::new(),
-            down => format!("; NOT RUNNING by its last fact: {}", names(down)),
+            down => format!("; NOT RUNNING as last recorded: {}", names(down)),
         };
         let silent = short_seconds(silent);
-        Some(plain(&format!("worker {worker} has not been heard for {silent}{down}; {START_ANOTHER}")))
+        Some(plain(&format!("worker {worker} has sent no heartbeat for {silent}{down}; {START_ANOTHER}")))
     }
 }
 
@@ -361,7 +368,7 @@ impl NodeProgress {
     /// The phase, for people, who know `pending` as the state of an instance that starts.
     fn standing(&self) -> &str {
         let is_untaken = self.result == NodeResult::Pending && self.phase == self.result.to_string();
-        if is_untaken { "not begun" } else { &self.phase }
+        if is_untaken { "not started" } else { &self.phase }
     }
 
     /// The node in one line, for a live display.
@@ -511,12 +518,12 @@ impl Progress {
             writeln!(f, "{name}: {}", plain(text))?;
         }
         match (self.silence(), &self.worker) {
-            (Some(silence), _) => writeln!(f, "NOT HEARD: {silence}")?,
+            (Some(silence), _) => writeln!(f, "NO HEARTBEAT: {silence}")?,
             (None, Some(worker)) => writeln!(f, "worker: {}", plain(worker.as_str()))?,
             (None, None) => {}
         }
         if !self.nodes.is_empty() {
-            let mut rows = vec![["NODE", "ROLE", "TYPE", "NOW", "PHASE", "SECONDS"].map(String::from).to_vec()];
+            let mut rows = vec![["NODE", "ROLE", "TYPE", "CURRENT", "PHASE", "SECONDS"].map(String::from).to_vec()];
             for node in &self.nodes {
                 rows.push(vec![
                     node.name.to_string(),
@@ -539,7 +546,7 @@ impl Progress {
             }
         }
         for reason in &self.reasons {
-            writeln!(f, "refused: {}", plain(&reason.to_string()))?;
+            writeln!(f, "rejected: {}", plain(&reason.to_string()))?;
         }
         if let Some(code) = &self.code {
             writeln!(f, "failed: {}: {}", plain(code), plain(self.remedy.as_deref().unwrap_or_default()))?;
@@ -572,11 +579,11 @@ mod tests {
             progress.to_string(),
             "\
 update 00000000-0000-0000-0000-000000000abc
-→ m6i.xlarge of prod: completed after 3m10s, 2 updated, 2 skipped of 4 nodes
+Resize of prod to m6i.xlarge: completed after 3m10s, 2 of 4 nodes updated, 2 skipped
 by: ada
 why: more memory
 worker: w1
-NODE    ROLE             TYPE                    NOW         PHASE    SECONDS
+NODE    ROLE             TYPE                    CURRENT     PHASE    SECONDS
 esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped  0.0
 esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped  0.0
 esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
@@ -592,10 +599,12 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         state.types.insert("esdb-1".into(), "m6a.xlarge".into());
         let progress = Progress::of(stories::UPDATE, &state, &story.history, story.now());
         assert!(
-            progress.headline().ends_with(", 2 updated, 2 skipped of 4 nodes, 1 of them as m6a.xlarge"),
+            progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 running as m6a.xlarge"),
             "{progress}"
         );
-        assert!(progress.to_string().contains("updated: running as m6a.xlarge"), "{progress}");
+        assert!(
+            progress.nodes.iter().any(|node| node.left_in.as_ref().is_some_and(|left| left.contains("m6a.xlarge")))
+        );
     }
 
     #[test]
@@ -618,7 +627,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         let others: Vec<&str> = progress.nodes[1..].iter().map(|n| n.name.as_str()).collect();
         assert_eq!(others, ["esdb-4", "esdb-3", "esdb-1"]);
         assert_eq!(node.line(), "Follower         m6i.large → m6i.xlarge  catching up  1m19s");
-        assert!(progress.nodes[1].line().ends_with("  not begun"), "{}", progress.nodes[1].line());
+        assert!(progress.nodes[1].line().ends_with("  not started"), "{}", progress.nodes[1].line());
     }
 
     #[test]
@@ -629,7 +638,8 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         assert_eq!((progress.silence(), progress.trouble()), (None, None), "it is about to be started");
         progress.worker_silent_seconds = Some(31.0);
         let shown = progress.to_string();
-        let says = "NOT HEARD: worker w1 has not been heard for 31s; NOT RUNNING by its last fact: esdb-2; start it, or another one";
+        let says =
+            "NO HEARTBEAT: worker w1 has sent no heartbeat for 31s; NOT RUNNING as last recorded: esdb-2; restart it";
         assert!(shown.contains(says) && !shown.contains("worker: w1"), "{shown}");
         assert!(shown.contains("waiting: stopAwaited"), "{shown}");
         assert_eq!(progress.trouble(), progress.silence());
@@ -639,12 +649,12 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
     fn what_nobody_has_taken_has_not_begun_and_a_cancellation_shows() {
         let mut story = Story::requested();
         story.pass(12);
-        assert_eq!(of(&story).headline(), "→ m6i.xlarge of prod: not begun");
+        assert_eq!(of(&story).headline(), "Resize of prod to m6i.xlarge: not started");
         let mut story = Story::planned();
         story.pass(5).say(CancelRequested::default());
         let progress = of(&story);
         assert!(progress.cancelling);
-        assert!(progress.headline().ends_with(", 0 of 4 nodes, to be cancelled"), "{}", progress.headline());
+        assert!(progress.headline().ends_with(", 0 of 4 nodes updated, cancelling"), "{}", progress.headline());
         assert!(!of(&Story::completed()).cancelling);
     }
 
@@ -693,7 +703,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         let node = &progress.nodes[0];
         assert_eq!((node.phase.as_str(), node.result, node.left_in.as_ref()), ("stopping", NodeResult::Pending, None));
         assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
-        assert!(progress.headline().ends_with("0 of 4 nodes"), "{}", progress.headline());
+        assert!(progress.headline().ends_with("0 of 4 nodes updated"), "{}", progress.headline());
         assert!(!progress.to_string().contains("NOT RUNNING"), "{progress}");
         story.say(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
         assert!(of(&story).to_string().contains("NOT RUNNING: esdb-2\n"), "{}", of(&story));
@@ -735,7 +745,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         story.say(waived(None)).say(waived(Some("2025-12-31T00:00:00Z")));
         let shown = of(&story).to_string();
         assert_eq!(shown.matches("WAIVED: ").count(), 1, "{shown}");
-        assert!(shown.contains("WAIVED: stopProtection of esdb-2 by ada: lifted at noon\n"), "{shown}");
+        assert!(shown.contains("WAIVED: stopProtection on esdb-2 by ada: lifted at noon\n"), "{shown}");
     }
 
     #[test]
@@ -750,7 +760,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         story.say(UpdateRejected { reasons: vec![reason] });
         let progress = of(&story);
         assert_eq!(progress.verdict, "rejected");
-        assert!(progress.to_string().contains("refused: typeNotAllowed: m6i.xlarge; expected r6i.*; ask"));
+        assert!(progress.to_string().contains("rejected: typeNotAllowed: m6i.xlarge; expected r6i.*; ask"));
     }
 
     #[test]

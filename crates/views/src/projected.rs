@@ -175,7 +175,7 @@ fn is_down_since_unknown(state: &State) -> bool {
 }
 
 fn end(stored: &Value) -> Option<End> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "an end is one of five")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only these five events end an update")]
     match serde_json::from_value::<Event>(stored.clone()).ok()? {
         Event::UpdateCompleted(e) => Some(End::Completed(e)),
         Event::UpdateFailed(e) => Some(End::Failed(e)),

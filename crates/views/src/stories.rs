@@ -116,7 +116,7 @@ impl Story {
     }
 
     pub fn select(&mut self, node: &str, role: Role) -> &mut Self {
-        self.pass(1).of(node, "NodeSelected", json!({ "role": role, "because": "its turn" }))
+        self.pass(1).of(node, "NodeSelected", json!({ "role": role, "because": "next in order" }))
     }
 
     pub fn lower(&mut self, node: &str) -> &mut Self {

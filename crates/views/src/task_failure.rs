@@ -34,7 +34,7 @@ impl TaskFailure {
             let run = update.last_run(node)?;
             let verb = match run.outcome {
                 Outcome::Failed => "failed",
-                Outcome::Unknown if has_failed(node) => "has an unknown outcome",
+                Outcome::Unknown if has_failed(node) => "ended with an unknown outcome",
                 _ => return None,
             };
             let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();

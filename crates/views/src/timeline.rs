@@ -51,9 +51,7 @@ impl Line {
                 };
                 (event.type_name().to_owned(), node_of(event).cloned(), essence)
             }
-            (Body::Unreadable { type_name, problem }, _) => {
-                (type_name.clone(), None, format!("cannot be read: {problem}"))
-            }
+            (Body::Unreadable { type_name, problem }, _) => (type_name.clone(), None, format!("unreadable: {problem}")),
             (Body::Newer { type_name }, Some(added)) => {
                 (type_name.clone(), added.node().cloned(), added::essence(added))
             }
@@ -61,7 +59,7 @@ impl Line {
                 (type_name.clone(), None, String::new())
             }
             (Body::Newer { type_name }, None) => {
-                (type_name.clone(), None, "written by a newer version of this program".to_owned())
+                (type_name.clone(), None, "written by a newer version of esdb-rollout".to_owned())
             }
         };
         Self { at: recorded.at, revision: recorded.revision, type_name, node, essence }
@@ -80,7 +78,7 @@ impl Line {
 
     /// Titles of the cells.
     pub fn titles() -> Vec<String> {
-        ["TIME", "REVISION", "TYPE", "NODE", "WHAT"].map(String::from).to_vec()
+        ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"].map(String::from).to_vec()
     }
 }
 
@@ -116,8 +114,8 @@ fn told<T>(of: &Option<T>, tell: impl Fn(&T) -> String) -> String {
 fn how_it_ended(e: &TaskEnded) -> String {
     let how = match e.code.as_deref() {
         None => String::new(),
-        Some(NOT_BEGUN) => "not begun".to_owned(),
-        Some(PUT_OFF) => "put off".to_owned(),
+        Some(NOT_BEGUN) => "not started".to_owned(),
+        Some(PUT_OFF) => "suspended".to_owned(),
         Some(OUTCOME_UNKNOWN) => "outcome unknown".to_owned(),
         Some(code) => format!("FAILED: {code}"),
     };
@@ -125,7 +123,7 @@ fn how_it_ended(e: &TaskEnded) -> String {
 }
 
 fn answers(answers: Revision, check: &Option<String>, by: &Option<String>, why: &Option<String>) -> String {
-    join([format!("answers {answers}"), told(check, |c| format!("check {c}")), asked(by, why)])
+    join([format!("for revision {answers}"), told(check, |c| format!("check {c}")), asked(by, why)])
 }
 
 fn reasons(reasons: &[Reason]) -> String {
@@ -142,7 +140,7 @@ fn tried(attempt: u32, what: String) -> String {
 }
 
 fn ticket(used: bool) -> String {
-    if used { "unannounced".into() } else { String::new() }
+    if used { "recovery start".into() } else { String::new() }
 }
 
 fn request(e: &UpdateRequested, spec: &Spec) -> String {
@@ -164,7 +162,7 @@ fn caught_up(e: &CaughtUp) -> String {
     let kept = match e.data_kept.kept {
         DataKept::Yes => "data kept",
         DataKept::No => "DATA LOST",
-        DataKept::Unknown => "DATA PERHAPS LOST",
+        DataKept::Unknown => "DATA POSSIBLY LOST",
     };
     let behind = format!("{}, {:.1}s behind, index {:.1}s", e.state, e.delay_seconds, e.index_delay_seconds);
     format!("{behind}, {kept}: {}", e.data_kept.how)
@@ -193,7 +191,7 @@ pub fn essence(event: &Event) -> String {
         Event::PauseRequested(e) => asked(&e.by, &e.why),
         Event::ResumeRequested(e) => asked(&e.by, &e.why),
         Event::CancelRequested(e) => {
-            join([told(&e.superseded_by, |other| format!("in favour of {other}")), asked(&e.by, &e.why)])
+            join([told(&e.superseded_by, |other| format!("superseded by {other}")), asked(&e.by, &e.why)])
         }
         Event::RollbackRequested(e) => asked(&e.by, &e.why),
         Event::RetryRequested(e) => answers(e.answers, &e.check, &e.by, &e.why),
@@ -201,9 +199,9 @@ pub fn essence(event: &Event) -> String {
         Event::CheckWaived(e) => answers(e.answers, &e.check, &e.by, &e.why),
         Event::WorkerAssigned(e) => {
             let because = match e.reason {
-                AssignedBecause::Admitted => "which admitted it",
-                AssignedBecause::Silent => "the one before fell silent",
-                AssignedBecause::HandedOver => "the one before handed it over",
+                AssignedBecause::Admitted => "first lease holder",
+                AssignedBecause::Silent => "took over after the previous lease expired",
+                AssignedBecause::HandedOver => "took over after the previous worker released the lease",
             };
             format!("{}, {because}", e.worker)
         }
@@ -211,17 +209,17 @@ pub fn essence(event: &Event) -> String {
         Event::UpdateRejected(e) => reasons(&e.reasons),
         Event::UpdatePlanned(e) => {
             let (voters, nodes) = (count(e.voters.0 as usize, "voter"), count(e.members.len(), "node"));
-            format!("{voters} of {nodes}, in this order: {}", names(&e.order))
+            format!("{nodes} ({voters}), order: {}", names(&e.order))
         }
         Event::CommandRefused(e) => {
-            format!("{} of revision {}: {}", e.command.type_name, e.command.revision, reasons(&e.reasons))
+            format!("{} at revision {}: {}", e.command.type_name, e.command.revision, reasons(&e.reasons))
         }
         Event::NodeSelected(e) => format!("{}: {}", e.role, e.because),
         Event::NodeSkipped(e) => format!("{}: {}", e.role, e.because),
         Event::PriorityLoweringRequested(e) => tried(e.attempt, format!("{} → {}", e.original, e.priority)),
         Event::PriorityLowered(e) => format!("{} → {}", e.original, e.priority),
         Event::ResignationRequested(e) => tried(e.attempt, String::new()),
-        Event::LeadershipTransferred(e) => format!("{} leads, epoch {}", e.new_leader, e.epoch),
+        Event::LeadershipTransferred(e) => format!("new leader {}, epoch {}", e.new_leader, e.epoch),
         Event::InstanceStopRequested(e) => {
             tried(e.attempt, format!("{}, to be started as {}", e.instance, or(&e.return_types)))
         }
@@ -237,19 +235,19 @@ pub fn essence(event: &Event) -> String {
         Event::InstanceRebooted(e) => join([
             e.instance.to_string(),
             told(&e.code, |code| match code.as_str() {
-                NODE_ANSWERS => "not rebooted: the node answers again".to_owned(),
-                NOT_RUNNING => "not rebooted: the instance does not run".to_owned(),
+                NODE_ANSWERS => "not rebooted: the node is responding again".to_owned(),
+                NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
                 code => format!("refused: {}", in_ec2s_words(code, &e.observed)),
             }),
         ]),
         Event::TaskStarted(e) => tried(e.attempt, format!("{} on {}", e.task, e.instance)),
         Event::TaskEnded(e) => join([e.task.clone(), how_it_ended(e)]),
         Event::CapacityRequested(e) => {
-            let places = if e.places > 1 { format!(", {} by now", e.places) } else { String::new() };
-            format!("a place for {} as {}{places}", e.instance, e.instance_type)
+            let places = if e.places > 1 { format!(", {} reservations in total", e.places) } else { String::new() };
+            format!("{} for {}{places}", e.instance_type, e.instance)
         }
         Event::CapacityReleaseRequested(e) => tried(e.attempt, String::new()),
-        Event::CapacityReleased(_) => "nothing is reserved any more".to_owned(),
+        Event::CapacityReleased(_) => "all reservations released".to_owned(),
         Event::TagRequested(e) => {
             let what = if e.remove { "loses" } else { "gets" };
             tried(e.attempt, format!("{} {what} the tag {}", e.instance, e.value))
@@ -265,14 +263,14 @@ pub fn essence(event: &Event) -> String {
         Event::PriorityRestorationRequested(e) => tried(e.attempt, format!("to {}", e.priority)),
         Event::PriorityRestored(e) => {
             let by = match e.by {
-                RestoredBy::Call => "a call",
+                RestoredBy::Call => "an API call",
                 RestoredBy::Restart => "the restart",
             };
-            format!("{} by {by}", e.priority)
+            format!("{}, restored by {by}", e.priority)
         }
         Event::NodeUpdated(e) => format!("{} after {}", e.instance_type, short_seconds(e.seconds.total)),
-        Event::NodeRolledBack(e) => format!("runs as {}; {}: {}", e.instance_type, e.code, e.remedy),
-        Event::NodeFailed(e) => format!("left {}; {}: {}", e.left_in, e.code, e.remedy),
+        Event::NodeRolledBack(e) => format!("running as {}; {}: {}", e.instance_type, e.code, e.remedy),
+        Event::NodeFailed(e) => format!("{}; {}: {}", e.left_in, e.code, e.remedy),
         Event::StepDelayed(e) => Why::of_delay(e).what(),
         Event::WritesProbed(e) => e.too_much().unwrap_or_else(|| e.writes.to_string()),
         Event::ApprovalAwaited(e) => format!("{}: {}", e.gate, e.detail),
@@ -286,7 +284,7 @@ pub fn essence(event: &Event) -> String {
         Event::UpdateFailed(e) => end(format!("{}: {}", e.code, e.remedy), e.seconds, e.elections, &e.not_running),
         Event::UpdateCancelled(e) => end(asked(&e.by, &e.why), e.seconds, e.elections, &e.not_running),
         Event::UpdateSuperseded(e) => {
-            end(format!("in favour of {}", e.superseded_by), e.seconds, e.elections, &e.not_running)
+            end(format!("superseded by {}", e.superseded_by), e.seconds, e.elections, &e.not_running)
         }
     }
 }
@@ -309,14 +307,14 @@ mod tests {
             text(&story.history),
             "\
 00:00:00Z     0  UpdateRequested                           Ec2InstanceTypeUpdate of prod, to m6i.xlarge, by ada: more memory
-00:00:01Z     1  WorkerAssigned                            w1, which admitted it
+00:00:01Z     1  WorkerAssigned                            w1, first lease holder
 00:00:02Z     2  UpdateAccepted                            cluster 10.0.1.11:2113
-00:00:02Z     3  UpdatePlanned                             3 voters of 4 nodes, in this order: esdb-4, esdb-2, esdb-3, esdb-1
-00:00:03Z     4  NodeSelected                  esdb-1      Leader: its turn
+00:00:02Z     3  UpdatePlanned                             4 nodes (3 voters), order: esdb-4, esdb-2, esdb-3, esdb-1
+00:00:03Z     4  NodeSelected                  esdb-1      Leader: next in order
 00:00:03Z     5  PriorityLoweringRequested     esdb-1      3 → -1
 00:00:05Z     6  PriorityLowered               esdb-1      3 → -1
 00:00:05Z     7  ResignationRequested          esdb-1
-00:00:07Z     8  LeadershipTransferred         esdb-1      esdb-2 leads, epoch 7
+00:00:07Z     8  LeadershipTransferred         esdb-1      new leader esdb-2, epoch 7
 00:00:08Z     9  InstanceStopRequested         esdb-1      i-01, to be started as m6i.xlarge, else m6i.large
 00:00:53Z    10  InstanceStopped               esdb-1      i-01, m6i.large
 00:00:53Z    11  TypeModificationRequested     esdb-1      i-01 → m6i.xlarge
@@ -325,7 +323,7 @@ mod tests {
 00:01:19Z    14  InstanceStarted               esdb-1      i-01 as m6i.xlarge
 00:01:22Z    15  NodeRejoined                  esdb-1      CatchingUp, epoch 7, writer 10
 00:01:30Z    16  CaughtUp                      esdb-1      Follower, 1.1s behind, index 1.2s, data kept: its first commit was not lower
-00:01:30Z    17  PriorityRestored              esdb-1      3 by the restart
+00:01:30Z    17  PriorityRestored              esdb-1      3, restored by the restart
 00:01:30Z    18  NodeUpdated                   esdb-1      m6i.xlarge after 1m24s
 00:01:30Z    19  UpdateCompleted                           after 1m29s, 1 election
 "
@@ -354,9 +352,9 @@ mod tests {
             "\
 00:00:02Z     4  PauseRequested                            by ada: lunch·[2J
 00:00:02Z     5  UpdatePaused                              by ada
-00:00:02Z     6  Nonsense                                  cannot be read: no type of this contract
-00:00:02Z     7  CommandRefused                            Nonsense of revision 6: unreadable: no type of this contract; expected a command of the contract, as JSON; append a corrected command
-00:00:02Z     8  NodeMoved                                 written by a newer version of this program
+00:00:02Z     6  Nonsense                                  unreadable: no type of this contract
+00:00:02Z     7  CommandRefused                            Nonsense at revision 6: unreadable: no type of this contract; expected a command of the contract, as JSON; append a corrected command
+00:00:02Z     8  NodeMoved                                 written by a newer version of esdb-rollout
 "
         );
     }

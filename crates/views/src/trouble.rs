@@ -192,7 +192,7 @@ fn report_unresponsive(progress: &mut Progress, state: &State, history: &History
     if state.parked.is_none() {
         let (code, when) = if hand.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
         let task = noun(&history.update().spec().operation);
-        progress.waiting = Some(Why::new(code, format!("{} does not answer {when} {task}", hand.node)));
+        progress.waiting = Some(Why::new(code, format!("{} is not responding {when} {task}", hand.node)));
     }
 }
 
@@ -244,11 +244,13 @@ impl Trouble {
     pub fn headline(&self) -> String {
         let mut text = plain(&self.title);
         if let Some(since) = self.since {
-            text.push_str(&format!(", for {}", short_seconds(seconds_between(since, self.at))));
+            text.push_str(&format!(" ({})", short_seconds(seconds_between(since, self.at))));
         }
         match self.next_try {
-            Some(next) if next > self.at => text.push_str(&format!("; next try at {}", next.strftime("%H:%M:%S UTC"))),
-            Some(_) => text.push_str("; it is being started again"),
+            Some(next) if next > self.at => {
+                text.push_str(&format!("; next attempt at {}", next.strftime("%H:%M:%S UTC")))
+            }
+            Some(_) => text.push_str("; retrying the start now"),
             None => {}
         }
         text
@@ -270,12 +272,13 @@ fn of_worker(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, 
     let worker = progress.worker.as_ref().filter(|_| state.end.is_none())?;
     if let Some(Restarts { times, within, lived }) = heard.restarts {
         let (in_all, each) = (short_seconds(within), short_seconds(lived));
-        let found = format!("worker {worker} was started {times} times in {in_all}, and lived {each}");
+        let found =
+            format!("worker {worker} restarted {times} times in {in_all}, running for at most {each} each time");
         let why = Why::new(WORKER_KEEPS_ENDING, found);
-        return Some((why.remedy("see its log, on its machine: journalctl -u esdb-rollout -n 200"), within));
+        return Some((why.remedy("check the log on the worker's host: journalctl -u esdb-rollout -n 200"), within));
     }
     let silent = heard.silent?;
-    let found = format!("worker {worker}, which holds the update, has not been heard for {}", short_seconds(silent));
+    let found = format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent));
     Some((Why::new(NO_WORKER, found).remedy(START_ANOTHER), silent))
 }
 
@@ -286,22 +289,22 @@ fn of_store(state: &State, heard: &Heard) -> Option<(Why, f64)> {
     if state.end.is_some() || hand.is_none() && heard.mute.is_empty() {
         return None;
     }
-    let mut found = format!("the store has taken nothing for {}", short_seconds(away));
+    let mut found = format!("the event store has been unavailable for {}", short_seconds(away));
     if let Some(hand) = hand {
-        found.push_str(&format!(", while {} is out of service", hand.node));
+        found.push_str(&format!(" while {} is out of service", hand.node));
     }
     let mut remedy = match heard.mute.as_slice() {
-        [] => "see that a majority of the store's nodes run".to_owned(),
+        [] => "make sure that a majority of the event store's nodes are running".to_owned(),
         mute => {
             let them = if mute.len() == 1 { "it" } else { "them" };
-            found = format!("{}, though no update has stopped {them}; {found}", do_not_answer(mute));
-            "see whether its instance runs, and what its log says".to_owned()
+            found = format!("{}, although no update stopped {them}; {found}", do_not_answer(mute));
+            "check that the instance is running, and check the node's log".to_owned()
         }
     };
     if let Some(hand) = hand {
         let (node, instance) = (&hand.node, &hand.instance);
         remedy.push_str(&format!(
-            ". The worker starts {node} by itself after a minute without a leader; if it does not run by now, start it by hand: \
+            ". The worker starts {node} automatically after a minute without a leader; if it is still not running, start it manually: \
              aws ec2 start-instances --instance-ids {instance}"
         ));
     }
@@ -309,8 +312,8 @@ fn of_store(state: &State, heard: &Heard) -> Option<(Why, f64)> {
 }
 
 fn do_not_answer(mute: &[NodeName]) -> String {
-    let does = if mute.len() == 1 { "does" } else { "do" };
-    format!("{} {does} not answer", names(mute))
+    let is = if mute.len() == 1 { "is" } else { "are" };
+    format!("{} {is} not responding", names(mute))
 }
 
 /// What the update itself needs a person for.
@@ -329,8 +332,7 @@ fn left_down(progress: &Progress) -> Option<Why> {
     let instance = progress.nodes.iter().find(|node| node.name == *first).map(|node| &node.instance);
     let start = instance.map(|id| format!("start it: aws ec2 start-instances --instance-ids {id}"));
     let code = progress.code.as_deref().unwrap_or(LEFT_DOWN);
-    let why =
-        Why::new(code, format!("the update has ended ({}), and nobody brings it back any more", progress.verdict));
+    let why = Why::new(code, format!("the update has ended ({}), so no worker will start the node", progress.verdict));
     Some(Why { remedy: progress.remedy.clone().or(start), ..why })
 }
 
@@ -389,16 +391,16 @@ fn title(progress: &Progress, history: &History, mute: &[NodeName], node: Option
     match (why.code.as_str(), mute.is_empty(), down.is_empty()) {
         (STORE_AWAY, false, true) => do_not_answer(mute),
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", do_not_answer(mute), names(down)),
-        (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update stands still: its worker does not live".to_owned(),
-        ("approvalAwaited", _, true) => "the update waits for an approval".to_owned(),
+        (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
+        ("approvalAwaited", _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
         (TLS_FAILED, _, true) => format!("TLS error with {node}"),
-        (HOOKS_MISSING, _, true) => "the worker lacks a hook that the update needs".to_owned(),
+        (HOOKS_MISSING, _, true) => "a required hook is not configured on the worker".to_owned(),
         (HOOK_FAILED, _, true) => match history.update().parked_gate() {
-            Some(gate) => format!("the {} hook fails", gate_name(gate)),
-            None => "a hook fails".to_owned(),
+            Some(gate) => format!("the {} hook is failing", gate_name(gate)),
+            None => "a hook is failing".to_owned(),
         },
-        (_, _, true) => "the update waits for a person".to_owned(),
+        (_, _, true) => "operator action is required".to_owned(),
         // It has ended. Perhaps somebody has brought them back since.
         (_, _, false) if progress.waiting.is_none() => format!("{} {was} left DOWN", names(down)),
         (_, _, false) => format!("{} {is} DOWN", names(down)),

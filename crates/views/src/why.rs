@@ -48,7 +48,7 @@ impl Why {
     /// The same where a rollback was asked for since: it is not recommended again.
     pub(crate) fn since_the_rollback(mut self, state: &State, history: &History) -> Self {
         if state.rollback_at > state.parked_at {
-            self.detail.push_str("; the rollback was asked for");
+            self.detail.push_str("; a rollback has been requested");
             self.remedy = match self.remedy {
                 Some(remedy) if lacks_added_fields(history) => without_rollback_advice(&remedy),
                 // A gate's remedy still holds. Any other is outdated: the worker parks again if an operator is still needed.
@@ -90,7 +90,7 @@ fn in_words(number: &Number) -> Option<String> {
     match (name, name.strip_prefix("seconds")) {
         // The text before tells them.
         ("doubts" | "seconds behind" | "seconds behind in the index", _) => None,
-        ("try", _) => Some(format!("try {value}")),
+        ("try", _) => Some(format!("attempt {value}")),
         (_, Some(of)) if value < 120.0 => Some(format!("{value} s{of}")),
         (_, Some(of)) => Some(format!("{}{of}", short_seconds(value))),
         ("bytes behind", _) => Some(format!("{:.1} MB behind", value / 1e6)),
@@ -121,7 +121,7 @@ pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: ji
         .or_else(|| not_begun(state, now))
         .or_else(|| in_hand(state, now))
         .or_else(|| going_back(state));
-    Some(why.unwrap_or_else(|| Why::new("betweenNodes", "the next node is being chosen")))
+    Some(why.unwrap_or_else(|| Why::new("betweenNodes", "selecting the next node")))
 }
 
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
@@ -148,13 +148,13 @@ fn not_begun(state: &State, now: jiff::Timestamp) -> Option<Why> {
     if state.holder.is_none() {
         // Whether the one that it supersedes has ended stands in another stream.
         let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(state, now)) };
-        let waits = format!("it was asked for {} ago, and begins once update {old} has ended", waited(state, now));
+        let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
         return Some(Why::new("waitsForSuperseded", waits).remedy(see(old)));
     }
     let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
     Some(match not_before {
-        Some(at) => Why::new("notBefore", format!("it was asked to begin at {at}")),
-        None => Why::new("surveying", "the worker is looking at the cluster and its instances"),
+        Some(at) => Why::new("notBefore", format!("scheduled to start at {at}")),
+        None => Why::new("surveying", "inspecting the cluster and its instances"),
     })
 }
 
@@ -164,19 +164,19 @@ fn waited(state: &State, now: jiff::Timestamp) -> String {
 }
 
 fn see(other: UpdateId) -> String {
-    format!("see what that one does: esdb-rollout status {other}")
+    format!("check that update: esdb-rollout status {other}")
 }
 
 /// What to do about a worker that is silent.
 pub(crate) const START_ANOTHER: &str =
-    "start it, or another one that knows the cluster and takes over: esdb-rollout worker";
+    "restart it, or start another worker that is configured for this cluster: esdb-rollout worker";
 
 /// Code of an update that no worker has taken.
 pub const NO_WORKER: &str = "noWorker";
 
 fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
-    Why::new(NO_WORKER, format!("no worker has taken it; asked for {} ago", waited(state, now)))
-        .remedy("start a worker that has this store and this cluster in its configuration: esdb-rollout worker")
+    Why::new(NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
+        .remedy("start a worker that is configured for this event store and this cluster: esdb-rollout worker")
 }
 
 /// What a request waits for that supersedes another update, as its stream and the other's say: `active` is the update that has to end
@@ -188,12 +188,12 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
     let Some((old, theirs)) = active.filter(|(old, theirs)| *old == named || theirs.cancelled.is_some()) else {
         return Some(no_worker(state, now));
     };
-    let asked = if theirs.cancelled.is_some() { "is ending" } else { "has not been asked to end yet" };
+    let asked = if theirs.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
     let (does, remedy) = match why(old, theirs, now) {
         Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),
-        None => ("it has ended, and this one begins in a moment".to_owned(), None),
+        None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
-    let waits = format!("update {old}, which must end first, {asked}; {does}");
+    let waits = format!("update {old} must end first and {asked}; {does}");
     Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| see(old))))
 }
 
@@ -202,7 +202,7 @@ fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Optio
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
     let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
     let (key, so_far) = (hook.hook.key(), short_seconds(seconds_between(started, now)));
-    Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({so_far} so far)", hook.command, hook.node)))
+    Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({so_far})", hook.command, hook.node)))
 }
 
 /// What the current node does during its task and until it rejoins, unless a recorded delay says more.
@@ -212,7 +212,7 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
     let operation = &update.spec().operation;
     let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
     let so_far = since(hand.marks.get(&hand.step).copied());
-    let task = if operation.stops_the_instance() { "its task".to_owned() } else { noun(operation) };
+    let task = if operation.stops_the_instance() { "the task".to_owned() } else { noun(operation) };
     // These delays say no more than the condition, and may be older than it.
     let is_implied = |code: &str| [NODE_SILENT, RESTART_AWAITED].contains(&code);
     if state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason)) {
@@ -226,19 +226,17 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
                 format!("waiting for the {what} of {node} to restart after {task} ({so_far} of up to {limit})");
             (RESTART_AWAITED, detail)
         }
-        (Condition::InTask, _) if hand.has_a_task() => {
-            (TASK_RUNS, format!("running {task} on {node} ({so_far} so far)"))
-        }
+        (Condition::InTask, _) if hand.has_a_task() => (TASK_RUNS, format!("running {task} on {node} ({so_far})")),
         (Condition::InTask, _) => {
-            ("answerAwaited", format!("{task} has ended; checking that {node} answers ({so_far} so far)"))
+            ("answerAwaited", format!("{task} has finished; checking that {node} responds ({so_far})"))
         }
         (Condition::Down, _) if *operation == Operation::Reboot => {
             let code = if hand.has_a_task() { TASK_RUNS } else { "answerAwaited" };
-            (code, format!("{node} is rebooting ({} so far)", since(down_since(history, node))))
+            (code, format!("{node} is rebooting ({})", since(down_since(history, node))))
         }
         (Condition::Down, _) => {
             let (code, when) = if hand.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
-            (code, format!("{node} does not answer {when} {task} ({} so far)", since(down_since(history, node))))
+            (code, format!("{node} is not responding {when} {task} ({})", since(down_since(history, node))))
         }
         _ => return None,
     };
@@ -248,29 +246,32 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
 fn in_hand(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let hand = state.in_hand.as_ref()?;
     let since = hand.marks.get(&hand.step).map_or(0.0, |at| seconds_between(*at, now));
+    let node = &hand.node;
     let (code, what) = match hand.step {
-        Step::Selected | Step::Tagged => ("safeToStopAwaited", "waits until it may be stopped safely"),
+        Step::Selected | Step::Tagged => ("safeToStopAwaited", format!("running pre-stop checks for {node}")),
         Step::LoweringPriority => {
-            ("priorityAwaited", "leads, and is getting a lower priority, so that another node is elected")
+            ("priorityAwaited", format!("lowering the priority of leader {node} so that another node is elected"))
         }
-        Step::PriorityLowered => ("safeToStopAwaited", "leads, and waits until it may resign safely"),
-        Step::Resigning => ("resignationAwaited", "is handing the lead over to another node"),
-        Step::Transferred => ("safeToStopAwaited", "leads no more, and waits until it may be stopped safely"),
-        Step::Tagging => ("tagAwaited", "is having its instance tagged"),
-        Step::Stopping => ("stopAwaited", "is being stopped"),
-        Step::Stopped => ("typeAwaited", "is stopped"),
-        Step::Modifying => ("typeAwaited", "is getting its new type"),
-        Step::Modified => ("typeAwaited", "has its new type, and is started next"),
-        Step::Starting => ("startAwaited", "is being started"),
-        Step::StartFailed => ("startAwaited", "did not start, and is tried again"),
-        Step::Started => ("answerAwaited", "is booting: its instance runs, and it does not answer yet"),
-        Step::Rebooting => ("answerAwaited", "is being rebooted, since it did not answer"),
-        Step::Rejoined => ("catchUpAwaited", "is catching up with the leader"),
-        Step::CaughtUp => ("catchUpAwaited", "has caught up"),
-        Step::RestoringPriority => ("priorityAwaited", "is getting its priority back"),
-        Step::Untagging => ("tagAwaited", "is having the update's tag removed"),
+        Step::PriorityLowered => ("safeToStopAwaited", format!("waiting until leader {node} can resign safely")),
+        Step::Resigning => ("resignationAwaited", format!("transferring leadership from {node} to another node")),
+        Step::Transferred => ("safeToStopAwaited", format!("running pre-stop checks for former leader {node}")),
+        Step::Tagging => ("tagAwaited", format!("tagging the instance of {node}")),
+        Step::Stopping => ("stopAwaited", format!("stopping {node}")),
+        Step::Stopped => ("typeAwaited", format!("{node} is stopped")),
+        Step::Modifying => ("typeAwaited", format!("changing the instance type of {node}")),
+        Step::Modified => ("typeAwaited", format!("{node} has its new instance type and is about to be started")),
+        Step::Starting => ("startAwaited", format!("starting {node}")),
+        Step::StartFailed => ("startAwaited", format!("{node} failed to start; retrying")),
+        Step::Started => {
+            ("answerAwaited", format!("{node} is booting: the instance is running but the node is not responding yet"))
+        }
+        Step::Rebooting => ("answerAwaited", format!("rebooting {node} because it did not respond")),
+        Step::Rejoined => ("catchUpAwaited", format!("{node} is catching up with the leader")),
+        Step::CaughtUp => ("catchUpAwaited", format!("{node} has caught up")),
+        Step::RestoringPriority => ("priorityAwaited", format!("restoring the priority of {node}")),
+        Step::Untagging => ("tagAwaited", format!("removing the update's tag from {node}")),
     };
-    Some(Why::new(code, format!("{} {what} ({} so far)", hand.node, short_seconds(since))))
+    Some(Why::new(code, format!("{what} ({})", short_seconds(since))))
 }
 
 /// The pause, else the approval, at which it stands: between two nodes, or with a node in hand that is to be taken out of service.
@@ -298,28 +299,28 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
         (None, Some(why)) if state.foreign.is_some() => why.clone(),
         (by, why) => {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            format!("{} paused it{why}", by.as_deref().unwrap_or("somebody"))
+            format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))
         }
     };
-    Some(Why::new("paused", detail).remedy(format!("to go on: esdb-rollout resume {update}")))
+    Some(Why::new("paused", detail).remedy(format!("to continue: esdb-rollout resume {update}")))
 }
 
 fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let awaited = state.awaited.as_ref()?;
     let node = awaited.node.as_ref().map(|n| format!(" before {n}")).unwrap_or_default();
     Some(
-        Why::new("approvalAwaited", format!("somebody has to approve{node} (gate {})", awaited.gate))
-            .remedy(format!("to grant it: esdb-rollout approve {update} --answers {}", awaited.revision)),
+        Why::new("approvalAwaited", format!("approval required{node} (gate {})", awaited.gate))
+            .remedy(format!("to approve: esdb-rollout approve {update} --answers {}", awaited.revision)),
     )
 }
 
 fn going_back(state: &State) -> Option<Why> {
     if state.cancelled.is_some() {
-        return Some(Why::new("cancelling", "it was cancelled, and ends once every node runs"));
+        return Some(Why::new("cancelling", "the update was cancelled and ends when all nodes are running"));
     }
     let detail = match is_reversible(state) {
-        true => "the nodes done so far get their old types back",
-        false => "the operation cannot be undone; the update ends once every node runs",
+        true => "restoring the previous instance type of the updated nodes",
+        false => "the operation cannot be undone; the update ends when all nodes are running",
     };
     state.goes_back().then(|| Why::new("rollingBack", detail))
 }
@@ -333,7 +334,7 @@ mod tests {
     use crate::update::state::fold;
 
     fn of(story: &Story) -> Why {
-        why(stories::UPDATE, &fold(&story.history), story.now()).expect("it has not ended")
+        why(stories::UPDATE, &fold(&story.history), story.now()).expect("the update has not ended")
     }
 
     #[test]
@@ -342,7 +343,7 @@ mod tests {
         story.pass(12);
         let why = of(&story);
         assert_eq!(why.code, "noWorker");
-        assert_eq!(why.detail, "no worker has taken it; asked for 12s ago");
+        assert_eq!(why.detail, "no worker has picked up the update; requested 12s ago");
         assert!(why.remedy.is_some());
     }
 
@@ -350,7 +351,7 @@ mod tests {
     fn a_step_and_how_long_it_lasts() {
         let mut story = Story::planned();
         story.select("esdb-2", Role::Follower).stop("esdb-2").pass(40);
-        assert_eq!(of(&story).line(), "stopAwaited: esdb-2 is being stopped (40s so far)");
+        assert_eq!(of(&story).line(), "stopAwaited: stopping esdb-2 (40s)");
     }
 
     #[test]
@@ -366,7 +367,7 @@ mod tests {
                 .map(|(name, value)| Number { name: name.into(), value })
                 .to_vec(),
         });
-        assert_eq!(of(&story).line(), "voterNotReady: esdb-3 is 7.5 s behind (try 3)", "one number, once");
+        assert_eq!(of(&story).line(), "voterNotReady: esdb-3 is 7.5 s behind (attempt 3)", "the lag is shown once");
     }
 
     #[test]
@@ -379,7 +380,8 @@ mod tests {
         assert_eq!(delayed(&state, story.now()).unwrap().detail, detail);
         let window = Window { cron: "0 2 * * SAT".into(), minutes: 180, time_zone: "Europe/Madrid".into() };
         state.request.as_mut().unwrap().window = Some(window);
-        assert_eq!(delayed(&state, story.now()).unwrap().detail, format!("{detail}, in 2 days"));
+        let shown = delayed(&state, story.now()).unwrap().detail;
+        assert!(shown.ends_with("Sat 3 Jan 02:00 (Europe/Madrid), in 2 days"), "{shown}");
     }
 
     #[test]
@@ -389,7 +391,7 @@ mod tests {
             ("seconds", 40.0, "40 s"),
             ("seconds left", 754.2, "12m34s left"),
             ("bytes behind", 123_456_789.0, "123.5 MB behind"),
-            ("try", 3.0, "try 3"),
+            ("try", 3.0, "attempt 3"),
             ("doubts", 1.0, ""),
             ("refreshes", 2.0, "2 refreshes"),
             ("failed starts", 1.0, "1 failed start"),
@@ -409,10 +411,10 @@ mod tests {
         let at = story.last().0;
         assert_eq!(
             of(&story).remedy.unwrap(),
-            format!("to grant it: esdb-rollout approve {} --answers {at}", stories::UPDATE)
+            format!("to approve: esdb-rollout approve {} --answers {at}", stories::UPDATE)
         );
         story.say(PauseRequested::default()).say(UpdatePaused { by: Some("ada".into()), why: Some("lunch".into()) });
-        assert_eq!(of(&story).detail, "ada paused it: lunch");
+        assert_eq!(of(&story).detail, "paused by ada: lunch");
         story.say(CancelRequested::default());
         assert_eq!(of(&story).code, "cancelling");
     }
@@ -428,7 +430,7 @@ mod tests {
         let told = of(&paused);
         assert_eq!((told.code.as_str(), told.remedy.is_some()), ("paused", true));
         paused.say(RollbackRequested::default());
-        assert_eq!(of(&paused).code, "safeToStopAwaited", "it is let go whoever has paused");
+        assert_eq!(of(&paused).code, "safeToStopAwaited", "a rollback releases the node despite the pause");
         let mut down = Story::planned();
         down.select("esdb-2", Role::Follower).stop("esdb-2");
         down.say(PauseRequested::default()).say(UpdatePaused::default());
@@ -448,16 +450,16 @@ mod tests {
         story.say(RollbackRequested::default());
         assert_eq!(held(&story), None);
         story.say(UpdatePaused::default());
-        assert_eq!(held(&story), None, "an older worker answers what was asked for before the rollback");
+        assert_eq!(held(&story), None, "an older worker acknowledges a pause that was requested before the rollback");
         story.say(PauseRequested::default()).say(UpdatePaused { by: Some("ada".into()), why: None });
         let told = held(&story).unwrap().line();
-        assert_eq!(told, format!("paused: ada paused it; to go on: esdb-rollout resume {}", stories::UPDATE));
+        assert_eq!(told, format!("paused: paused by ada; to continue: esdb-rollout resume {}", stories::UPDATE));
         let mut doubted = Story::planned();
         doubted.say(ApprovalAwaited { gate: Gate::DataUnknown, node: None, detail: String::new() });
         doubted.say(RollbackRequested::default());
         assert_eq!(held(&doubted).unwrap().code, "approvalAwaited");
         story.say(CancelRequested::default());
-        assert_eq!(held(&story), None, "it ends whoever has paused");
+        assert_eq!(held(&story), None, "a cancelled update ends despite the pause");
     }
 
     #[test]
@@ -471,7 +473,7 @@ mod tests {
         assert!(of(&story).line().ends_with("rollback ID"));
         story.say(RollbackRequested::default());
         let told =
-            "nodeSilent: esdb-2 has not answered for 5 minutes; the rollback was asked for; look at the node's log";
+            "nodeSilent: esdb-2 has not answered for 5 minutes; a rollback has been requested; look at the node's log";
         assert_eq!(of(&story).line(), told);
     }
 
@@ -486,7 +488,7 @@ mod tests {
         entries[2].extension = Some(Extension::Accepted(accepted));
         let history: History = entries.into_iter().collect();
         let why = why_in(stories::UPDATE, history.state(), &history, story.now()).unwrap();
-        assert_eq!(why.line(), "nodeSilent: esdb-2 has not answered; the rollback was asked for");
+        assert_eq!(why.line(), "nodeSilent: esdb-2 has not answered; a rollback has been requested");
     }
 
     #[test]

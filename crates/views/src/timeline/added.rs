@@ -19,17 +19,17 @@ pub(super) fn essence(extension: &Extension) -> String {
             format!("{}: {answer}{}", hook(Hook::WhileOut, &e.command), because(&e.reason))
         }
         Extension::RestartAwaited(_) => "still serving; waiting for the machine to restart".to_owned(),
-        Extension::RestartSeen(_) => "restarted: a new process answers".to_owned(),
+        Extension::RestartSeen(_) => "restarted: a new process is responding".to_owned(),
         Extension::RestartNotSeen(e) => {
             format!("WARNING: no restart within {} after {}; continuing", short_seconds(e.waited_seconds), e.task)
         }
         Extension::ScavengeStarted(e) => {
-            format!("scavenge {}{}", e.scavenge_id, if e.adopted { ", found running" } else { "" })
+            format!("scavenge {}{}", e.scavenge_id, if e.adopted { ", already running" } else { "" })
         }
         Extension::TaskStopRequested(e) => {
             let reason = match e.reason {
-                StopReason::TimeLimit => "the node's time limit has passed",
-                _ => "the update is paused, ending, or outside its window",
+                StopReason::TimeLimit => "the node timeout expired",
+                _ => "the update is paused, ending, or outside its maintenance window",
             };
             tried(e.attempt, format!("stop scavenge {}: {reason}", e.scavenge_id))
         }
@@ -111,7 +111,7 @@ fn size(bytes: f64) -> String {
 fn capacity(e: &CapacityReserved) -> String {
     let result = match e.outcome {
         Outcome::Succeeded => "reserved",
-        Outcome::Unknown => "perhaps reserved",
+        Outcome::Unknown => "possibly reserved",
         _ => "NOT RESERVED",
     };
     let id = told(&e.reservation_id, |id| format!(" as {id}"));
