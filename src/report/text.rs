@@ -4,19 +4,22 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use maud::{Markup, html};
 
+use crate::views::plain;
+
 /// The same without what cannot be seen and changes how the rest is read: whoever can append an event must not be able to reorder or hide the words of
 /// others. Line breaks stay.
 pub fn legible(html: &str) -> String {
     let shown = |c: char| match c {
-        '\n' => Some(c),
         '\r' => None,
         '\t' => Some(' '),
-        // Marks that embed, override or isolate a direction of writing. Letters have their direction without them.
+        // Bidirectional embeddings, overrides and isolates. Right-to-left letters are shown correctly without them.
         '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => Some('·'),
-        c if c.is_control() => Some('·'),
         c => Some(c),
     };
-    html.chars().filter_map(shown).collect()
+    let html: String = html.chars().filter_map(shown).collect();
+    // Each piece of text is cleaned separately, so that an escape sequence cannot span and remove markup.
+    let clean = |line: &str| line.split_inclusive(['<', '>']).map(plain).collect::<String>();
+    html.split('\n').map(clean).collect::<Vec<_>>().join("\n")
 }
 
 /// Whole words of a type's name: `Instance stop requested`.
@@ -172,7 +175,8 @@ mod tests {
 
     #[test]
     fn nothing_unseen_changes_how_the_rest_is_read() {
-        assert_eq!(legible("a\u{202e}b\u{2066}c\u{1b}[2J\r\n\tשלום"), "a·b·c·[2J\n שלום");
+        assert_eq!(legible("a\u{202e}b\u{2066}c\u{1b}[2J\u{7}\r\n\tשלום"), "a·b·c·\n שלום");
+        assert_eq!(legible("<q>\u{1b}[31mred\u{1b}[</q><q>\u{1b}]0;</q>\u{7}"), "<q>red·[</q><q>·]0;</q>·");
     }
 
     #[test]

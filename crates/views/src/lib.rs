@@ -4,6 +4,7 @@
 
 use esdb_rollout_core::{aggregate, domain, lease, update};
 
+mod ansi;
 pub mod article;
 #[doc(hidden)]
 pub mod compat;
@@ -103,7 +104,7 @@ fn seconds_between(a: jiff::Timestamp, b: jiff::Timestamp) -> f64 {
 
 /// Text for one line of a terminal: whoever can append an event must not be able to steer the terminal that shows it.
 pub fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '·' } else { c }).collect()
+    ansi::strip(text).chars().map(|c| if c.is_control() { '·' } else { c }).collect()
 }
 
 /// A word as a shell takes it.
@@ -153,9 +154,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_and_control_characters_shown_as_dots() {
-        let rows = [vec!["NODE".into(), "ROLE".into()], vec!["esdb-\u{1b}[31m1".into(), "é".into()]];
-        assert_eq!(columns(&rows), "NODE         ROLE\nesdb-·[31m1  é\n");
+    fn columns_are_aligned_without_escape_sequences_and_with_other_control_characters_as_dots() {
+        let rows = [vec!["NODE".into(), "ROLE".into()], vec!["esdb-\u{1b}[31m1\u{7}".into(), "é".into()]];
+        assert_eq!(columns(&rows), "NODE     ROLE\nesdb-1·  é\n");
     }
 
     #[test]

@@ -350,7 +350,7 @@ mod tests {
         assert_eq!(
             text(&story.history[planned..]),
             "\
-00:00:02Z     4  PauseRequested                            by ada: lunch·[2J
+00:00:02Z     4  PauseRequested                            by ada: lunch
 00:00:02Z     5  UpdatePaused                              by ada
 00:00:02Z     6  Nonsense                                  unreadable: no type of this contract
 00:00:02Z     7  CommandRefused                            Nonsense at revision 6: unreadable: no type of this contract; expected a command of the contract, as JSON; append a corrected command
