@@ -12,8 +12,10 @@ use esdb_rollout::domain::time::Moment;
 use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::report::html;
 use esdb_rollout::update::state::{Recorded, fold};
+use esdb_rollout::views::operation::cannot_roll_back;
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::timeline::Line;
+use esdb_rollout_core::aggregate::{Entry, History};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -32,7 +34,7 @@ fn recorded(name: &str) -> Vec<Value> {
 }
 
 /// As it is read from the store. A command that does not say when it was written was written soon after the event before.
-fn history(events: &[Value]) -> Vec<Recorded> {
+fn stored(events: &[Value]) -> Vec<StoredEvent> {
     let mut created = "2026-01-01T00:00:00Z".parse().unwrap();
     let read = events.iter().enumerate().map(|(revision, event)| {
         let stored = StoredEvent {
@@ -47,9 +49,29 @@ fn history(events: &[Value]) -> Vec<Recorded> {
             created,
         };
         created = written_at(&stored);
-        decode(&stored, Moment::default())
+        stored
     });
     read.collect()
+}
+
+fn history(events: &[Value]) -> Vec<Recorded> {
+    stored(events).iter().map(|event| decode(event, Moment::default())).collect()
+}
+
+fn full_history(events: &[Value]) -> History {
+    stored(events).iter().map(|event| Entry::decode(event, Moment::default())).collect()
+}
+
+/// The details of each `history` row of this event type.
+fn rows(events: &[Value], event_type: &str) -> Vec<String> {
+    let history = full_history(events);
+    let lines = history.recorded().iter().map(|recorded| Line::in_history(recorded, &history));
+    lines.filter(|line| line.type_name == event_type).map(|line| line.essence).collect()
+}
+
+/// The positions of the events of this type.
+fn positions(events: &[Value], event_type: &str) -> Vec<usize> {
+    (0..events.len()).filter(|n| events[*n]["type"] == event_type).collect()
 }
 
 fn report(events: &[Value]) -> String {
@@ -142,6 +164,53 @@ fn every_event_is_in_it() {
             assert!(row.contains(&format!("|{node}|")) && row.contains(&line.essence), "{row}\n{}", line.essence);
         }
     }
+}
+
+#[test]
+fn history_rows_leave_tag_values_and_byte_counts_to_the_json_output() {
+    let events = recorded("command-with-hooks");
+    let instance = "i-0000000000000000d";
+    assert_eq!(
+        rows(&events, "TagRequested")[..2],
+        [format!("add tag to {instance}"), format!("remove tag from {instance}")]
+    );
+    assert_eq!(rows(&events, "Tagged")[0], instance);
+    assert_eq!(rows(&events, "CaughtUp")[0], "ReadOnlyReplica, lag 0.0s, index lag 0.0s, data kept");
+}
+
+#[test]
+fn history_shows_whether_a_declared_restart_is_pending() {
+    let mut events = recorded("command-with-hooks");
+    let ended = positions(&events, "TaskEnded")[0];
+    assert_eq!(rows(&events, "TaskEnded")[0], "patch succeeded, waiting up to 40s for the machine to restart");
+    events.truncate(ended + 1);
+    events[ended]["data"].as_object_mut().unwrap().remove("restartPending");
+    assert_eq!(rows(&events, "TaskEnded"), ["patch succeeded, no restart pending"]);
+    let started = positions(&events, "TaskStarted")[0];
+    events[started]["data"].as_object_mut().unwrap().remove("restart");
+    assert_eq!(rows(&events, "TaskEnded"), ["patch succeeded"], "no restart was declared");
+}
+
+#[test]
+fn a_rollback_calls_a_node_changed_only_if_its_command_succeeded() {
+    let mut events = recorded("command-with-hooks");
+    let second = positions(&events, "TaskEnded")[1];
+    let nodes =
+        |events: &[Value]| cannot_roll_back(full_history(events).update()).split_once(": ").unwrap().1.to_owned();
+    let uncertain = "esdb-4 stays changed; esdb-1 may have been changed";
+    assert_eq!(nodes(&events[..=second]), "esdb-4, esdb-1 stay changed");
+    assert_eq!(nodes(&events[..second]), uncertain, "the command is still running");
+    events[second]["data"]["outcome"] = json!("unknown");
+    events[second]["data"]["code"] = json!("outcomeUnknown");
+    assert_eq!(nodes(&events[..=second]), uncertain);
+}
+
+#[test]
+fn colour_codes_in_a_reason_are_not_shown() {
+    let mut events = recorded("completed");
+    events[0]["data"]["why"] = json!("\u{1b}[31mCVE-1\u{1b}[0m fix");
+    let html = report(&events);
+    assert!(html.contains(">CVE-1 fix</q>") && !html.contains("[31m"), "{}", read(&html));
 }
 
 /// The same history with `words` wherever people and machines write freely, and in the names of nodes and of the cluster.

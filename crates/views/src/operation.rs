@@ -1,7 +1,7 @@
 //! How an operation and its options are named.
 
 use super::{names, quoted};
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::{Operation, Outcome, Spec, Update};
 use crate::domain::ids::NodeName;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
@@ -35,14 +35,37 @@ pub fn preposition(operation: &Operation) -> &'static str {
     if matches!(operation, Operation::Run(_)) { "on" } else { "of" }
 }
 
-/// Why a rollback undoes nothing, and which nodes stay changed.
+/// Explains that the update's operation cannot be rolled back, and names the nodes that it has or may have changed.
+pub fn cannot_roll_back(update: &Update) -> String {
+    let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();
+    rollback_limits(&update.spec().operation, &changed, &possibly_changed(update))
+}
+
+/// Explains that the operation cannot be rolled back, given nodes that are all known to be changed.
 pub fn irreversible(operation: &Operation, changed: &[NodeName]) -> String {
-    let changed = match changed {
-        [] => "no node was changed".to_owned(),
-        [node] => format!("{node} stays changed"),
-        nodes => format!("{} stay changed", names(nodes)),
+    rollback_limits(operation, changed, &[])
+}
+
+/// The nodes whose task is still running, failed, was stopped, or has an unknown outcome.
+pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
+    let running = update.state().in_hand.as_ref().filter(|_| update.task_is_running()).map(|current| &current.node);
+    let is_uncertain = |node: &&NodeName| {
+        running == Some(*node) || update.last_run(node).is_some_and(|run| run.outcome != Outcome::Succeeded)
     };
-    format!("the {} cannot be rolled back: {changed}", noun(operation))
+    update.changed_nodes().filter(is_uncertain).cloned().collect()
+}
+
+/// `uncertain` is the subset of `changed` that may not have been changed after all.
+pub(crate) fn rollback_limits(operation: &Operation, changed: &[NodeName], uncertain: &[NodeName]) -> String {
+    let certain: Vec<NodeName> = changed.iter().filter(|node| !uncertain.contains(node)).cloned().collect();
+    let certain = match certain.as_slice() {
+        [] => uncertain.is_empty().then(|| "no node was changed".to_owned()),
+        [node] => Some(format!("{node} stays changed")),
+        nodes => Some(format!("{} stay changed", names(nodes))),
+    };
+    let uncertain = (!uncertain.is_empty()).then(|| format!("{} may have been changed", names(uncertain)));
+    let nodes: Vec<String> = certain.into_iter().chain(uncertain).collect();
+    format!("the {} cannot be rolled back: {}", noun(operation), nodes.join("; "))
 }
 
 /// The options of a spec, one phrase each.

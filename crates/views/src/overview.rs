@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 
 use super::old_streams::{estimate_by_text, lacks_added_fields};
-use super::operation::{irreversible, options, with_arguments};
+use super::operation::{options, possibly_changed, rollback_limits, with_arguments};
 use super::progress::Progress;
 use super::task_failure::TaskFailure;
 use super::{events, plain, short_seconds};
@@ -93,6 +93,8 @@ pub struct Overview {
     pub seconds_left: Option<f64>,
     #[serde(skip)]
     all_run: bool,
+    #[serde(skip)]
+    possibly_changed: Vec<NodeName>,
 }
 
 /// The fields as derived, with the operation's own `strategy`: that of [`Progress`] has no name for a reboot, a command or a scavenge.
@@ -157,6 +159,7 @@ impl Overview {
             unmeasured_seconds: None,
             seconds_left: seconds_left(&progress, state, estimate),
             all_run: progress.not_running.is_empty(),
+            possibly_changed: Vec::new(),
             spec,
             progress,
         }
@@ -170,6 +173,7 @@ impl Overview {
         let mut overview = Self::with_spec(progress, state, spec, estimate).with_writes(history.recorded());
         if let Some(changed) = &mut overview.not_undone {
             *changed = update.changed_nodes().cloned().collect();
+            overview.possibly_changed = possibly_changed(update);
         }
         overview.task_failure = TaskFailure::of(update);
         overview.warnings = update.warnings().to_vec();
@@ -190,7 +194,8 @@ impl Overview {
 
     /// Says that a rollback has undone nothing, and which nodes stay changed, if that is so.
     pub fn not_undone_in_words(&self) -> Option<String> {
-        Some(format!("nothing was undone, because {}", irreversible(self.operation()?, self.not_undone.as_deref()?)))
+        let limits = rollback_limits(self.operation()?, self.not_undone.as_deref()?, &self.possibly_changed);
+        Some(format!("nothing was undone, because {limits}"))
     }
 
     /// With what its history tells of writes meanwhile: the worst of it is what was worse than the request allows.

@@ -39,7 +39,11 @@ impl Line {
     /// The line of one of the events of `history`.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
         let spec = (recorded.revision == Revision(0)).then(|| history.update().spec());
-        Self::with(recorded, history.extension(recorded.revision), spec)
+        let mut line = Self::with(recorded, history.extension(recorded.revision), spec);
+        if added::ended_without_pending_restart(recorded, history) {
+            line.essence.push_str(", no restart pending");
+        }
+        line
     }
 
     fn with(recorded: &Recorded, extension: Option<&Extension>, spec: Option<&Spec>) -> Self {
@@ -159,13 +163,12 @@ fn request(e: &UpdateRequested, spec: &Spec) -> String {
 }
 
 fn caught_up(e: &CaughtUp) -> String {
-    let kept = match e.data_kept.kept {
-        DataKept::Yes => "data kept",
-        DataKept::No => "DATA LOST",
-        DataKept::Unknown => "DATA POSSIBLY LOST",
+    let data = match e.data_kept.kept {
+        DataKept::Yes => "data kept".to_owned(),
+        DataKept::No => format!("DATA LOST: {}", e.data_kept.how),
+        DataKept::Unknown => format!("DATA POSSIBLY LOST: {}", e.data_kept.how),
     };
-    let behind = format!("{}, {:.1}s behind, index {:.1}s", e.state, e.delay_seconds, e.index_delay_seconds);
-    format!("{behind}, {kept}: {}", e.data_kept.how)
+    format!("{}, lag {:.1}s, index lag {:.1}s, {data}", e.state, e.delay_seconds, e.index_delay_seconds)
 }
 
 /// How an update ended. What a person may copy comes last.
@@ -249,15 +252,14 @@ pub fn essence(event: &Event) -> String {
         Event::CapacityReleaseRequested(e) => tried(e.attempt, String::new()),
         Event::CapacityReleased(_) => "all reservations released".to_owned(),
         Event::TagRequested(e) => {
-            let what = if e.remove { "loses" } else { "gets" };
-            tried(e.attempt, format!("{} {what} the tag {}", e.instance, e.value))
+            let action = if e.remove { "remove tag from" } else { "add tag to" };
+            tried(e.attempt, format!("{action} {}", e.instance))
         }
-        Event::Tagged(e) => format!("{} has the tag {}", e.instance, e.value),
-        Event::Untagged(e) => join([
-            e.instance.to_string(),
-            told(&e.code, |code| format!("perhaps STILL TAGGED with {}: {code}", e.value)),
-        ]),
-        Event::NodeRejoined(e) => format!("{}, epoch {}, writer {}", e.state, e.epoch, e.writer),
+        Event::Tagged(e) => e.instance.to_string(),
+        Event::Untagged(e) => {
+            join([e.instance.to_string(), told(&e.code, |code| format!("possibly STILL TAGGED: {code}"))])
+        }
+        Event::NodeRejoined(e) => format!("{}, epoch {}", e.state, e.epoch),
         Event::CaughtUp(e) => caught_up(e),
         Event::ForeignChangeSeen(e) => format!("{}: {}", e.what, change_in_words(&e.what, &e.found)),
         Event::PriorityRestorationRequested(e) => tried(e.attempt, format!("to {}", e.priority)),
@@ -321,8 +323,8 @@ mod tests {
 00:00:54Z    12  TypeModified                  esdb-1      i-01 is m6i.xlarge
 00:00:54Z    13  InstanceStartRequested        esdb-1      i-01 as m6i.xlarge
 00:01:19Z    14  InstanceStarted               esdb-1      i-01 as m6i.xlarge
-00:01:22Z    15  NodeRejoined                  esdb-1      CatchingUp, epoch 7, writer 10
-00:01:30Z    16  CaughtUp                      esdb-1      Follower, 1.1s behind, index 1.2s, data kept: its first commit was not lower
+00:01:22Z    15  NodeRejoined                  esdb-1      CatchingUp, epoch 7
+00:01:30Z    16  CaughtUp                      esdb-1      Follower, lag 1.1s, index lag 1.2s, data kept
 00:01:30Z    17  PriorityRestored              esdb-1      3, restored by the restart
 00:01:30Z    18  NodeUpdated                   esdb-1      m6i.xlarge after 1m24s
 00:01:30Z    19  UpdateCompleted                           after 1m29s, 1 election

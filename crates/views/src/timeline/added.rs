@@ -1,12 +1,14 @@
 //! The lines of the event types and fields that were added after `Event` was released.
 
 use super::{join, told, tried};
-use crate::aggregate::{CapacityReserved, Extension, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult};
+use crate::aggregate::{
+    CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
+};
 use crate::gate::gate_name;
 use crate::operation::{options, with_arguments};
 use crate::short_seconds;
 use crate::update::event::{Event, TaskEnded};
-use crate::update::state::OUTCOME_UNKNOWN;
+use crate::update::state::{OUTCOME_UNKNOWN, Recorded};
 
 /// What an event of an added type says.
 pub(super) fn essence(extension: &Extension) -> String {
@@ -94,18 +96,23 @@ fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
         (Outcome::Failed | Outcome::Unknown, Some(code)) if code != OUTCOME_UNKNOWN => format!(": {code}"),
         _ => String::new(),
     };
-    let last = match result.bytes_freed.filter(|_| result.outcome == Outcome::Succeeded) {
-        Some(bytes) => format!("reclaimed {}", size(bytes.max(0) as f64)),
-        None => told(&e.observed.last(), |line| line.what.clone()),
-    };
+    let last = told(&e.observed.last(), |line| line.what.clone());
     let restart = told(&result.restart_pending, |restart| {
         format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restart.kind.name())
     });
     join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
 }
 
-fn size(bytes: f64) -> String {
-    if bytes < 1e9 { format!("{:.1} MB", bytes / 1e6) } else { format!("{:.1} GB", bytes / 1e9) }
+/// Whether this event is the exit of a command that declares a restart, with no restart left to wait for: the command
+/// signalled that none is needed, or the restart has already happened.
+pub(super) fn ended_without_pending_restart(recorded: &Recorded, history: &History) -> bool {
+    let Some(Extension::TaskEnded(result)) = history.extension(recorded.revision) else { return false };
+    let earlier = history.recorded().iter().rev().skip_while(|other| other.revision >= recorded.revision);
+    let terms = earlier.filter_map(|other| history.extension(other.revision)).find_map(|extension| match extension {
+        Extension::TaskStarted(terms) => Some(terms),
+        _ => None,
+    });
+    result.exit_code.is_some() && result.restart_pending.is_none() && terms.is_some_and(|terms| terms.restart.is_some())
 }
 
 fn capacity(e: &CapacityReserved) -> String {
