@@ -1,4 +1,6 @@
-//! Looks out for what AWS will do to the machines of the clusters, and tells people days before. Nobody is called for it at night: it opens no incident.
+//! Polls for AWS scheduled events on the clusters' instances, and sends a notification for each new one.
+//!
+//! These events are announced days ahead, so the notification opens no incident.
 
 use std::time::Duration;
 
@@ -9,19 +11,19 @@ use crate::config::notify::Occasion;
 use crate::domain::ids::ClusterName;
 use crate::worker::{Worker, look_for_events_of_aws};
 
-/// Rest before the first look: a worker that begins has a node to bring back, perhaps.
+/// The delay before the first poll. A worker that has just started may need to recover a node first.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
 
-/// Rest between two looks. Whoever has moved a node sees that noticed soon.
+/// The poll interval. It is short enough that the event clears soon after the node has been moved.
 const EVERY: Duration = Duration::from_secs(5 * 60);
 
-/// Rest before a receiver that took nothing is tried again.
+/// The delay before a failed delivery is retried.
 const AGAIN_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// Tries of one message. It stands in `list` and `status` as well.
+/// The delivery attempts per message. `list` and `status` show the event even if all of them fail.
 const TRIES_MAX: u32 = 20;
 
-/// Looks at every cluster of a worker once in a while. Never ends.
+/// Polls every cluster of a worker for AWS scheduled events, and notifies the channels. Never returns.
 pub async fn look_out_for_aws(worker: Worker, addressees: Vec<Addressee>) {
     tokio::time::sleep(FIRST_AFTER).await;
     loop {

@@ -1,4 +1,4 @@
-//! Rings when something was written of an update, or a test is asked for: whoever tells of it reads on then, and hardly ever else.
+//! Wakes the notification tasks when an update, admission or test stream changes, so that they rarely need to poll.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use super::trial;
 use crate::domain::ids::{ADMISSION_PREFIX, StreamName, UPDATE_PREFIX};
 use crate::ports::{EventLog, Feed, StartFrom};
 
-/// Rest before the log is subscribed to again.
+/// The delay before resubscribing to the log.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Rings that wait for one who is busy. Whoever misses some looks anyway.
+/// The number of signals buffered for a busy receiver. A receiver that lags behind wakes up anyway.
 const WAITING: usize = 64;
 
-/// Told to whoever looks after an update: the stream that was written to, or nothing where it may be any.
+/// The stream that changed, or `None` if any stream may have.
 pub(super) type Ring = Option<StreamName>;
 
-/// One for all clusters.
+/// One subscription to the log, shared by all clusters.
 #[derive(Clone)]
 pub(super) struct Bell(broadcast::Sender<Ring>);
 
@@ -31,13 +31,14 @@ impl Bell {
         self.0.subscribe()
     }
 
-    /// Listens to the log. Never ends.
+    /// Subscribes to the log and broadcasts its changes. Never returns.
     pub async fn run(self, log: Arc<dyn EventLog>) {
         loop {
             if let Ok(end) = log.end_of_log().await {
                 let from = end.map_or(StartFrom::Beginning, StartFrom::After);
                 let mut feed = log.subscribe(from, &[ADMISSION_PREFIX, UPDATE_PREFIX, trial::STREAM]).await;
-                // Something may have been written before. Where nobody listens, nobody misses it.
+                // Events may have been written before the subscription started. A send fails only if there are no
+                // receivers.
                 let _ = self.0.send(None);
                 while let Some(item) = feed.recv().await {
                     if let Feed::Event(event) = item {
@@ -50,7 +51,7 @@ impl Bell {
     }
 }
 
-/// Waits until it rings for one of these streams.
+/// Waits until one of these streams may have changed.
 pub(super) async fn rings_for(heard: &mut broadcast::Receiver<Ring>, streams: &[StreamName]) {
     loop {
         match heard.recv().await {

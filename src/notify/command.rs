@@ -1,4 +1,5 @@
-//! A program of the user's: the message as JSON on its standard input, and the most of it in variables.
+//! The command channel: runs a user's program with the message as JSON on stdin, and its main fields in environment
+//! variables.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -11,15 +12,15 @@ use super::message::Message;
 use super::receiver::{NotTaken, Receiver};
 use crate::views::plain;
 
-/// A program that takes longer is ended.
+/// The program is killed after this time.
 const TIME_OUT: Duration = Duration::from_secs(25);
 
-/// Characters of what it printed that are told.
+/// The maximum characters of the program's output in an error message.
 const SAID_MAX: usize = 300;
 
 /// Runs a program for each message.
 pub(super) struct Program {
-    /// The program, then its arguments.
+    /// The program, followed by its arguments.
     pub line: Vec<String>,
 }
 
@@ -37,7 +38,7 @@ fn variables(message: &Message) -> [(&'static str, String); 8] {
     ]
 }
 
-/// The last line that a program printed, for people.
+/// The last non-empty line of a program's output, sanitised and truncated.
 fn said(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let last = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
@@ -52,7 +53,7 @@ impl Receiver for Program {
         let json = serde_json::to_vec(message).map_err(|error| NotTaken::Never(error.to_string()))?;
         let mut command = Command::new(program);
         command.args(arguments).envs(variables(message));
-        // What else the worker was given, such as AWS's variables, may be what it needs.
+        // Remove only the event store's credentials. The program may need other variables, such as those for AWS.
         command.env_remove("ESDB_ROLLOUT_STORE_PASSWORD").env_remove("ESDB_ROLLOUT_STORE");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(|error| NotTaken::later(format!("cannot run {program}: {error}")))?;
@@ -60,11 +61,11 @@ impl Receiver for Program {
         let run = async {
             let write = async {
                 if let Some(mut input) = input {
-                    // One that does not read it has closed it, which is no fault.
+                    // A program that ignores its input may close stdin, which is not an error.
                     let _ = input.write_all(&json).await;
                 }
             };
-            // It may print before it reads.
+            // Read the output concurrently, because the program may write before it reads.
             tokio::join!(write, child.wait_with_output()).1
         };
         let output = match tokio::time::timeout(TIME_OUT, run).await {

@@ -1,7 +1,8 @@
-//! Tells one receiver of one cluster's updates, whatever becomes of the others.
+//! Delivers the notifications for one cluster to one channel, independently of other channels.
 //!
-//! One of several workers sends: the one that holds the update, or has begun to send; another where that one is silent. Who sends says so in
-//! the store before, so that two never begin at once, and writes down after that it was sent. Whoever dies in between leaves one repeat.
+//! Only one worker sends: the one that has claimed the message, or else the lease holder. Another worker steps in if
+//! that one is unresponsive. The sender claims the message in the checkpoint first, so that two workers never start
+//! together, and records the delivery afterwards. A crash between those writes causes at most one duplicate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,10 +25,10 @@ use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::views::trouble::Heard;
 use crate::worker::read_history;
 
-/// Rest between two looks at what is due: much of it is due once it has lasted.
+/// The interval between checks for a due notification. Some become due with time alone.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// A receiver that has not answered by then is tried again. Each has a shorter limit of its own.
+/// The timeout for one delivery attempt. Each transport also has a shorter timeout of its own.
 const TAKEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// Rest after the first try that came to nothing; each later one is twice as long.
@@ -39,19 +40,19 @@ const AGAIN_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 /// Tries of a message that waits for nobody. A person who is needed is called for as long as that is so.
 const TRIES_MAX: u32 = 20;
 
-/// A store that takes nothing for so long keeps whoever is to send from sending without a word there.
+/// If the event store rejects the claim for this long, the responsible worker sends without recording it.
 const UNWRITTEN_AFTER: Duration = Duration::from_secs(10);
 
-/// The same of everybody else, and for how long one that is to send, lives, and does not begin is waited for.
+/// Other workers wait this long before they send without a claim, or in place of a live worker that has not claimed.
 const OTHERS_AFTER: Duration = Duration::from_secs(120);
 
-/// For how long one that lives and has begun is waited for: it may have no way to the receiver.
+/// How long other workers wait for a live worker that has claimed the message. It may be unable to reach the receiver.
 const BEGUN_AFTER: Duration = Duration::from_secs(300);
 
-/// An update that ended before that is no news, unless it was the last and left a node down.
+/// An update that ended longer ago than this is not reported, unless it is the latest and its end raises an alert.
 const NEWS_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// One receiver and one cluster.
+/// The delivery loop for one channel and one cluster.
 pub(super) struct Courier {
     pub cluster: ClusterName,
     pub name: String,
@@ -63,16 +64,16 @@ pub(super) struct Courier {
     pub view: watch::Receiver<UpdatesSeen>,
 }
 
-/// What is due, and how far it is.
+/// A due notification and the state of its delivery.
 struct DueMessage {
     update: UpdateId,
     due: Due,
-    /// Why a person is needed: another reason is another call.
+    /// The key of the problem. A different problem is a separate alert.
     key: Option<String>,
     since: Moment,
     tries: u32,
     next_try: Moment,
-    /// Since when the store does not take that this process is about to send.
+    /// Since when this process has been unable to record its claim.
     untaken: Option<Moment>,
     claimed: bool,
     ears: Option<HeartbeatListener>,
@@ -94,17 +95,17 @@ impl DueMessage {
 }
 
 impl Courier {
-    /// Tells for as long as the cluster is followed, and what is left to tell then.
+    /// Sends notifications until the watcher stops, then sends those that are still due.
     pub async fn run(mut self) {
         let mut task: Option<DueMessage> = None;
-        // An update that is not the active one any more, as its stream has it.
+        // A cached snapshot of an update that is no longer active.
         let mut past: Option<Arc<UpdateSeen>> = None;
         let mut holder: Option<Process> = None;
         loop {
             let view = self.view.borrow_and_update().clone();
             let is_last = self.view.has_changed().is_err();
             let seen = self.place(&view, &mut past).await;
-            // Whoever takes an update over may not have read what was told meanwhile.
+            // After a takeover, reload the checkpoint, which the previous lease holder may have advanced.
             let holds = seen.as_ref().and_then(|seen| seen.standing.holder.clone());
             if holds.is_some() && holds != holder && self.desk.read().await.is_ok() {
                 holder = holds;
@@ -115,7 +116,7 @@ impl Courier {
                     let now = self.clock.now();
                     let mut going = match task.take() {
                         Some(task) if task.is(&seen.standing, due) => task,
-                        // A person has been waited for since then, whatever for.
+                        // The problem has changed, but the timers keep running because the alert is still outstanding.
                         Some(DueMessage { update, due: before, since, untaken, ears, .. })
                             if (update, before) == (seen.standing.update, due) =>
                         {
@@ -137,7 +138,7 @@ impl Courier {
             let is_idle = all_told && self.desk.is_settled() && view.active_id.is_none();
             tokio::select! {
                 () = tokio::time::sleep(LOOK_EVERY), if !is_idle => {}
-                // Where nobody follows it any more, once more.
+                // This also fires when the watcher stops, which leads to one last pass.
                 _ = self.view.changed() => {}
             }
         }
@@ -147,7 +148,7 @@ impl Courier {
         self.desk.told.as_ref()?.due(&seen.standing, self.clock.now().since(seen.since))
     }
 
-    /// The update that comes next for this receiver: the one it was told of last, until its end, then the one after that.
+    /// The update to report on: the checkpoint's update until its end has been sent, then the next admitted one.
     async fn place(&mut self, view: &UpdatesSeen, past: &mut Option<Arc<UpdateSeen>>) -> Option<Arc<UpdateSeen>> {
         let admitted = view.admitted.as_ref()?;
         self.desk.catch_up().await;
@@ -160,7 +161,7 @@ impl Courier {
             let update = match (at, told.ended) {
                 (Some(at), false) => admitted[at],
                 (Some(at), true) => *admitted.get(at + 1)?,
-                // Of a log that was restored, or before the first update.
+                // There has been no update yet, or the log was restored and no longer has the checkpoint's update.
                 (None, _) => *admitted.get(if told.update.is_none() { 0 } else { admitted.len().saturating_sub(1) })?,
             };
             if told.update != Some(update) {
@@ -185,12 +186,13 @@ impl Courier {
             if let Some(seen) = past.as_ref().filter(|seen| is_news(seen)) {
                 return Some(seen.clone());
             }
-            // It cannot be read, never ended, or did so long ago.
+            // Skip an update that is unreadable, never ended, or ended too long ago.
             self.desk.told = Some(Told::all_of(Some(update)));
         }
     }
 
-    /// Begins to tell: of the active update, and of those that come. Says whether that could be found out.
+    /// Loads the checkpoint, or creates one that skips all past updates. Returns false if the event store is
+    /// unavailable.
     async fn begin(&mut self, admitted: &[UpdateId], active: Option<UpdateId>) -> bool {
         match self.desk.read().await {
             Ok(Some(_)) => return true,
@@ -216,7 +218,7 @@ impl Courier {
         Ok(UpdateSeen { standing, since: now })
     }
 
-    /// Brings a message on its way, as far as it goes now. Says whether it is done with.
+    /// Makes a delivery attempt if one is due. Returns whether the message is finished: sent, skipped or dropped.
     async fn go_on(&mut self, task: &mut DueMessage, standing: &Standing) -> bool {
         let due = task.due;
         let calls = due == Due::Ended && standing.calls_at_its_end().is_some();
@@ -251,7 +253,7 @@ impl Courier {
                 task.next_try = self.clock.now().after(rest);
                 tracing::warn!(receiver, %update, moment = message.moment, found, again_in = ?rest, "notification failed; will retry");
                 let given_up = due != Due::NeedsPerson && task.tries >= TRIES_MAX;
-                // What is more urgent than that it began does not wait for it.
+                // Drop a failing `started` notification rather than delay an alert.
                 let overtaken = due == Due::Started && standing.need.is_some();
                 if given_up {
                     tracing::error!(receiver, %update, moment = message.moment, "notification dropped after too many attempts");
@@ -272,7 +274,7 @@ impl Courier {
         }
     }
 
-    /// What this receiver is not told counts as told.
+    /// Advances the checkpoint past a notification that the channel has not subscribed to.
     async fn pass_over(&mut self, due: Due, standing: &Standing) {
         if let Some(told) = self.desk.told.clone() {
             let told = told.sending(due, standing, &self.desk.me()).sent(due, standing);
@@ -280,9 +282,9 @@ impl Courier {
         }
     }
 
-    /// Whether nobody else has begun to send what this process has tried in vain.
+    /// Whether this process still holds the claim after a failed attempt.
     async fn is_still_ours(&mut self, update: UpdateId) -> bool {
-        // While the store does not answer nobody else can say so.
+        // While the event store is unavailable, no other worker can record a claim.
         if self.desk.read().await.is_err() {
             return true;
         }
@@ -291,14 +293,14 @@ impl Courier {
         self.desk.told.as_ref().is_some_and(|told| told.update == Some(update) && ours(told))
     }
 
-    /// Says in the store that this process is about to send, if it is to. Says whether it may.
+    /// Claims the message if this process is responsible for it or has waited long enough. Returns whether it may send.
     async fn claim(&mut self, task: &mut DueMessage, standing: &Standing) -> bool {
         let waited = self.clock.now().since(task.since);
         let is_to_send = self.is_to_send(task, standing).await;
         let has_begun = self.desk.told.as_ref().is_some_and(|told| told.sending.is_some());
         let patience = if has_begun { BEGUN_AFTER } else { OTHERS_AFTER };
         if !is_to_send && waited < patience {
-            // Perhaps it was told by now.
+            // The responsible worker may have sent it by now.
             if self.desk.read().await.is_err() {
                 task.untaken.get_or_insert(self.clock.now());
             }
@@ -308,7 +310,7 @@ impl Courier {
         match self.desk.claim(task.due, standing).await {
             Ok(()) => task.claimed = true,
             Err(AppendError::Conflict { .. }) => {
-                // Somebody else was first, or has told it.
+                // Another worker has claimed or sent the message first.
                 if let Err(error) = self.desk.read().await {
                     tracing::debug!(receiver = self.name, %error, "cannot read the notification checkpoint");
                 }
@@ -326,12 +328,13 @@ impl Courier {
         task.claimed
     }
 
-    /// Whether this process is the one to send: it holds the update, or has begun to send, or whoever does is silent.
+    /// Whether this process should send: it is the claimant or, without a claim, the lease holder, or that worker is
+    /// unresponsive.
     async fn is_to_send(&mut self, task: &mut DueMessage, standing: &Standing) -> bool {
         let begun = self.desk.told.as_ref().and_then(|told| told.sending.as_ref());
         let begun = begun.map(|sending| Process { worker: sending.worker.clone(), incarnation: sending.incarnation });
         let Some(other) = begun.or_else(|| standing.holder.clone()) else { return true };
-        // Two that live have not one name.
+        // Worker names are unique among live processes, so this is either this process or a dead predecessor.
         if other.worker == self.desk.me().worker {
             return true;
         }

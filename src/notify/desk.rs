@@ -1,4 +1,5 @@
-//! Where it stands what a receiver has been told of a cluster: one event in a stream of its own, so that whoever comes next goes on from there.
+//! Stores the notification checkpoint of each cluster and channel in its own stream, so that any worker can continue
+//! from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,32 +11,33 @@ use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, Clock, EventLog, Expected, ReadError, StoredEvent};
 
-/// Prefix of these streams, which are the workers' own as those of heartbeats and the checkpoint are.
+/// The prefix of checkpoint streams. Like heartbeat streams and the subscription checkpoint, they are internal to
+/// workers.
 pub(super) const PREFIX: &str = "updateWorkerNotified-";
 
-/// Stored type.
+/// The stored event type.
 const NOTIFIED: &str = "PeopleNotified";
 
-/// Tries to write down what was sent, each at the revision found then.
+/// The attempts to write the checkpoint after conflicts, each at the latest revision.
 const SETTLE_TRIES: u32 = 3;
 
-/// Rest after the store took none of it.
+/// The delay before retrying a write that failed for another reason.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-/// What one receiver has been told of one cluster, as far as this process knows.
+/// This process's copy of one checkpoint, and its connection to the stream.
 pub(super) struct Desk {
     log: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
     writer: Writer,
     stream: StreamName,
     last: Option<Revision>,
-    /// What it was told; absent until the store has said it.
+    /// The checkpoint, or `None` until it has been loaded or created.
     pub told: Option<Told>,
-    /// Whether the store lacks what was told since.
+    /// Whether the local checkpoint has changes that are not stored yet.
     unwritten: bool,
-    /// When that is tried again.
+    /// When to retry writing those changes.
     next_write: Moment,
-    /// Whether the store was asked to keep the last event only.
+    /// Whether this process has tried to limit the stream to its last event.
     limited: bool,
 }
 
@@ -47,7 +49,7 @@ impl Desk {
         cluster: &ClusterName,
         receiver: &str,
     ) -> Self {
-        // No receiver has an @ in its name, so that two streams are never one.
+        // Channel names cannot contain `@`, so stream names cannot collide.
         let stream = StreamName(format!("{PREFIX}{cluster}@{receiver}"));
         Self {
             log,
@@ -66,12 +68,12 @@ impl Desk {
         Process { worker: self.writer.worker.clone(), incarnation: self.writer.incarnation }
     }
 
-    /// Whether the store knows what this process knows.
+    /// Whether the checkpoint is loaded and has no unsaved changes.
     pub fn is_settled(&self) -> bool {
         self.told.is_some() && !self.unwritten
     }
 
-    /// Reads what the store says, unless this process knows better. `None`: nobody has begun yet.
+    /// Reloads the checkpoint, unless the local copy has unsaved changes. Returns `None` if none exists yet.
     pub async fn read(&mut self) -> Result<Option<&Told>, ReadError> {
         let found = self.log.read_last(&self.stream).await?;
         self.last = found.as_ref().map(|event| event.revision);
@@ -81,7 +83,7 @@ impl Desk {
         Ok(self.told.as_ref())
     }
 
-    /// Writes down that this process is about to send something. Only one of those who try at a time succeeds.
+    /// Records that this process is about to send a message. Of several concurrent claims, only one succeeds.
     pub async fn claim(&mut self, what: Due, now: &Standing) -> Result<(), AppendError> {
         let Some(told) = &self.told else { return Ok(()) };
         let claimed = told.sending(what, now, &self.me());
@@ -90,28 +92,28 @@ impl Desk {
         Ok(())
     }
 
-    /// The same, where the store takes nothing: this process alone knows.
+    /// Claims a message in memory only, for use while the event store is unavailable.
     pub fn claim_unwritten(&mut self, what: Due, now: &Standing) {
         let me = self.me();
         self.told = self.told.as_ref().map(|told| told.sending(what, now, &me));
         self.unwritten = true;
     }
 
-    /// Writes down what was told, whatever others wrote meanwhile.
+    /// Replaces the checkpoint and tries to save it, merging concurrent changes.
     pub async fn settle(&mut self, told: Told) {
         self.told = Some(told);
         (self.unwritten, self.next_write) = (true, self.clock.now());
         self.catch_up().await;
     }
 
-    /// Writes down what the store lacks, if it does.
+    /// Saves any unsaved changes, unless a failed write is still backing off.
     pub async fn catch_up(&mut self) {
         for _ in 0..SETTLE_TRIES {
             let is_due = self.unwritten && self.clock.now() >= self.next_write;
             let Some(told) = self.told.clone().filter(|_| is_due) else { return };
             match self.append(&told).await {
                 Ok(()) => self.unwritten = false,
-                // Somebody took this process for dead, or had no way to know.
+                // Another worker considered this process dead, or could not see its claim.
                 Err(AppendError::Conflict { .. }) => {
                     let Ok(found) = self.log.read_last(&self.stream).await else { return };
                     self.last = found.as_ref().map(|event| event.revision);
@@ -148,7 +150,8 @@ impl Desk {
     }
 }
 
-/// What cannot be read was written by a newer worker, or by somebody else, and counts for nothing: better told twice than never.
+/// Parses a checkpoint. One that is unreadable, for example from a newer worker, is ignored, because a duplicate
+/// notification is better than a lost one.
 fn read(event: &StoredEvent) -> Option<Told> {
     serde_json::from_value(event.data.clone()).ok().filter(|_| event.event_type == NOTIFIED)
 }

@@ -1,4 +1,4 @@
-//! Whether another worker's process is heard. Nothing is decided by it but who tells people.
+//! Checks whether another worker's process is alive. The result decides only which worker sends a notification.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog};
 use crate::worker::beat_of;
 
-/// Listens to the heartbeats of one process.
+/// Polls the heartbeats of one process.
 pub(super) struct HeartbeatListener {
     to: Process,
     last: Option<Revision>,
-    /// Since when it was not heard, by this process's clock.
+    /// When a new heartbeat was last seen, by this process's clock.
     since: Moment,
     looked: Option<Moment>,
 }
@@ -26,7 +26,8 @@ impl HeartbeatListener {
         self.to == *process
     }
 
-    /// For how long it has been silent, by looks that are so far apart. While the store does not answer nobody is heard, which proves nothing.
+    /// The time since the last new heartbeat, polling at most once per `every`. A failed read resets the timer, because
+    /// no heartbeat is visible while the event store is unavailable.
     pub async fn silent_for(&mut self, log: &dyn EventLog, clock: &dyn Clock, every: Duration) -> Duration {
         let now = clock.now();
         if self.looked.is_none_or(|at| now.since(at) >= every) {

@@ -1,4 +1,6 @@
-//! Follows the updates of one cluster, for all who tell of them. What was seen last is remembered: the store may be what is lost.
+//! Watches the updates of one cluster and publishes snapshots to the senders.
+//!
+//! The history is kept in memory, so that an alert can be sent even while the event store is unavailable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,58 +18,58 @@ use crate::views::hearing::Hearing;
 use crate::views::trouble::Heard;
 use crate::worker::{listen, read_all, read_entries, read_without_leader};
 
-/// Rest between two looks at an update under way where nothing was written: whether the store answers, and its holder lives.
+/// The poll interval during an update. Polls detect an unavailable event store or an unresponsive lease holder.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The same where nothing is under way, of a few clusters.
+/// The minimum poll interval for a cluster without an active update.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Events that come within this time of each other cost one read.
+/// Events that arrive within this time are fetched with one read.
 const TOGETHER: Duration = Duration::from_millis(500);
 
-/// Looks a second at clusters where nothing is under way, however many there are.
+/// The maximum polls per second across all idle clusters.
 const IDLE_LOOKS: u32 = 10;
 
-/// Rest between two looks at the heartbeats of who holds an update.
+/// The interval between checks of the lease holder's heartbeats.
 const HOLDER_EVERY: Duration = Duration::from_secs(15);
 
-/// A store that has taken nothing for so long is in no election, and a worker that was not heard for so long is taken over by nobody.
+/// An outage is reported after this long, which rules out a leader election and leaves time for a takeover.
 const AWAY: Duration = Duration::from_secs(60);
 
-/// What is known of a cluster's updates.
+/// The watcher's latest view of a cluster's updates.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UpdatesSeen {
-    /// Those that were admitted, in order; absent until the store has said so.
+    /// The admitted updates in order, or `None` until they have been read.
     pub admitted: Option<Arc<Vec<UpdateId>>>,
-    /// The active one.
+    /// The active update's snapshot.
     pub active: Option<Arc<UpdateSeen>>,
-    /// Which it is, also before it was read.
+    /// The active update's id, which is known before its stream has been read.
     pub active_id: Option<UpdateId>,
 }
 
-/// An update as it was last seen.
+/// The latest snapshot of an update.
 #[derive(Clone, Debug)]
 pub(super) struct UpdateSeen {
     pub standing: Standing,
-    /// Since when it needs a person for the present reason, or needs none.
+    /// Since when the update has had its current problem, or has had none.
     pub since: Moment,
 }
 
-/// The updates of a cluster, as its admissions name them.
+/// The updates that the cluster's admission stream lists.
 #[derive(Default)]
 struct AdmittedUpdates {
     admissions: Admissions,
-    /// Those that were admitted, for who tells of them.
+    /// The admitted updates, shared with the senders.
     admitted: Arc<Vec<UpdateId>>,
-    /// When it was last read.
+    /// When the stream was last read.
     read: Option<Moment>,
 }
 
-/// An update that is followed.
+/// The update that is being watched.
 struct FollowedUpdate {
     update: UpdateId,
     history: History,
-    /// Whether its holder is heard, and when that was last looked at.
+    /// The monitor of the lease holder's heartbeats, and the time of its last poll.
     hearing: Option<(Hearing, Option<Moment>)>,
 }
 
@@ -77,18 +79,18 @@ impl FollowedUpdate {
     }
 }
 
-/// Follows one cluster.
+/// Watches one cluster.
 pub(super) struct Eyes {
     pub cluster: ClusterName,
     pub log: Arc<dyn EventLog>,
     pub clock: Arc<dyn Clock>,
     pub me: Process,
-    /// Which of how many clusters this is.
+    /// The index of this cluster, and the number of clusters.
     pub place: (usize, usize),
     pub view: watch::Sender<UpdatesSeen>,
-    /// Says that something was written.
+    /// Signals that a stream has changed.
     pub bell: broadcast::Receiver<Ring>,
-    /// Says that the worker has ended.
+    /// Becomes true when the worker stops.
     pub ending: watch::Receiver<bool>,
 }
 
@@ -98,10 +100,10 @@ impl Eyes {
         IDLE.max(Duration::from_secs(1) * clusters / IDLE_LOOKS)
     }
 
-    /// Follows it until the worker has ended, and looks once more then.
+    /// Watches the cluster until the worker stops, then polls once more.
     pub async fn run(mut self) {
         let admissions = self.cluster.admission_stream();
-        // Many clusters are not looked at all at once.
+        // Stagger the polls of different clusters.
         let turn = self.idle().mul_f64(self.place.0 as f64 / self.place.1.max(1) as f64);
         self.rest(turn, std::slice::from_ref(&admissions)).await;
         let mut queue = AdmittedUpdates::default();
@@ -115,7 +117,7 @@ impl Eyes {
             let began = self.clock.now();
             let mut answered = true;
             let under_way = followed.as_ref().is_some_and(|f| f.history.state().end.is_none());
-            // While one is under way no other begins.
+            // No other update can be admitted while one is in progress.
             if !under_way || queue.read.is_none_or(|at| began.since(at) >= self.idle()) {
                 answered = self.read_queue(&mut queue).await;
                 if followed.as_ref().map(|f| f.update) != queue.admissions.active {
@@ -144,19 +146,19 @@ impl Eyes {
         }
     }
 
-    /// Rests so long, unless something is written there.
+    /// Sleeps until the time has passed, one of the streams changes, or the worker stops.
     async fn rest(&mut self, for_: Duration, streams: &[StreamName]) {
         tokio::select! {
             () = tokio::time::sleep(for_) => {}
             () = rings_for(&mut self.bell, streams) => {
-                // What is written at once is read at once.
+                // Wait for the rest of a burst of events, to fetch them with one read.
                 tokio::time::sleep(TOGETHER).await;
             }
             () = ends(&mut self.ending) => {}
         }
     }
 
-    /// Reads on which updates were admitted. Says whether the store answered.
+    /// Reads new admissions. Returns whether the event store responded.
     async fn read_queue(&self, queue: &mut AdmittedUpdates) -> bool {
         let next = queue.admissions.last.map_or(Revision(0), Revision::next);
         match read_all(&*self.log, &self.cluster.admission_stream(), next).await {
@@ -172,13 +174,14 @@ impl Eyes {
         }
     }
 
-    /// A refusal is an answer: nothing is to be had there, and the store is not away.
+    /// Logs a read error and returns whether it is a response. A refused read still shows that the event store is
+    /// available.
     fn is_answer(&self, error: &ReadError) -> bool {
         tracing::debug!(cluster = %self.cluster, %error, "cannot read updates for notifications");
         !matches!(error, ReadError::Unavailable { .. })
     }
 
-    /// Says whether the store answered.
+    /// Reads the update's new events. Returns whether the event store responded.
     async fn read_on(&self, followed: &mut FollowedUpdate) -> bool {
         match read_entries(&*self.log, followed.update, followed.history.next_revision(), self.clock.now()).await {
             Ok(news) => {
@@ -200,7 +203,7 @@ impl Eyes {
         Standing::of(followed.update, &self.cluster, &followed.history, &heard, self.clock.wall())
     }
 
-    /// What is heard of the worker that holds the update. People are called once another one would have taken it over.
+    /// Checks the lease holder's heartbeats. An outage is reported only after another worker could have taken over.
     async fn listen(&self, followed: &mut FollowedUpdate) -> Heard {
         let state = followed.history.state();
         let holder = state.holder.as_ref().filter(|_| state.end.is_none());
@@ -218,7 +221,7 @@ impl Eyes {
             *lasted = lasted.filter(|seconds| *seconds >= AWAY.as_secs_f64());
         }
         match heard.silent {
-            // Whoever asks here lives: it is the store that takes none of its heartbeats.
+            // This process is the lease holder and is alive, so the event store must be rejecting its heartbeats.
             Some(silent) if holder.incarnation == self.me.incarnation => {
                 Heard::with_store_away(Duration::from_secs_f64(silent))
             }
@@ -247,7 +250,7 @@ impl Eyes {
     }
 }
 
-/// Waits until the worker has ended. Where nobody is left to say so, for ever.
+/// Waits until the worker stops. Waits forever if the channel closes first.
 async fn ends(ending: &mut watch::Receiver<bool>) {
     if ending.wait_for(|ending| *ending).await.is_err() {
         std::future::pending::<()>().await;

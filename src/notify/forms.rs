@@ -1,25 +1,25 @@
-//! What each service wants to be sent. Pure: a message in, JSON out.
+//! Converts a message to the JSON payloads of Slack, Microsoft Teams and PagerDuty. The functions are pure.
 
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::message::Message;
 
-/// Where PagerDuty takes events, in its service region of the United States.
+/// PagerDuty's Events API endpoint for the US service region.
 pub(super) const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
 
-/// PagerDuty's limit of a summary, in characters.
+/// PagerDuty's limit for a summary, in characters.
 const SUMMARY_MAX: usize = 1024;
 
-/// Slack's limit of a text object, in characters; what is escaped counts as it is written.
+/// Slack's limit for a text object, in characters after escaping.
 const SECTION_MAX: usize = 3000;
 
-/// Text of others in Slack's markup: nothing in it is a link, a mention or a channel.
+/// Escapes untrusted text for Slack, so that it cannot form a link, mention or channel reference.
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// As many characters of a text, once it is escaped, as Slack takes; no escape is cut in two.
+/// Escapes text and truncates it to `max` characters, without splitting an escape.
 fn escaped_within(text: &str, max: usize) -> String {
     let mut found = String::new();
     let mut left = max;
@@ -35,12 +35,12 @@ fn escaped_within(text: &str, max: usize) -> String {
     found
 }
 
-/// A message for an incoming webhook of Slack: blocks, and a text for where there is room for a line only.
+/// The payload for a Slack incoming webhook: blocks, and a one-line fallback text.
 pub(super) fn slack(message: &Message) -> Value {
-    // With `verbatim` Slack makes no links and mentions of plain text either.
+    // `verbatim` also stops Slack from turning plain text into links and mentions.
     let section =
         |text: String| json!({ "type": "section", "text": { "type": "mrkdwn", "verbatim": true, "text": text } });
-    // Backticks would end the block in which the command stands.
+    // A backtick would end the code block.
     let command = escaped_within(&message.command.replace('`', "'"), SECTION_MAX - 6);
     json!({
         "text": escaped_within(&message.subject, SECTION_MAX),
@@ -52,8 +52,8 @@ pub(super) fn slack(message: &Message) -> Value {
     })
 }
 
-/// A message for a webhook of Microsoft Teams' Workflows: an Adaptive Card, of a version that Power Automate posts. What stands in a
-/// `RichTextBlock` is plain text, whoever wrote it.
+/// The payload for a Microsoft Teams Workflows webhook: an Adaptive Card in a version that Power Automate supports. A
+/// `RichTextBlock` is always plain text, so untrusted text needs no escaping.
 pub(super) fn teams(message: &Message) -> Value {
     let line = |mut run: Value, text: &str| {
         run["type"] = "TextRun".into();
@@ -79,7 +79,7 @@ pub(super) fn teams(message: &Message) -> Value {
     })
 }
 
-/// The events for PagerDuty: first the one that calls somebody, then what is over. None where nothing becomes of an incident.
+/// The PagerDuty events for a message: the trigger first, then the resolves. Empty if the message affects no incident.
 pub(super) fn pagerduty(message: &Message, routing_key: &str) -> Vec<Value> {
     let event = |action: &str, incident: &Uuid| json!({ "routing_key": routing_key, "event_action": action, "dedup_key": format!("esdb-rollout/{incident}") });
     let opened = message.opens.iter().map(|incident| {

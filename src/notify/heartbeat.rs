@@ -1,4 +1,4 @@
-//! A sign of life for somebody outside: an address that is called every minute while this worker does its work.
+//! Pings an external monitoring URL every minute while the worker is healthy (a dead man's switch).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::domain::ids::{Revision, WorkerName};
 use crate::ports::{Clock, EventLog};
 use crate::worker::beat_of;
 
-/// Rest between two calls.
+/// The interval between pings.
 const EVERY: Duration = Duration::from_secs(60);
 
-/// Rest before a worker that did no work is looked at again.
+/// The delay before an unhealthy worker is checked again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// What stands for the worker's name in the address: all workers have one configuration.
+/// The placeholder for the worker's name in the URL, which lets all workers share one configuration.
 const WORKER: &str = "{worker}";
 
-/// Whether a worker does its work: the store has taken a heartbeat of its since the last look.
+/// Considers a worker healthy if the event store has a new heartbeat from it since the previous check.
 pub(super) struct WorkerHealth {
     log: Arc<dyn EventLog>,
     me: Process,
@@ -46,13 +46,13 @@ impl WorkerHealth {
     }
 }
 
-/// A worker's name as the services take it in an address: healthchecks.io knows small letters, digits, `-` and `_`.
+/// Converts a worker's name for use in a URL. healthchecks.io allows only lowercase letters, digits, `-` and `_`.
 fn slug(worker: &WorkerName) -> String {
     let one = |c: char| if c.is_ascii_alphanumeric() || "-_".contains(c) { c.to_ascii_lowercase() } else { '-' };
     worker.as_str().chars().map(one).collect()
 }
 
-/// The address of one worker's heartbeat.
+/// The heartbeat URL of one worker.
 #[derive(Clone)]
 pub(super) struct Sign {
     client: Client,
@@ -64,13 +64,13 @@ impl Sign {
         Self { client, url: url.replace(WORKER, &slug(worker)) }
     }
 
-    /// Calls it once, and says what was answered.
+    /// Sends one ping and returns a description of the response.
     async fn give(&self) -> Result<String, NotTaken> {
         send(self.client.get(&self.url), host(&self.url)).await
     }
 }
 
-/// Whoever tries the receivers tries it as well.
+/// Lets `notify test` test the heartbeat URL like a channel.
 #[async_trait]
 impl Receiver for Sign {
     async fn take(&self, _message: &Message) -> Result<String, NotTaken> {
@@ -78,11 +78,11 @@ impl Receiver for Sign {
     }
 }
 
-/// Calls the address. Never ends.
+/// Pings the URL while the worker is healthy. Never returns.
 pub(super) async fn run(sign: Sign, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, me: Process) {
     let to = host(&sign.url);
     let mut pulse = WorkerHealth::of(log, me);
-    // A worker that begins has none yet.
+    // A worker that has just started has no heartbeat yet, which needs no warning.
     let mut is_silent = true;
     loop {
         let began = clock.now();

@@ -1,4 +1,4 @@
-//! Receivers that are called over HTTP.
+//! The HTTP channels: webhooks, Slack, Microsoft Teams and PagerDuty.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,22 +17,23 @@ use crate::config::notify::{AN_ADDRESS, host, is_address};
 use crate::config::text;
 use crate::views::plain;
 
-/// One call, from the connection to the last byte of the answer.
+/// The timeout for one request, from connecting to the last byte of the response.
 const TIME_OUT: Duration = Duration::from_secs(15);
 
-/// Characters of an answer that are told.
+/// The maximum characters of a response body that are reported.
 const ANSWER_MAX: usize = 300;
 
-/// What stands for the secret in an address and in headers.
+/// The placeholder for the secret in a URL or header.
 const SECRET: &str = "{secret}";
 
-/// A client for calls to receivers. It asks the proxy that the environment names, and follows no redirect: what it sends is for one address.
+/// Creates the HTTP client. It uses the proxy from the environment, and follows no redirects, so that messages and
+/// secrets go only to the configured URL.
 pub(super) fn client() -> Result<Client, reqwest::Error> {
     let agent = concat!("esdb-rollout/", env!("CARGO_PKG_VERSION"));
     Client::builder().user_agent(agent).timeout(TIME_OUT).redirect(reqwest::redirect::Policy::none()).build()
 }
 
-/// What went wrong, without the address, which may be secret.
+/// Formats an error with its causes, omitting the URL, which may be secret.
 pub(super) fn chain(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut text = error.to_string();
@@ -44,7 +45,7 @@ pub(super) fn chain(error: reqwest::Error) -> String {
     text
 }
 
-/// A form in which messages are posted.
+/// The service to post to, and its settings.
 pub(super) enum Form {
     Webhook { url: String, headers: BTreeMap<String, String>, secret_file: Option<PathBuf> },
     Slack { url_file: PathBuf },
@@ -52,13 +53,13 @@ pub(super) enum Form {
     PagerDuty { key_file: PathBuf, url: Option<String> },
 }
 
-/// Posts each message.
+/// Delivers messages with HTTP POST requests.
 pub(super) struct Post {
     pub client: Client,
     pub form: Form,
 }
 
-/// The one line of a file. It is read for each call, so that a new secret needs no restart.
+/// Reads a secret from a one-line file. The file is read for every request, so rotating a secret needs no restart.
 fn secret(file: &Path) -> Result<String, NotTaken> {
     let bad = |found: String| NotTaken::later(format!("{}: {found}", file.display()));
     let bytes = std::fs::read(file).map_err(|error| bad(error.to_string()))?;
@@ -72,19 +73,19 @@ fn secret(file: &Path) -> Result<String, NotTaken> {
     }
 }
 
-/// An address on the one line of a file. Whatever else stands there is as secret.
+/// Reads a URL from a one-line file. Errors omit the content, because even an invalid URL may be secret.
 fn secret_address(file: &Path) -> Result<String, NotTaken> {
     let bad = || NotTaken::later(format!("{}: expected {AN_ADDRESS}, found other text (not shown)", file.display()));
     Some(secret(file)?).filter(|line| is_address(line)).ok_or_else(bad)
 }
 
-/// What stops a message from arriving, however often it is sent: the receiver has read it, and does not want it. Any other refusal may be mended
-/// over there: a key that expired, a right, an address that moved.
+/// Statuses that are not retried, because the receiver has rejected the message itself. Other errors, such as an
+/// expired key, a missing permission or a moved URL, can be fixed while the retries continue.
 const FOR_GOOD: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::GONE, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
 impl Post {
-    /// The calls and whom they go to; none where this receiver is not told of such.
+    /// The requests for a message, and their host. There are none if the service has no use for the message.
     fn requests(&self, message: &Message) -> Result<(Vec<RequestBuilder>, String), NotTaken> {
         let never = |error: serde_json::Error| NotTaken::Never(error.to_string());
         let post = |url: &str, body: &Value| self.client.post(url).json(body);
@@ -119,7 +120,7 @@ impl Receiver for Post {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let (requests, to) = self.requests(message)?;
         let answers = join_all(requests.into_iter().map(|request| send(request, &to))).await;
-        // All are sent again where one is to be: each says which incident it is about.
+        // If one request needs a retry, all are sent again. That is safe because each names its incident.
         let first = answers.into_iter().min_by_key(|answer| match answer {
             Err(NotTaken::Later { .. }) => 0,
             Err(NotTaken::Never(_)) => 1,
@@ -140,12 +141,12 @@ impl Receiver for Post {
 pub(super) async fn send(request: RequestBuilder, to: &str) -> Result<String, NotTaken> {
     match request.send().await {
         Ok(response) => answer(response, to).await,
-        // What is wrong with it may stand in a file, which is read again.
+        // Even an invalid request is retried, because its URL or secret may come from a file that is read again.
         Err(error) => Err(NotTaken::later(format!("{to}: {}", chain(error)))),
     }
 }
 
-/// What an answer means.
+/// Classifies a response as a success, a temporary error or a permanent error.
 async fn answer(response: Response, from: &str) -> Result<String, NotTaken> {
     let status = response.status();
     let after = response.headers().get(RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());

@@ -1,4 +1,4 @@
-//! What people read, and machines: one message for all receivers, which each puts into its own form.
+//! Builds the content of a notification. Every channel gets the same message and converts it to its own format.
 
 use serde::Serialize;
 use uuid::Uuid;
@@ -15,92 +15,92 @@ use crate::views::why::Why;
 use crate::views::{plain, short_seconds};
 use crate::worker::AwsEvent;
 
-/// Namespace of the ids of messages.
+/// The UUID namespace of message ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0004);
 
-/// Characters of one line: what others wrote may be long, and receivers take only so much.
+/// The maximum characters per line. User text can be long, and receivers have size limits.
 const LINE_MAX: usize = 600;
 
-/// Lines of a failed task's output in the text of a message.
+/// The number of lines of a failed task's output that a message's text includes.
 const OUTPUT_LINES: usize = 3;
 
-/// What becomes of incidents in a tool that keeps them, one for each trouble.
+/// The action for an incident management tool, which has one incident per problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Incident {
-    /// Somebody is to be called.
+    /// Open an incident, which alerts the on-call operator.
     Trigger,
-    /// It is over.
+    /// Resolve the incident.
     Resolve,
 }
 
-/// A message.
+/// A notification.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Message {
-    /// The same in a repeat, and in no other message.
+    /// The idempotency key. A redelivery has the same id, and no other message does.
     pub id: Uuid,
     /// `started`, `needsPerson`, `goesOn` or `ended`.
     pub moment: &'static str,
-    /// What becomes of the incident; absent where there is none.
+    /// The incident action, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incident: Option<Incident>,
-    /// The incident that it opens, or is a repeat of.
+    /// The incident that this message opens or repeats.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub opens: Option<Uuid>,
-    /// The incidents that are over with it.
+    /// The incidents that this message resolves.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closes: Vec<Uuid>,
-    /// One short line.
+    /// A one-line summary.
     pub subject: String,
-    /// All there is to say, a line each, the command last.
+    /// The full text, with the command on the last line.
     pub text: String,
-    /// The cluster.
+    /// The cluster's name.
     pub cluster: ClusterName,
-    /// The update.
+    /// The update's id.
     pub update: UpdateId,
     /// What the update does to each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
-    /// The last run of a task that failed.
+    /// The most recent task failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_failure: Option<TaskFailure>,
-    /// What the update has continued in spite of.
+    /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
     /// `running`, `parked`, `completed`, `failed`, `cancelled` or `rejected`.
     pub verdict: &'static str,
-    /// Code of the trouble, or of the failure: docs/troubleshooting.md has an entry for it.
+    /// The code of the problem or failure, as listed in docs/troubleshooting.md.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// What was found.
+    /// A description of the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub found: Option<String>,
-    /// What to do.
+    /// What the operator should do.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
-    /// A command to copy.
+    /// The command to run next.
     pub command: String,
-    /// Nodes that do not run.
+    /// The nodes that are not running.
     pub down: Vec<Down>,
-    /// The worker that holds the update.
+    /// The lease holder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<WorkerName>,
-    /// Who asked for the update.
+    /// The requester of the update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// Why.
+    /// The requester's reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// When the message was made.
+    /// When the message was created.
     pub at: jiff::Timestamp,
-    /// Whether `notify test` made it.
+    /// Whether `notify test` created the message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub test: bool,
 }
 
-/// What is particular about one kind of message.
+/// The parts that differ between kinds of message.
 struct Wording {
     subject: String,
     lines: Vec<String>,
@@ -111,7 +111,7 @@ struct Wording {
 }
 
 impl Message {
-    /// The message that is due, for a receiver that has been told so much.
+    /// Builds the message that is due for a channel with this checkpoint.
     pub(super) fn of(due: Due, now: &Standing, told: &Told, at: jiff::Timestamp) -> Self {
         let Wording { subject, lines, code, found, remedy, command } = say(due, now, at);
         let by = now.progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
@@ -160,7 +160,7 @@ impl Message {
         }
     }
 
-    /// One that is about no update. `about` tells it from the others.
+    /// Builds a message that is not about an update. Its id is derived from `about`.
     fn beside_updates(cluster: ClusterName, about: &str, said: Wording, at: jiff::Timestamp) -> Self {
         let Wording { subject, lines, code, found, remedy, command } = said;
         let id = Uuid::new_v5(&NAMESPACE, about.as_bytes());
@@ -192,7 +192,7 @@ impl Message {
         }
     }
 
-    /// One that tells that messages arrive.
+    /// Builds a test message.
     pub fn test(cluster: ClusterName, at: jiff::Timestamp) -> Self {
         let said = Wording {
             subject: format!("{cluster}: test notification from esdb-rollout"),
@@ -209,7 +209,7 @@ impl Message {
         Self { incident: Some(Incident::Trigger), opens: Some(message.id), test: true, ..message }
     }
 
-    /// One that tells what AWS will do to a node's machine.
+    /// Builds the message for an AWS scheduled event on a node's instance.
     pub(super) fn of_aws(cluster: &ClusterName, event: &AwsEvent, at: jiff::Timestamp) -> Self {
         let found = event.what(at);
         let remedy = "move the node to another host before then, at a time of your choice; a leader resigns first";
@@ -225,25 +225,25 @@ impl Message {
         Self::beside_updates(cluster.clone(), &about, said, at)
     }
 
-    /// The same test, sent by a worker that was asked for it.
+    /// Marks a test message as sent by `worker`, and gives it an id of its own.
     pub(super) fn sent_by(self, worker: &WorkerName) -> Self {
         let id = Uuid::new_v5(&self.id, worker.as_str().as_bytes());
         let text = format!("Sent by worker {worker}.\n{}", self.text);
         Self { id, opens: Some(id), text, worker: Some(worker.clone()), ..self }
     }
 
-    /// What is to be told after it, where it opened an incident and is a mere test.
+    /// The follow-up that resolves the incident that a test message opened.
     pub fn resolved(self) -> Self {
         Self { incident: Some(Incident::Resolve), closes: self.opens.into_iter().collect(), opens: None, ..self }
     }
 
-    /// The text without the command, which some receivers set apart.
+    /// The text without the command, which some channels format separately.
     pub(super) fn lines(&self) -> &str {
         self.text.rsplit_once('\n').map_or(&self.text, |(lines, _)| lines)
     }
 }
 
-/// The incident that a message opens, and those that are over with it.
+/// The incident that a message opens, and the incidents that it resolves.
 fn incidents(due: Due, now: &Standing, told: &Told) -> (Option<Uuid>, Vec<Uuid>) {
     let of = |key: &str| match &told.trouble {
         Some(trouble) => trouble.incident(now.update, key),
@@ -252,20 +252,21 @@ fn incidents(due: Due, now: &Standing, told: &Told) -> (Option<Uuid>, Vec<Uuid>)
     let over = || told.trouble.as_ref().map(|trouble| trouble.incidents(now.update)).unwrap_or_default();
     match due {
         Due::NeedsPerson => (now.need.as_ref().map(|need| of(&need.key)), Vec::new()),
-        // Nobody looks after the node any more, which is worse than what it was down for.
+        // Ending with a node down or with data lost opens a new incident, because no worker is handling the node any
+        // more.
         Due::Ended => (now.calls_at_its_end().map(of), over()),
         Due::GoesOn => (None, over()),
         Due::Started | Due::TookOver => (None, Vec::new()),
     }
 }
 
-/// A task's failure, with the end of its output. More of it would push the remedy beyond what Slack shows.
+/// A task's failure and the end of its output. More output would push the remedy past Slack's size limit.
 fn failure_lines(failure: &TaskFailure) -> Vec<String> {
     let last = failure.output.iter().skip(failure.output.len().saturating_sub(OUTPUT_LINES));
     std::iter::once(failure.message.clone()).chain(last.map(|line| format!("| {line}"))).collect()
 }
 
-/// One line of a text that others may have written.
+/// Sanitises and truncates one line of untrusted text.
 fn shown(text: &str) -> String {
     let line = plain(text);
     match line.char_indices().nth(LINE_MAX) {

@@ -1,7 +1,10 @@
-//! Tells people of updates, beside the worker's work: it reads what the store says of them, and what it does changes none.
+//! Sends notifications about updates. It runs alongside the worker, reads the event store, and never changes an update.
 //!
-//! What there is to tell follows from where an update stands and from what a receiver was told, which is kept in the store. So it makes no
-//! difference which worker tells it, and when the one before died.
+//! The next notification is derived from the update's state and the channel's checkpoint, which is kept in the event
+//! store. Any worker can therefore continue after another one crashes.
+//!
+//! For each cluster, a `watcher` publishes a `snapshot` of the active update. For each channel, a `sender` compares the
+//! snapshot with the `checkpoint`, builds a `message`, and delivers it with the backoff in `retry`.
 
 mod aws;
 mod bell;
@@ -45,29 +48,29 @@ use http::{Form, Post};
 use standing::Process;
 use trial::Tester;
 
-/// By what name `notify test` knows the heartbeat.
+/// The channel name under which `notify test` reports the heartbeat URL.
 pub const HEARTBEAT: &str = "heartbeat";
 
-/// Rest before a part that died is begun anew.
+/// The delay before a task that panicked is restarted.
 const BEGIN_ANEW_AFTER: Duration = Duration::from_secs(60);
 
-/// A receiver, and what it is told.
+/// A notification channel: a receiver and its filters.
 #[derive(Clone)]
 pub struct Addressee {
-    /// Tells it from the others.
+    /// The channel's unique name.
     pub name: String,
-    /// Clusters of which it is told; empty: all.
+    /// The clusters that the channel is notified about. Empty means all.
     pub clusters: BTreeSet<ClusterName>,
-    /// What it is told.
+    /// The kinds of notification that the channel receives.
     pub on: BTreeSet<Occasion>,
-    /// How it is reached.
+    /// The transport that delivers the messages.
     pub receiver: Arc<dyn Receiver>,
 }
 
-/// The configured receivers.
+/// Builds the notification channels from the configuration.
 ///
 /// # Errors
-/// No HTTP client can be made.
+/// Fails if the HTTP client cannot be created.
 pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
     let client = http::client().map_err(|error| NotTaken::Never(http::chain(error)))?;
     let reached = |way: &Way| -> Arc<dyn Receiver> {
@@ -89,26 +92,26 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
     Ok(notify.receivers.iter().map(addressee).collect())
 }
 
-/// Tells people of the updates of some clusters.
+/// Sends the notifications for the updates of a set of clusters.
 #[derive(Clone)]
 pub struct Notifier {
-    /// The worker beside which it runs.
+    /// The identity of the worker that runs this notifier.
     pub writer: Writer,
-    /// The clusters.
+    /// The clusters to watch.
     pub clusters: Vec<ClusterName>,
-    /// The store.
+    /// The event store.
     pub log: Arc<dyn EventLog>,
-    /// Time.
+    /// The source of monotonic and wall-clock time.
     pub clock: Arc<dyn Clock>,
-    /// Who is told.
+    /// The notification channels.
     pub addressees: Vec<Addressee>,
-    /// The address that is called every minute.
+    /// The URL to ping every minute while the worker is healthy.
     pub heartbeat: Option<String>,
 }
 
 impl Notifier {
-    /// Tells, until the worker has ended, and what is left to tell then. Each cluster, and each receiver of it, is by itself: one that hangs or
-    /// dies holds up no other.
+    /// Sends notifications until `ending` becomes true, then sends those that are still due. Each cluster and channel
+    /// has its own task, so one that hangs does not block the others. A cluster's tasks are restarted after a panic.
     pub async fn run(self, mut ending: watch::Receiver<bool>) {
         let bell = Bell::new();
         let mut parts = JoinSet::new();
@@ -133,7 +136,7 @@ impl Notifier {
             beside.spawn(self.tester(tried).run(bell.heard()));
             beside.spawn(bell.run(self.log.clone()));
         }
-        // Where nobody is left to say that it has ended, it has.
+        // A closed channel also means that the worker has stopped.
         let _ = ending.wait_for(|ending| *ending).await;
         while parts.join_next().await.is_some() {}
     }
@@ -163,7 +166,7 @@ impl Notifier {
         Process { worker: self.writer.worker.clone(), incarnation: self.writer.incarnation }
     }
 
-    /// Follows one cluster and tells of it.
+    /// Runs the watcher and the senders for one cluster.
     async fn cluster(&self, place: usize, bell: &Bell, ending: watch::Receiver<bool>) -> Result<(), JoinError> {
         let cluster = &self.clusters[place];
         let told = self.addressees.iter().filter(|a| a.clusters.is_empty() || a.clusters.contains(cluster));

@@ -1,4 +1,4 @@
-//! Who takes a message, whatever it is.
+//! The interface that every notification transport implements.
 
 use std::time::Duration;
 
@@ -6,36 +6,36 @@ use async_trait::async_trait;
 
 use super::message::Message;
 
-/// Why a message was not taken.
+/// A delivery error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
-    /// It may be taken later.
+    /// A temporary error. The delivery is retried.
     #[error("{found}")]
     Later {
-        /// What went wrong, without secrets.
+        /// A description of the error, without secrets.
         found: String,
-        /// The receiver asks to be left alone for so long.
+        /// The delay that the receiver asked for, as in `Retry-After`.
         after: Option<Duration>,
     },
-    /// It never will be, as it is: the configuration is wrong, or the receiver does not understand us.
+    /// A permanent error: the configuration is wrong, or the receiver rejects the message.
     #[error("{0}")]
     Never(String),
 }
 
 impl NotTaken {
-    /// It may be taken later.
+    /// A temporary error without a requested delay.
     pub(super) fn later(found: impl Into<String>) -> Self {
         Self::Later { found: found.into(), after: None }
     }
 }
 
-/// Takes messages.
+/// A transport that delivers notifications.
 #[async_trait]
 pub trait Receiver: Send + Sync {
-    /// Sends a message, once, and says what was answered. Returns within half a minute.
+    /// Makes one delivery attempt and returns a description of the response. Must return within 30 seconds.
     async fn take(&self, message: &Message) -> Result<String, NotTaken>;
 
-    /// Sends a test message, and leaves nothing behind that calls people.
+    /// Sends a test message, leaving no open incident behind.
     async fn try_out(&self, test: &Message) -> Result<String, NotTaken> {
         self.take(test).await
     }

@@ -1,4 +1,4 @@
-//! Where an update stands, as far as people are told of it.
+//! A snapshot of an update, with the facts that notifications need.
 
 use serde::Serialize;
 
@@ -12,63 +12,64 @@ use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 
-/// The reason of the incident that an update leaves where it ends with a node down.
+/// The incident key for an update that ended with a node down.
 const LEFT_DOWN: &str = "leftDown";
 
-/// A node that does not run.
+/// A node that is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Down {
-    /// The node.
+    /// The node's name.
     pub node: NodeName,
-    /// Its instance.
+    /// The node's EC2 instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceId>,
-    /// Since when it has been down.
+    /// When the node went down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<jiff::Timestamp>,
 }
 
-/// A worker's process.
+/// Identifies one process of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub worker: WorkerName,
     pub incarnation: Incarnation,
 }
 
-/// A worker that took the update over from one that had fallen silent.
+/// A takeover of the update after a lease expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TookOver {
-    /// Revision of the fact.
+    /// The revision of the `WorkerAssigned` event.
     pub revision: Revision,
-    /// Who had fallen silent.
+    /// The worker whose lease expired.
     pub from: WorkerName,
 }
 
-/// One update.
+/// The state of one update at a point in time.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Standing {
     pub update: UpdateId,
     pub cluster: ClusterName,
-    /// Who holds it.
+    /// The lease holder.
     pub holder: Option<Process>,
-    /// Whether a node was taken. What is planned may wait for its window, or for a person, for days.
+    /// Whether a node has been selected. A planned update can wait days for its maintenance window or an approval.
     pub begun: bool,
-    /// Why a person is needed.
+    /// The problem that needs an operator's attention.
     pub need: Option<Trouble>,
     /// The command that an alert offers for copying.
     pub command: String,
     pub took_over: Option<TookOver>,
     pub down: Vec<Down>,
-    /// When it ended.
+    /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
-    /// What is done: `the update to m6i.xlarge`.
+    /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
     pub progress: Overview,
 }
 
 impl Standing {
-    /// Why somebody is called once it has ended: a node is left down, or came back without its data. Nobody has been called for that before, perhaps.
+    /// The incident key if the update ended with a node down or with data lost. Such an end raises an alert, because
+    /// there may have been none before.
     pub fn calls_at_its_end(&self) -> Option<&'static str> {
         let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
         if self.ended.is_none() {
@@ -80,7 +81,7 @@ impl Standing {
         }
     }
 
-    /// Where the update with this history stands at `now`, by what was heard beside it.
+    /// Builds the snapshot at `now` from the update's history and live observations.
     pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
         let state = history.state();
         let Account { progress, trouble, .. } = Account::in_history(update, history, heard, now);
@@ -100,7 +101,7 @@ impl Standing {
             holder: state.holder.as_ref().map(|h| Process { worker: h.worker.clone(), incarnation: h.incarnation }),
             begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
             command: next_command(update, history, trouble.as_ref()),
-            // That it ended with a node down is told with its end.
+            // A node that was left down is reported by the `ended` notification instead.
             need: trouble.filter(|_| state.end.is_none()),
             took_over: took_over(history.recorded()),
             down: down.collect(),
@@ -136,7 +137,7 @@ fn took_over(history: &[Recorded]) -> Option<TookOver> {
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
         let Event::WorkerAssigned(e) = &**event else { continue };
-        // One that was started again under its name is watched by whoever starts it.
+        // A restart under the same name is not reported, because that worker's supervisor handles it.
         let other = before.replace(&e.worker).filter(|from| **from != e.worker && e.reason == AssignedBecause::Silent);
         last = other.map(|from| TookOver { revision: recorded.revision, from: from.clone() });
     }

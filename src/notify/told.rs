@@ -1,4 +1,6 @@
-//! What a receiver has been told, and what there is to tell it: a comparison, so that it makes no difference who died in between.
+//! The notification checkpoint: what a channel has been sent, and which notification is due next.
+//!
+//! The due notification is found by comparing the checkpoint with the update's snapshot, so a worker crash loses none.
 
 use std::time::Duration;
 
@@ -9,26 +11,27 @@ use super::standing::{Process, Standing};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
 
-/// What clears up by itself within this time calls nobody.
+/// A problem that clears within this time raises no alert.
 pub(super) const NEED_STANDS: Duration = Duration::from_secs(10);
 
-/// An update that goes on for a moment between two troubles does not go on.
+/// An update must run for this long without a problem before it is reported as recovered.
 pub(super) const GOES_ON_STANDS: Duration = Duration::from_secs(30);
 
-/// Reasons of one trouble that are remembered: more of them come from somebody who appends in a loop, and share the last place.
+/// The maximum number of problem keys in one alert. It limits the effect of a client that appends events in a loop:
+/// further keys share the last slot.
 const KEYS_MAX: usize = 20;
 
-/// What stands for the reason in the last place.
+/// The incident key of the shared last slot.
 const MORE: &str = "more";
 
-/// There is something to tell.
+/// A kind of notification. The variant names are stored, and are part of message ids, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Due {
     Started,
     NeedsPerson,
     GoesOn,
-    /// Another worker went on where one had fallen silent.
+    /// Another worker took over after a lease expired.
     TookOver,
     Ended,
 }
@@ -44,7 +47,7 @@ impl Due {
     }
 }
 
-/// A message that is on its way, or that somebody died over.
+/// A worker's claim on a message. The message is being sent, or the worker crashed while sending it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Sending {
@@ -53,21 +56,21 @@ pub(super) struct Sending {
     pub incarnation: Incarnation,
 }
 
-/// A trouble that a person was called for, until it is told that it is over.
+/// An alert that has been raised and not yet reported as resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct OpenTrouble {
-    /// The reasons that were told, or that somebody was about to tell.
+    /// The keys of the problems that were sent or claimed.
     pub keys: Vec<String>,
-    /// Those of them that may not have arrived.
+    /// The keys whose delivery is not confirmed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsure: Vec<String>,
-    /// The nodes that were down then.
+    /// The nodes that were down when the alert was raised.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down: Vec<NodeName>,
 }
 
-/// The incident of one reason, in a tool that keeps them: who has acknowledged another is called for this one all the same.
+/// The incident id for one problem. Each problem has its own, so acknowledging one does not suppress the next.
 pub(super) fn incident(update: UpdateId, key: &str) -> Uuid {
     Uuid::new_v5(&update.0, key.as_bytes())
 }
@@ -82,7 +85,7 @@ impl OpenTrouble {
         self.unsure.push(key.to_owned());
     }
 
-    /// With what another worker has told meanwhile, which is to be told to be over as well.
+    /// Merges in the problems that another worker has sent, which must also be resolved later.
     fn with(mut self, theirs: &Self) -> Self {
         for key in theirs.keys.iter().filter(|key| !self.keys.contains(key)).cloned().collect::<Vec<_>>() {
             self.add(&key);
@@ -96,30 +99,31 @@ impl OpenTrouble {
         is(&self.keys) && !is(&self.unsure)
     }
 
-    /// The incident of a reason.
+    /// The incident id for a problem of this alert.
     pub fn incident(&self, update: UpdateId, key: &str) -> Uuid {
         let is_last = self.keys.get(KEYS_MAX - 1).is_some_and(|last| last == key);
         incident(update, if is_last { MORE } else { key })
     }
 
-    /// Every incident that may be open. Workers of the first release had one for each update, with the update's own id.
+    /// All incidents that may be open. This includes the update's own id, which the first release used for every
+    /// incident.
     pub fn incidents(&self, update: UpdateId) -> Vec<Uuid> {
         self.keys.iter().map(|key| self.incident(update, key)).chain([update.0]).collect()
     }
 }
 
-/// What a receiver was told of the updates of one cluster.
+/// What one channel has been sent about the updates of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Told {
-    /// The update it was told of last; absent before the first.
+    /// The update that the channel was last notified about, or `None` before the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateId>,
     #[serde(default)]
     pub started: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<OpenTrouble>,
-    /// How many troubles of this update are over.
+    /// The number of this update's alerts that have been resolved.
     #[serde(default)]
     pub troubles_over: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,17 +135,17 @@ pub(super) struct Told {
 }
 
 impl Told {
-    /// Nothing was told of an update yet.
+    /// The checkpoint for an update about which nothing has been sent.
     pub fn nothing_of(update: UpdateId) -> Self {
         Self { update: Some(update), ..Self::default() }
     }
 
-    /// Everything was told of an update, and of those before it.
+    /// The checkpoint at which an update and all earlier ones are fully reported.
     pub fn all_of(update: Option<UpdateId>) -> Self {
         Self { update, ended: true, ..Self::default() }
     }
 
-    /// What there is to tell of an update that has needed a person, or has needed none, for this long.
+    /// The next notification, if any. `for_` is how long the update has had its current problem, or has had none.
     pub fn due(&self, now: &Standing, for_: Duration) -> Option<Due> {
         if self.ended {
             return None;
@@ -154,7 +158,7 @@ impl Told {
         }
         let due = match (&now.need, &self.trouble) {
             (Some(need), trouble) => {
-                // Whoever died over the call may have made it or not.
+                // If a worker crashed while sending the alert, it may not have been delivered.
                 let surely = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
                 let told = surely && trouble.as_ref().is_some_and(|trouble| trouble.is_told(&need.key));
                 (!told && for_ >= NEED_STANDS).then_some(Due::NeedsPerson)
@@ -169,12 +173,12 @@ impl Told {
         due.or((took_over > self.took_over).then_some(Due::TookOver))
     }
 
-    /// Before a message is sent: somebody is about to.
+    /// The checkpoint to write before sending, which claims the message for `by`.
     pub fn sending(&self, what: Due, now: &Standing, by: &Process) -> Self {
         let mut told = self.clone();
         told.sending = Some(Sending { what, worker: by.worker.clone(), incarnation: by.incarnation });
         if let (Due::NeedsPerson, Some(need)) = (what, &now.need) {
-            // From here on somebody may have been called, who is to be told when it is over.
+            // The alert may be delivered from here on, so it must be resolved later.
             let trouble = told.trouble.get_or_insert_default();
             trouble.add(&need.key);
             for down in &now.down {
@@ -186,7 +190,7 @@ impl Told {
         told
     }
 
-    /// What this process has told, with what another has told of the same update meanwhile.
+    /// Merges in another worker's checkpoint for the same update.
     pub fn with(&self, theirs: &Self) -> Self {
         let trouble = match (self.trouble.clone(), &theirs.trouble) {
             (Some(ours), Some(theirs)) => Some(ours.with(theirs)),
@@ -202,7 +206,7 @@ impl Told {
         }
     }
 
-    /// After it was sent.
+    /// The checkpoint to write after sending.
     pub fn sent(&self, what: Due, now: &Standing) -> Self {
         let mut told = Self { sending: None, ..self.clone() };
         match what {

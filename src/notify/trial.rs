@@ -1,4 +1,5 @@
-//! `notify test`, done by the workers that run: what a shell may do says little of what a service may. Who asks and who answers meet in a stream.
+//! Implements `notify test`. Running workers send the test messages, because a shell may have different permissions and
+//! network access than the service. The request and the responses are exchanged through a stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,63 +20,63 @@ use crate::domain::ids::{ClusterName, Revision, StreamName, WorkerName};
 use crate::ports::{AppendError, Clock, EventLog, Expected, StoredEvent};
 use crate::worker::read_all;
 
-/// The stream, one for all tests.
+/// The stream that all tests share.
 pub(super) const STREAM: &str = "updateWorkerNotifyTest";
 
-/// Stored type of everything in it.
+/// The type of every event in that stream.
 const SAID: &str = "NotifyTest";
 
-/// Events that the store keeps of it: some tests, with a few for each worker.
+/// The number of events that the stream retains: enough for several tests with a few events per worker.
 const KEPT: u64 = 200;
 
-/// Workers that answer at one moment get in each other's way, once each.
+/// The retries after append conflicts. Each worker that responds at the same time can cause one.
 const SAY_TRIES: u32 = 20;
 
-/// Rest after the store did not say where the stream ends.
+/// The delay before retrying a failed read of the stream's last event.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Rest between two looks for answers.
+/// The interval between polls for responses.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// A worker that has not answered by then does not run, or knows of no tests.
+/// A worker that has not responded within this time is not running, or is too old to support tests.
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
 
-/// After the first worker, others are waited for until then.
+/// Once a worker has responded, the test still lasts at least this long, so that others can respond.
 const OTHERS_WITHIN: Duration = Duration::from_secs(3);
 
-/// One receiver. Each call has a shorter limit of its own, and some take two.
+/// The timeout for testing one channel. Some tests make two calls, each with a shorter timeout.
 const TRIED_WITHIN: Duration = Duration::from_secs(35);
 
-/// Whatever was not answered by then is not waited for.
+/// The timeout for the whole test.
 const DONE_WITHIN: Duration = Duration::from_secs(45);
 
-/// What became of one test message.
+/// The result of one test message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct TrialOutcome {
-    /// The receiver's name.
+    /// The channel's name.
     pub receiver: String,
-    /// Whether it took the message.
+    /// Whether the message was delivered.
     pub taken: bool,
-    /// What it answered, or what went wrong.
+    /// The response or the error.
     pub answer: String,
-    /// The worker that sent it; absent where none did.
+    /// The worker that sent the message, or `None` if it was not sent by a worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<WorkerName>,
 }
 
-/// What stands in the stream.
+/// An event in the test stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "what")]
 enum TrialEvent {
-    /// Somebody wants to know whether these receivers can be reached.
+    /// An operator has requested a test of these channels.
     Asked { test: Uuid, receivers: Vec<String> },
-    /// A worker tries those of them that it knows.
+    /// A worker has started to test those of the channels that it is configured with.
     Begun { test: Uuid, worker: WorkerName, receivers: Vec<String> },
-    /// It has.
+    /// A worker has finished its tests.
     Done { test: Uuid, worker: WorkerName, outcomes: Vec<TrialOutcome> },
-    /// Nobody waits for answers any more.
+    /// The requester is no longer waiting for responses.
     Over { test: Uuid },
 }
 
@@ -98,12 +99,12 @@ async fn say(log: &dyn EventLog, clock: &dyn Clock, writer: &Writer, said: &Tria
     }
 }
 
-/// What others wrote there counts for nothing.
+/// Parses the test events, ignoring anything else in the stream.
 fn read(events: &[StoredEvent]) -> impl Iterator<Item = TrialEvent> {
     events.iter().filter(|event| event.event_type == SAID).filter_map(|e| serde_json::from_value(e.data.clone()).ok())
 }
 
-/// Sends a test message to one receiver.
+/// Sends a test message to one channel.
 pub async fn try_out(
     to: &Addressee,
     clusters: &[ClusterName],
@@ -125,7 +126,7 @@ pub async fn try_out(
     }
 }
 
-/// A worker, as far as it answers tests.
+/// The worker's side of a test.
 pub(super) struct Tester {
     pub writer: Writer,
     pub clusters: Vec<ClusterName>,
@@ -135,7 +136,7 @@ pub(super) struct Tester {
 }
 
 impl Tester {
-    /// Answers whoever asks from now on. Never ends.
+    /// Responds to test requests that are made from now on. Never returns.
     pub async fn run(self: Arc<Self>, mut heard: broadcast::Receiver<Ring>) {
         let mut next = loop {
             match self.log.read_last(&stream()).await {
@@ -179,7 +180,7 @@ impl Tester {
     }
 }
 
-/// The last test that somebody waits for.
+/// The latest test request, unless it is over.
 fn asked(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
     let mut wanted = None;
     for said in read(events) {
@@ -192,7 +193,7 @@ fn asked(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
     wanted
 }
 
-/// What workers have answered.
+/// The workers' responses to one test.
 #[derive(Default)]
 struct Answers {
     begun: BTreeMap<WorkerName, Vec<String>>,
@@ -219,7 +220,7 @@ impl Answers {
         answers
     }
 
-    /// Those who answered, and what came of each message; of one that did not say so as well.
+    /// The workers that responded, and the result of each message. A missing result counts as a failure.
     fn outcomes(mut self) -> (BTreeSet<WorkerName>, Vec<TrialOutcome>) {
         let workers = self.begun.keys().cloned().collect();
         let mut outcomes = Vec::new();
@@ -239,10 +240,11 @@ impl Answers {
     }
 }
 
-/// Lets every worker that runs send a test message to these receivers. Gives the workers that answered, and what came of each message.
+/// Asks every running worker to send a test message to these channels. Returns the workers that responded and the
+/// result of each message.
 ///
 /// # Errors
-/// Why the store cannot be used for it.
+/// Fails if the request cannot be written to the event store.
 pub async fn ask_workers(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -260,7 +262,7 @@ pub async fn ask_workers(
     let mut answers = Answers::default();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        // A read that failed is made again.
+        // A failed read is retried in the next iteration.
         if let Ok(events) = read_all(log, &stream(), asked.next()).await {
             answers = Answers::to(test, &events);
         }

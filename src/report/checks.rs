@@ -1,4 +1,4 @@
-//! What was checked before anything was touched.
+//! The preflight checks section.
 
 use maud::{Markup, html};
 
@@ -13,7 +13,7 @@ fn has_passed(check: &PlannedCheck) -> bool {
     check.outcome.is_none_or(|outcome| outcome == CheckOutcome::Passed)
 }
 
-/// As `plan` calls them.
+/// The same label that `plan` shows for the check.
 fn tone(check: &PlannedCheck) -> &'static str {
     match (&check.waived_by, check.severity) {
         (Some(_), _) => "Waived",
@@ -22,7 +22,7 @@ fn tone(check: &PlannedCheck) -> &'static str {
     }
 }
 
-/// Checks that have not passed, those that say the same of several nodes as one.
+/// Groups checks that have the same finding for several nodes, and lists the nodes that the finding does not name.
 fn objections<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, Vec<&'a str>)> {
     let said = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
     let mut told: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();

@@ -1,35 +1,35 @@
-//! The clock along the bottom of a time line. A long wait is drawn shorter than it was, so that what was done beside it can be seen.
+//! The timeline's time axis. Long waits are compressed so that the activity around them stays visible.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
-/// The longest that a wait is drawn, as a part of all else.
+/// The maximum drawn length of a wait, as a fraction of the total active time.
 const WAIT_SHARE: f64 = 0.25;
 
-/// Times between two marks, seconds.
+/// The candidate intervals between ticks, in seconds.
 const STEPS: [i64; 19] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, 86_400, 604_800];
 
-/// Marks that there is room for.
+/// The number of ticks that fit on the axis.
 const MARKS: f64 = 5.0;
 
-/// The least between two marks, percent: so much their times take on a phone.
+/// The minimum distance between ticks, in percent. A label is this wide on a phone.
 const APART: f64 = 17.0;
 
-/// A part of the time, and where it is drawn.
+/// A period of time and its position on the axis.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     from: Timestamp,
-    /// How long it was, seconds.
+    /// The real duration, in seconds.
     lasted: f64,
-    /// Where it begins, and how wide it is, percent.
+    /// The start position and the width, in percent.
     at: f64,
     width: f64,
-    /// Whether it is drawn shorter than it was.
+    /// Whether the period is compressed.
     is_short: bool,
 }
 
-/// Where each moment of an update is drawn.
+/// Maps times to horizontal positions.
 #[derive(Clone, Debug)]
 pub struct TimeAxis {
     pieces: Vec<Piece>,
@@ -41,7 +41,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> f64 {
 }
 
 impl TimeAxis {
-    /// From `from` to `to`, with `waits` in order, which may be drawn shorter.
+    /// Creates an axis from `from` to `to`. `waits` are the periods that may be compressed, in chronological order.
     pub fn new(from: Timestamp, to: Timestamp, waits: impl IntoIterator<Item = (Timestamp, Timestamp)>) -> Self {
         let to = to.max(from + SignedDuration::from_secs(1));
         let mut parts: Vec<(Timestamp, f64, bool)> = Vec::new();
@@ -56,7 +56,7 @@ impl TimeAxis {
         parts.push((since, seconds(since, to), false));
         let sum = |waits: bool| parts.iter().filter(|(.., waited)| *waited == waits).map(|(_, lasted, _)| lasted).sum();
         let busy: f64 = sum(false);
-        // Where it did little but wait, there is nothing to make room for.
+        // If the update has done almost nothing but wait, there is no activity to make room for.
         let longest = if busy < 1.0 { f64::INFINITY } else { busy * WAIT_SHARE };
         let shown = |lasted: f64, waited: bool| if waited { lasted.min(longest) } else { lasted };
         let all: f64 = parts.iter().map(|(_, lasted, waited)| shown(*lasted, *waited)).sum();
@@ -69,22 +69,22 @@ impl TimeAxis {
         Self { pieces: pieces.collect(), to }
     }
 
-    /// Where a moment is drawn, percent.
+    /// The position of a time, in percent.
     pub fn at(&self, moment: Timestamp) -> f64 {
         let piece = self.pieces.iter().rev().find(|piece| piece.from <= moment).or(self.pieces.first());
         piece.map_or(0.0, |p| p.at + p.width * (seconds(p.from, moment) / p.lasted).min(1.0))
     }
 
-    /// Where times are left out, percent.
+    /// The positions of the axis breaks, in percent.
     pub fn gaps(&self) -> impl Iterator<Item = f64> {
         self.pieces.iter().filter(|piece| piece.is_short).map(|piece| piece.at + piece.width / 2.0)
     }
 
-    /// Marks with their times in a zone, from left to right.
+    /// The position and label of each tick, from left to right.
     pub fn marks(&self, zone: &TimeZone) -> Vec<(f64, String)> {
         let drawn: f64 = self.pieces.iter().filter(|p| !p.is_short).map(|p| p.lasted).sum();
         let step = STEPS.into_iter().find(|step| drawn / *step as f64 <= MARKS).unwrap_or(STEPS[STEPS.len() - 1]);
-        // After what was left out the clock has jumped.
+        // The end of a compressed period gets a tick, because the time jumps there.
         let jumps = self.pieces.windows(2).filter(|two| two[0].is_short).map(|two| two[1].from);
         let mut marks: Vec<Timestamp> = Vec::new();
         for moment in jumps.chain(self.round(step, zone)).filter(|moment| *moment <= self.to) {
@@ -104,7 +104,7 @@ impl TimeAxis {
         marks.into_iter().map(told).collect()
     }
 
-    /// The round times of what is drawn as it was.
+    /// The multiples of `step` in local time that fall within uncompressed periods.
     fn round(&self, step: i64, zone: &TimeZone) -> impl Iterator<Item = Timestamp> {
         let pieces = self.pieces.iter().filter(|piece| !piece.is_short);
         pieces.flat_map(move |piece| {

@@ -1,4 +1,4 @@
-//! The released entry points, which take events as the released `decode` reads them.
+//! The released entry points, which take events in the form that the released `decode` returns.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -9,8 +9,8 @@ use crate::views::compat::history_of;
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
 
-/// The report of an update with this history, as of `at`. `zone` is where its reader is, if that is known: the update's beginning and end are told by
-/// the clock there as well.
+/// Renders the report of an update as of `at`. If the reader's time `zone` is known, the start and end are also shown
+/// in it.
 pub fn html(progress: &Progress, history: &[Recorded], at: Timestamp, zone: Option<&TimeZone>) -> String {
     let mut heard = Heard::default();
     heard.silent = progress.worker_silent_seconds;
@@ -19,7 +19,7 @@ pub fn html(progress: &Progress, history: &[Recorded], at: Timestamp, zone: Opti
     render(&Account::in_history(progress.update, &history, &heard, at), &history, at, zone)
 }
 
-/// The same, with what was heard of the update beside its history.
+/// Like [`html`], but takes an [`Account`], which includes live observations such as an unresponsive worker.
 pub fn html_of(account: &Account, history: &[Recorded], at: Timestamp, zone: Option<&TimeZone>) -> String {
     render(account, &history_of(history), at, zone)
 }

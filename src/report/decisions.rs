@@ -1,4 +1,4 @@
-//! What people decided, and what the update asked of them.
+//! The operator actions section: what operators did, and when the update needed them.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use crate::update::state::{Body, Recorded};
 
 struct DecisionRow<'a> {
     at: Timestamp,
-    /// Who and what, or what the update asked for.
+    /// The operator and the action, or what the update needed.
     what: Markup,
-    /// In whose words.
+    /// The operator's reason.
     why: Option<&'a str>,
-    /// Why it was not obeyed.
+    /// The reasons why the action was refused, if it was.
     refused: &'a [Reason],
 }
 
@@ -29,7 +29,7 @@ pub fn where_asked(gate: Gate) -> &'static str {
     }
 }
 
-/// Who did what, and why, if the event is a decision.
+/// Describes an operator action and returns its reason. Returns `None` for other events.
 pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option<(Markup, Option<&'a str>)> {
     let by = |by: &Option<String>, did: Markup| {
         html! { strong { @if let Some(by) = by { bdi { (by) } } @else { "An unknown user" } } " " (did) }
@@ -64,13 +64,13 @@ pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option
     })
 }
 
-/// What the update asked of people, if the event does.
+/// Describes an event with which the update waits for an operator. Returns `None` for other events.
 fn asked(event: &Event, was_to_pause: bool) -> Option<(Markup, Option<&str>)> {
     match event {
         Event::ApprovalAwaited(e) => {
             Some((html! { "The update required approval " (where_asked(e.gate)) ": " (e.detail) }, None))
         }
-        // It was not told to: somebody else changed an instance.
+        // No operator requested this pause, so an external change to an instance caused it.
         Event::UpdatePaused(e) if !was_to_pause => {
             Some((html! { "The update paused automatically" @if let Some(why) = &e.why { ": " (why) } }, None))
         }

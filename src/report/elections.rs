@@ -1,4 +1,4 @@
-//! Elections, and how long writes may have stood still, as far as the history says.
+//! The elections section: leadership transfers, and how long writes may have been blocked.
 
 use jiff::Timestamp;
 use maud::{Markup, html};
@@ -14,13 +14,13 @@ use crate::views::short_seconds;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::numbers;
 
-/// A change of leader that the update asked for.
+/// A leadership transfer that the update requested.
 pub struct Handover<'a> {
     pub from: &'a NodeName,
     pub to: &'a NodeName,
-    /// When every voter was seen to follow the new leader.
+    /// When all voters were observed to follow the new leader.
     pub seen: Timestamp,
-    /// Seconds since the old one was first asked to resign. Absent where another worker, with another clock, took over in between.
+    /// Seconds since the first resignation request. `None` if a worker with a different clock took over in between.
     pub within: Option<f64>,
 }
 
@@ -41,7 +41,7 @@ pub fn handovers(history: &[Recorded]) -> Vec<Handover<'_>> {
     handovers
 }
 
-/// From when to when the store took no writes, in the worker's words, and the node that was in hand then.
+/// The recorded event store outages, each with its duration and the node that was current at the time.
 fn outages(history: &[Recorded]) -> impl Iterator<Item = &StepDelayed> {
     history.iter().filter_map(|recorded| {
         let Body::Event(event) = &recorded.body else { return None };
@@ -50,10 +50,10 @@ fn outages(history: &[Recorded]) -> impl Iterator<Item = &StepDelayed> {
     })
 }
 
-/// With fewer voters than this none can be missed.
+/// With fewer voters than this, stopping one loses the quorum.
 const ENOUGH_VOTERS: u32 = 3;
 
-/// The times in which a voter was out of service that the others could not do without.
+/// The node updates that took a voter out of service although the quorum needed it.
 pub fn voters_out_without_a_quorum<'a>(
     state: &'a State,
     turns: &'a [Turn],
@@ -80,7 +80,7 @@ pub fn elections(progress: &Overview, state: &State, history: &[Recorded], turns
             @for Handover { from, to, seen, within } in &handovers {
                 p {
                     "Leadership moved from " bdi { (from) } " to " bdi { (to) } " at " (since(began, *seen)) "."
-                    // Rounded up: it is a bound.
+                    // Rounded up, because it is an upper bound.
                     @if let Some(within) = within.filter(|_| measured.is_none()) {
                         " Writes may have been blocked for up to " (short_seconds(within.ceil())) " before that."
                     }

@@ -1,4 +1,4 @@
-//! Every event, folded away.
+//! The events section: a collapsed table of all events.
 
 use maud::{Markup, html};
 

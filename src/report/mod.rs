@@ -1,7 +1,7 @@
-//! An update as one HTML file: for a ticket, for a manager, and for whoever audits it a year later.
+//! Renders an update as a self-contained HTML report, for change tickets and audits.
 //!
-//! The file loads nothing and runs nothing. Whatever stands in a stream is shown as text: `maud` escapes it, and [`text::legible`] goes over the
-//! whole once more. No text of a stream stands in an attribute.
+//! The file loads no resources and runs no scripts. All stream content is shown as text: `maud` escapes it, and
+//! [`text::legible`] then removes control characters. Stream content never appears in an attribute.
 
 mod checks;
 mod clock;
@@ -30,17 +30,17 @@ use self::turns::Turns;
 use crate::aggregate::History;
 use crate::views::trouble::Account;
 
-/// The look of the page that a worker serves, and what a report has beside it.
+/// The web page's style sheet, followed by the report's additions.
 const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!("report.css"));
 
-/// The report of an update, as of `at`. `zone` is where its reader is, if that is known: the update's beginning and end are given in it as well.
+/// Renders the report as of `at`. If the reader's time `zone` is known, the start and end are also shown in it.
 pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
     let (Account { progress, trouble, .. }, history) = (account, whole.recorded());
     let Turns { state, turns } = Turns::of(history, at);
     let began = state.accepted_at.or(state.requested_at).unwrap_or(at);
     let title = summary::title(progress, trouble.as_ref(), &state);
     let last = state.last_revision().map(|revision| revision.0).unwrap_or_default();
-    // Nothing but this very style sheet is obeyed, whatever else may have come into the file.
+    // The policy allows only this style sheet, as a second defence against injected markup.
     let policy = format!(
         "default-src 'none'; style-src 'sha256-{}'; base-uri 'none'; form-action 'none'",
         STANDARD.encode(Sha256::digest(STYLE))
@@ -94,7 +94,7 @@ pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Op
     text::legible(&page.into_string())
 }
 
-/// The time line alone, as a part of a page that has the same style. What others wrote is text in it.
+/// Renders only the timeline, for the web page, which has the same style sheet. Stream content is escaped.
 pub(crate) fn timeline(account: &Account, history: &History, at: Timestamp, zone: &TimeZone) -> String {
     let Turns { state, turns } = Turns::of(history.recorded(), at);
     text::legible(&picture::picture(&account.progress, &state, &turns, history, at, zone, true).into_string())

@@ -1,4 +1,4 @@
-//! Each node: what it was and is, how long it was out of service, and how that time was spent, in words.
+//! The nodes section: each node's result, its time out of service, and the phases of that time.
 
 use jiff::Timestamp;
 use maud::{Markup, html};
@@ -21,7 +21,7 @@ pub fn role(role: Role) -> &'static str {
     }
 }
 
-/// What has become of a node.
+/// The label for a node's result.
 pub fn result(node: &NodeProgress, is_in_hand: bool) -> &'static str {
     match node.result {
         NodeResult::Pending if is_in_hand => "in progress",
@@ -45,28 +45,28 @@ pub fn left_in<'a>(node: &NodeProgress, state: &'a State) -> Option<&'a str> {
     state.results.get(&node.name)?.left_in.as_deref()
 }
 
-/// What takes less than half a second is not worth a word.
+/// The phases to show. Those under half a second are omitted.
 fn spent(out: &Out) -> impl Iterator<Item = &(Phase, f64)> {
     out.spent.iter().filter(|(_, seconds)| *seconds >= 0.5)
 }
 
-/// What is the same for each node.
+/// Data shared by all node rows.
 struct NodesContext<'a> {
     progress: &'a Progress,
     state: &'a State,
-    /// When the update began.
+    /// When the update started.
     began: Timestamp,
 }
 
 fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
-    // A rollback that somebody asked for is no trouble.
+    // A rollback or cancellation by an operator is not a failure.
     let trouble = turn.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
     let stands_above = |what: &str| scene.state.failure.as_ref().is_some_and(|failure| failure.remedy == what);
     html! {
         @if let Some(out) = &turn.out {
             div.turn {
                 p {
-                    // The stream does not say when during its task the node went down.
+                    // The stream does not record when the node went down during its task.
                     @if out.spent.iter().any(|(phase, _)| *phase == Phase::Task) { "Up to " }
                     strong { (short_seconds(out.seconds())) } " out of service"
                     @if turn.is_way_back { " for the rollback" }
@@ -138,7 +138,7 @@ pub fn nodes(progress: &Progress, state: &State, turns: &[Turn], began: Timestam
     }
 }
 
-/// Members that the update was not to touch.
+/// Lists the cluster members that the request excluded.
 fn others(progress: &Progress, state: &State) -> Option<String> {
     let members = state.plan.as_ref()?.members.iter().map(|member| &member.node);
     let others: Vec<&str> =

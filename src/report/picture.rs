@@ -1,7 +1,7 @@
-//! The time line: the clock along the bottom, a row for each node, and numbers whose notes stand below. Page and report show the same.
+//! The timeline chart, shared by the web page and the report: one row per node, a time axis, and numbered notes.
 //!
-//! It is wide as its place allows, and what is drawn stands at percents of that: so it reads on a phone and on paper. Whatever is drawn is told in words as
-//! well. No text of a stream stands in an attribute.
+//! Positions are percentages of the available width, so the chart also works on a phone and on paper. Everything that
+//! is drawn is also stated in text. Stream content never appears in an attribute.
 
 use std::collections::BTreeSet;
 
@@ -24,26 +24,26 @@ use crate::views::overview::Overview;
 use crate::views::progress::{HOOKS_RAN, HOOKS_UNDONE, NodeProgress};
 use crate::views::short_seconds;
 
-/// The least that is drawn, percent: what took less is still to be seen.
+/// The minimum width of a bar, in percent, so that short periods stay visible.
 const LEAST: f64 = 0.35;
 
-/// The least between two numbers in a line, percent. One takes so much on a phone.
+/// The minimum distance between note markers in one line, in percent. A marker is this wide on a phone.
 const FLAG: f64 = 6.5;
 
-/// Height of a line of numbers, pixels.
+/// The height of a line of markers, in pixels.
 const LINE: usize = 22;
 
-/// What a letter takes, percent: on a phone, and where there is room.
+/// The width of a letter in percent: on a phone, and on a wide screen.
 const LETTER: (f64, f64) = (1.75, 1.2);
 
-/// What is the same in each part.
+/// Data shared by all parts of the chart.
 struct PictureContext<'a> {
     progress: &'a Overview,
     state: &'a State,
     history: &'a History,
     turns: &'a [Turn],
     clock: TimeAxis,
-    /// Whether a node opens to show its turns step by step.
+    /// Whether a node's row expands to show its steps.
     opens: bool,
     leads: Vec<(&'a NodeName, Timestamp, Timestamp)>,
     holds: &'a [Held],
@@ -54,7 +54,7 @@ fn percent(share: f64) -> String {
 }
 
 impl PictureContext<'_> {
-    /// A bar from one moment to another, at a height of its row.
+    /// A bar for a time range, at a vertical position within its row.
     fn bar(&self, class: &str, (from, to): (Timestamp, Timestamp), (y, height): (u32, u32)) -> Markup {
         let at = self.clock.at(from);
         let width = (self.clock.at(to) - at).max(LEAST);
@@ -62,7 +62,7 @@ impl PictureContext<'_> {
     }
 }
 
-/// How a node stood at each moment of a turn: in hand and serving, out of service, and back but not level with the others.
+/// The bars of a node update, each with its CSS class: selected, running a task, out of service, and catching up.
 fn parts(turn: &Turn) -> Vec<(&'static str, Timestamp, Timestamp)> {
     let mut parts = vec![("hand", turn.taken, turn.until)];
     parts.extend(turn.task.map(|since| ("task", since, turn.until)));
@@ -126,7 +126,7 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
             span { (node.instance_type) @if out >= 0.5 { ", " (short_seconds(out)) " out" } }
         }
     };
-    // The page keeps open what is open, as long as it is called the same.
+    // The page keeps a row expanded across refreshes for as long as its id stays the same.
     let id = format!("{place}-{}{}", turns.len(), if is_in_hand { "-now" } else { "" });
     html! {
         li {
@@ -141,7 +141,8 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
     }
 }
 
-/// The number of each note at its time, in as many lines as they need, and below them what it waited for, where there is room for a word.
+/// The numbered note markers, stacked in as many lines as needed, and below them a label for each wait that is wide
+/// enough.
 fn flags(notes: &[Note], holds: &[Held], clock: &TimeAxis) -> Markup {
     let mut lines: Vec<f64> = Vec::new();
     let mut placed: Vec<(f64, usize, bool)> = Vec::new();
@@ -173,7 +174,7 @@ fn flags(notes: &[Note], holds: &[Held], clock: &TimeAxis) -> Markup {
     }
 }
 
-/// What lies behind the rows: the waits, as wide as they were, and the marks of the clock.
+/// The background: a band for each wait and a vertical line for each note.
 fn behind(holds: &[Held], notes: &[Note], clock: &TimeAxis) -> Markup {
     html! {
         svg.behind aria-hidden="true" {
@@ -205,7 +206,7 @@ fn times(clock: &TimeAxis, zone: &TimeZone) -> Markup {
     }
 }
 
-/// What the marks mean, of those that are there.
+/// The legend, limited to the symbols that the chart uses.
 fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup {
     let drawn: BTreeSet<&str> = scene.turns.iter().flat_map(parts).map(|(class, ..)| class).collect();
     let parts = [
@@ -229,7 +230,8 @@ fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup 
     }
 }
 
-/// The row for writes: the probe's longest wait if it measured any, else the times in which the cluster may have taken none.
+/// The row for writes: the probe's longest write gap if there is one, otherwise the periods in which writes may have
+/// been blocked.
 fn writes(scene: &PictureContext<'_>) -> Markup {
     let unmeasured = scene.progress.unmeasured_seconds.map(|gap| format!(", {} not measured", short_seconds(gap)));
     let (label, spans, total) = match &scene.progress.writes {
@@ -256,7 +258,7 @@ fn writes(scene: &PictureContext<'_>) -> Markup {
     }
 }
 
-/// The time line of an update with this history, as of `at`, by the clocks of a zone. `opens`: with each node's turns, step by step.
+/// Renders the timeline as of `at`, with times in `zone`. If `expandable`, each node's row expands to show its steps.
 pub fn picture(
     progress: &Overview,
     state: &State,

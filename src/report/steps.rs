@@ -1,5 +1,5 @@
-//! A node's turn as a chain of steps: where it is, what comes next, and what follows if a step fails. Each opens to show what it was decided on, what was
-//! asked for, and what came of it.
+//! Renders a node update as a list of steps, with the current step and what happens if it fails. Each step expands to
+//! show its events and their evidence.
 
 use maud::{Markup, html};
 use serde_json::Value;
@@ -15,7 +15,7 @@ use crate::update::state::{Body, Recorded, State};
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 
-/// A step, as people tell them apart.
+/// A step as shown to operators. It can cover several events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StepKind {
     Take,
@@ -31,7 +31,7 @@ enum StepKind {
 }
 
 impl StepKind {
-    /// In order.
+    /// All steps, in execution order.
     const ALL: [StepKind; 10] = [
         StepKind::Take,
         StepKind::Tag,
@@ -64,7 +64,8 @@ impl StepKind {
         }
     }
 
-    /// The step that an event belongs to. What it waited for, and what others did, belongs to the step at which that was seen.
+    /// The step that an event belongs to. Returns `None` for delays and external changes, which belong to the step in
+    /// progress.
     fn of(event: &Event) -> Option<Self> {
         Some(match event {
             Event::NodeSelected(_) => StepKind::Take,
@@ -106,7 +107,7 @@ impl StepKind {
         }
     }
 
-    /// Whether that event says that the step is over.
+    /// Whether the event completes its step.
     fn is_over_with(event: &Event) -> bool {
         matches!(
             event,
@@ -121,7 +122,7 @@ impl StepKind {
         )
     }
 
-    /// What follows if it fails.
+    /// Describes what happens if this step fails.
     fn if_it_fails(self, node: &NodeName, state: &State, operation: &Operation) -> Markup {
         let then = match state.on_failure() {
             OnFailure::RollBackAll if !operation.is_reversible() => "the update fails",
@@ -161,7 +162,7 @@ impl StepKind {
     }
 }
 
-/// A step of a turn, with the events that belong to it.
+/// A step of a node update, with its events.
 struct ReportedStep<'a> {
     stage: StepKind,
     facts: Vec<&'a Recorded>,
@@ -175,7 +176,7 @@ fn event_of(recorded: &Recorded) -> Option<&Event> {
     }
 }
 
-/// The steps of a turn, those to come as well.
+/// The steps of a node update, including future ones.
 fn steps<'a>(turn: &Turn, whole: &'a History) -> Vec<ReportedStep<'a>> {
     let (history, operation) = (whole.recorded(), &whole.update().spec().operation);
     let facts = history.get(turn.facts.clone()).unwrap_or_default();
@@ -209,13 +210,13 @@ fn steps<'a>(turn: &Turn, whole: &'a History) -> Vec<ReportedStep<'a>> {
             StepKind::ChangeType => *operation == Operation::Resize,
             StepKind::Take | StepKind::Answer | StepKind::CatchUp | StepKind::LetGo => true,
         };
-        // What a turn that is over has left out will not come.
+        // A finished node update has no future steps.
         !step.facts.is_empty() || is_expected && !turn.is_over
     });
     found
 }
 
-/// What an event rests on, and EC2's answer, as they are stored.
+/// Renders an event's stored evidence and EC2's response.
 fn beneath(event: &Event) -> Markup {
     let stored = serde_json::to_value(event).unwrap_or_default();
     let data = &stored["data"];
@@ -254,7 +255,7 @@ fn fact(recorded: &Recorded, history: &History) -> Markup {
     }
 }
 
-/// How long each step lasted, seconds: from the end of the one before to its own.
+/// The duration of each step in seconds, measured from the end of the previous step.
 fn lengths(turn: &Turn, steps: &[ReportedStep<'_>]) -> Vec<f64> {
     let begun = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
     let mut since = turn.taken;
@@ -267,7 +268,7 @@ fn lengths(turn: &Turn, steps: &[ReportedStep<'_>]) -> Vec<f64> {
     ends.collect()
 }
 
-/// The chain of a turn. `place` tells it from the others of the page.
+/// Renders the steps of a node update. `place` makes the element ids unique within the page.
 pub fn chain(turn: &Turn, place: &str, state: &State, history: &History) -> Markup {
     let (steps, operation) = (steps(turn, history), &history.update().spec().operation);
     let now = steps.iter().position(|step| !step.is_over).filter(|_| !turn.is_over);

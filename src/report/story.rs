@@ -1,4 +1,4 @@
-//! What a time line tells beside the nodes' turns: what held the update up, who led, and what a reader should know of it, in order.
+//! The timeline's annotations: periods of waiting, leadership, write outages, and numbered notes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,27 +22,27 @@ use crate::views::timeline::Line;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::why;
 
-/// Why no further node was taken for a while.
+/// The reason why the update was waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
-    /// Somebody paused it.
+    /// The update was paused.
     Paused,
-    /// It waited at a gate that was asked for.
+    /// The update was at an approval gate.
     Gate,
-    /// Its window was closed.
+    /// The maintenance window was closed.
     Window,
-    /// The rest between two nodes that was asked for.
+    /// The request specifies a delay between nodes.
     Rest,
-    /// Somebody froze the cluster.
+    /// The cluster had a change freeze.
     Frozen,
-    /// Something spoke against the next stop.
+    /// A check blocked the next stop.
     Obstacle,
-    /// It could not go on without a person.
+    /// The update needed an operator's attention.
     Person,
 }
 
 impl Hold {
-    /// Its class in the style sheet, and the word in the picture.
+    /// The CSS class and the label in the timeline.
     pub fn names(self) -> (&'static str, &'static str) {
         match self {
             Hold::Paused => ("asked", "paused"),
@@ -56,27 +56,27 @@ impl Hold {
     }
 }
 
-/// A time in which the update did not go on.
+/// A period in which the update was waiting.
 #[derive(Debug)]
 pub struct Held {
     pub hold: Hold,
     pub from: Timestamp,
-    /// Until when, or until when this is told.
+    /// The end of the period, or the time of the report if it has not ended.
     pub to: Timestamp,
     is_over: bool,
-    /// Stable code of the reason.
+    /// The stable code of the reason.
     code: String,
     told: Markup,
-    /// Nodes that do not answer meanwhile, though the update has not stopped them.
+    /// Nodes that were unresponsive during the period, although the update had not stopped them.
     pub silent: Vec<NodeName>,
 }
 
-/// Something that a reader should know.
+/// A numbered note below the timeline.
 #[derive(Debug)]
 pub struct Note {
     pub at: Timestamp,
     pub told: Markup,
-    /// Whether a node was down that should not be, or a person was needed.
+    /// Whether a node was down unexpectedly or the update needed attention.
     pub is_trouble: bool,
 }
 
@@ -86,7 +86,7 @@ impl Note {
     }
 }
 
-/// What holds an update up with this state, if anything does: a code, and its words.
+/// The kind, code and description of the wait that an update in this state is in, if any.
 fn held(update: UpdateId, state: &State, at: Timestamp) -> Option<(Hold, String, Markup)> {
     let why = why(update, state, at)?;
     let is_down = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
@@ -103,7 +103,7 @@ fn held(update: UpdateId, state: &State, at: Timestamp) -> Option<(Hold, String,
         WINDOW_CLOSED => (Hold::Window, html! { "The maintenance window was closed" }),
         DWELLING => (Hold::Rest, html! { "Requested delay between nodes" }),
         FROZEN => (Hold::Frozen, remedy(&why.detail)),
-        // It is told with its length once it is over. What delays a node that is down is seen in its row.
+        // An event store outage gets its own note when it is over. Delays of a node that is down are shown in its row.
         STORE_AWAY => return None,
         _ if is_told && !is_down => (Hold::Obstacle, html! { (begun(&why.detail)) }),
         _ => return None,
@@ -120,7 +120,8 @@ fn paused(state: &State) -> Markup {
     }
 }
 
-/// The nodes that did not answer when a delay or park was recorded, without the current one: its turn shows how that one is.
+/// The nodes that were unresponsive when a delay or park was recorded. The current node is omitted, because its own row
+/// shows its state.
 fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<NodeName> {
     let mut nodes = match history.extension(recorded.revision).map(Extension::unresponsive) {
         Some(nodes) if !nodes.is_empty() => nodes.to_vec(),
@@ -131,7 +132,7 @@ fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<No
     nodes
 }
 
-/// When the update did not go on, in order.
+/// The periods in which the update was waiting, in order.
 pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
     let mut state = State::default();
     let mut holds: Vec<Held> = Vec::new();
@@ -155,10 +156,10 @@ pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
             }
         }
         let Some((hold, code, told)) = found else { continue };
-        // What speaks against a stop is written down once it has lasted for a while. Nothing was done since the event before.
+        // A blocking check is recorded only after it has lasted a while, so the wait started at the previous event.
         let idle = holds.last().map_or(before, |last| last.to.max(before));
         let from = if hold == Hold::Obstacle { idle.min(recorded.at) } else { recorded.at };
-        // A rest ends without an event.
+        // No event marks the end of a delay between nodes.
         let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| hold == Hold::Rest);
         let to = rest.map_or(now, |rest| later(from, rest).min(now)).max(from);
         holds.push(Held {
@@ -174,7 +175,7 @@ pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
     holds
 }
 
-/// A shorter wait for what is about to be so is part of every update.
+/// Shorter waits for a check are normal, and get no note.
 const SHORT_SECONDS: f64 = 10.0;
 
 fn note_of(held: &Held) -> Option<Note> {
@@ -185,7 +186,7 @@ fn note_of(held: &Held) -> Option<Note> {
     is_told.then_some(Note { at: held.from, told, is_trouble: held.hold == Hold::Person })
 }
 
-/// Who led, from when to when, as far as the history says: an election that the update did not cause is seen when the next node is taken.
+/// The leader over time. An election that the update did not cause shows only when the new leader is selected.
 pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp, Timestamp)> {
     let mut leads: Vec<(&NodeName, Timestamp, Timestamp)> = Vec::new();
     for (recorded, event) in events(history) {
@@ -204,7 +205,8 @@ pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp,
     leads
 }
 
-/// From when to when the cluster may have taken no writes, by the update's doing or by the store's own word.
+/// The periods in which the cluster may have accepted no writes: leadership transfers, recorded event store outages,
+/// and stops of a voter that the quorum needed.
 pub fn without_writes(state: &State, turns: &[Turn], history: &[Recorded]) -> Vec<(Timestamp, Timestamp)> {
     let changes =
         handovers(history).into_iter().filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
@@ -225,7 +227,7 @@ fn earlier(at: Timestamp, seconds: f64) -> Timestamp {
     at.checked_sub(duration(seconds)).unwrap_or(at)
 }
 
-/// So many seconds after a moment.
+/// Adds seconds to a timestamp.
 pub fn later(at: Timestamp, seconds: f64) -> Timestamp {
     at.checked_add(duration(seconds)).unwrap_or(at)
 }
@@ -237,14 +239,14 @@ fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &Event)> {
     })
 }
 
-/// What a reader should know, in order: who asked for what, what held it up, what went otherwise than planned, and how it ended.
+/// The notes in chronological order: requests, waits, deviations from the plan, and the outcome.
 pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> {
     let history = whole.recorded();
     let refused: BTreeSet<Revision> = events(history)
         .filter_map(|(_, event)| if let Event::CommandRefused(e) = event { Some(e.command.revision) } else { None })
         .collect();
     let mut failed: BTreeSet<(&NodeName, &InstanceType)> = BTreeSet::new();
-    // The first rest tells what the others are.
+    // Only the first delay between nodes gets a note, because the others are the same.
     let first_rest = holds.iter().position(|held| held.hold == Hold::Rest);
     let told = holds.iter().enumerate().filter(|(n, held)| held.hold != Hold::Rest || first_rest == Some(*n));
     let mut notes: Vec<Note> = told.filter_map(|(_, held)| note_of(held)).collect();
@@ -299,7 +301,7 @@ pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> 
     notes
 }
 
-/// A hook that was skipped, a failing health check, a task that did not succeed, or a restart that was not seen.
+/// A note for a skipped hook, a failing health check, an unsuccessful task, or a restart that was not observed.
 fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
     let is_trouble = match history.extension(recorded.revision)? {
         Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,

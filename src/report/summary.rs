@@ -1,4 +1,4 @@
-//! What whoever opens a report wants to know first: what was changed, by whom and why, whether it went well, when, and what is left to do.
+//! The summary section: what was requested, by whom and why, the result, the times, and any follow-up actions.
 
 use std::collections::BTreeMap;
 
@@ -19,19 +19,19 @@ use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::trouble::{Account, Trouble};
 
-/// Code of an update that stands at a gate.
+/// The code for an update that is waiting at an approval gate.
 const APPROVAL_AWAITED: &str = "approvalAwaited";
 
-/// A request that waited for longer than this tells when it was made.
+/// The request time is shown if the update started more than this many seconds later.
 const SOON_SECONDS: f64 = 60.0;
 
-/// Whether somebody had the nodes changed back, and the update ended so.
+/// Whether the update ended with a rollback that an operator requested.
 fn is_rolled_back(progress: &Overview, state: &State) -> bool {
     let is_reversible = progress.operation().is_none_or(Operation::is_reversible);
     is_reversible && state.rollback.is_some() && matches!(state.end, Some(End::Cancelled(_)))
 }
 
-/// When it ended. Anybody may write to its stream later.
+/// When the update ended. This need not be the last event, because anyone can append to the stream afterwards.
 pub fn ended_at(history: &[Recorded]) -> Option<Timestamp> {
     let ends = |recorded: &&Recorded| {
         let Body::Event(event) = &recorded.body else { return false };
@@ -94,7 +94,7 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
     }
 }
 
-/// What was asked for.
+/// Describes the request.
 fn wanted(progress: &Overview, state: &State) -> Markup {
     let only = state.request.as_ref().and_then(|request| request.nodes.as_ref());
     let only: Option<Vec<&str>> = only.map(|nodes| nodes.iter().map(NodeName::as_str).collect());
@@ -110,7 +110,7 @@ fn wanted(progress: &Overview, state: &State) -> Markup {
     }
 }
 
-/// What became of the nodes: `2 updated, 1 not touched`.
+/// The node counts by result, such as `2 updated, 1 not changed`.
 fn results(progress: &Progress) -> String {
     let mut counted: Vec<(&str, usize)> = Vec::new();
     for node in &progress.nodes {
@@ -124,7 +124,7 @@ fn results(progress: &Progress) -> String {
     counted.join(", ")
 }
 
-/// Instances that may carry the update's tag still, which would refuse the next one.
+/// Instances that may still have the update's tag, which would block the next update.
 fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
     let mut tagged: BTreeMap<&InstanceId, bool> = BTreeMap::new();
     for recorded in history {
@@ -136,7 +136,7 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
     tagged.into_iter().filter_map(|(instance, stands)| stands.then_some(instance)).collect()
 }
 
-/// What somebody has to do, the most pressing first.
+/// The follow-up actions for the operator, most urgent first.
 fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<Markup> {
     let update = progress.update;
     let mut left: Vec<Markup> =
@@ -148,7 +148,7 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
         return left;
     };
     for name in &progress.not_running {
-        // Nobody starts what was terminated: the remedy below says what to do.
+        // A terminated instance cannot be started. The remedy below covers that case.
         let is_gone =
             progress.code.as_deref().is_some_and(|code| [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&code));
         let instance = state.member(name).map(|member| &member.instance).filter(|_| !is_gone);
@@ -209,7 +209,7 @@ pub fn summary(
         .zip(began)
         .filter(|(asked, began)| began.duration_since(*asked).as_secs_f64() > SOON_SECONDS);
     let left = left_to_do(progress, state, history);
-    // A gate that was asked for is no alarm.
+    // A requested approval gate is expected, so it is not styled as an alarm.
     let is_gate = state.awaited.as_ref().is_some_and(|awaited| awaited.gate != Gate::DataUnknown);
     let asks = is_gate && trouble.as_ref().is_some_and(|trouble| trouble.why.code == APPROVAL_AWAITED);
     html! {

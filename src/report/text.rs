@@ -1,4 +1,4 @@
-//! Texts, times and durations as a report shows them.
+//! Formatting of text, names and times for the report.
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
@@ -6,8 +6,8 @@ use maud::{Markup, html};
 
 use crate::views::plain;
 
-/// The same without what cannot be seen and changes how the rest is read: whoever can append an event must not be able to reorder or hide the words of
-/// others. Line breaks stay.
+/// Removes ANSI escape sequences from HTML and replaces control characters and bidirectional overrides, except line
+/// breaks. Anyone who can append an event could otherwise reorder or hide other text.
 pub fn legible(html: &str) -> String {
     let shown = |c: char| match c {
         '\r' => None,
@@ -22,7 +22,7 @@ pub fn legible(html: &str) -> String {
     html.split('\n').map(clean).collect::<Vec<_>>().join("\n")
 }
 
-/// Whole words of a type's name: `Instance stop requested`.
+/// Converts an event type to words, such as `Instance stop requested`.
 pub fn words(type_name: &str) -> String {
     let mut words = String::with_capacity(type_name.len() + 8);
     let mut before = ' ';
@@ -40,7 +40,7 @@ pub fn words(type_name: &str) -> String {
     words
 }
 
-/// The first letter as a capital, unless it begins a name such as `esdb-2`.
+/// Capitalises the first letter, unless the text starts with an identifier such as `esdb-2`.
 pub fn begun(text: &str) -> String {
     let word = text.split([' ', ',', ':', ';']).next().unwrap_or_default();
     match text.chars().next() {
@@ -51,10 +51,10 @@ pub fn begun(text: &str) -> String {
     }
 }
 
-/// What begins a command that stands in a text without quotes.
+/// The prefixes that mark a shell command that is not in backticks.
 const PROGRAMS: [&str; 2] = ["esdb-rollout ", "aws ec2 "];
 
-/// What to do, with the commands in it set apart.
+/// Renders a remedy, with its shell commands as code.
 pub fn remedy(text: &str) -> Markup {
     let text = begun(text);
     let mut rest = text.as_str();
@@ -66,7 +66,7 @@ pub fn remedy(text: &str) -> Markup {
     html! { @for (before, command) in parts { (before) code { (command) } } (rest) }
 }
 
-/// The first command of a text, between quotes or up to the end of its clause, with what stands around it.
+/// Splits text around its first command, which is either in backticks or extends to the end of its clause.
 fn first_command(text: &str) -> Option<(&str, &str, &str)> {
     let quoted = text.find('`').filter(|at| text[at + 1..].contains('`'));
     let bare = PROGRAMS.iter().filter_map(|program| text.find(program)).min();
@@ -84,12 +84,12 @@ fn first_command(text: &str) -> Option<(&str, &str, &str)> {
     }
 }
 
-/// What somebody said, in their own words and lines.
+/// Renders a user's text as a quotation, preserving line breaks.
 pub fn said(words: &str) -> Markup {
     html! { q.said { (words) } }
 }
 
-/// Who did something.
+/// Renders a user name, or a placeholder if there is none.
 pub fn who(by: Option<&str>) -> Markup {
     html! { @if let Some(by) = by { bdi { (by) } } @else { "an unknown user" } }
 }
@@ -106,27 +106,27 @@ fn utc(at: Timestamp) -> Zoned {
     at.to_zoned(TimeZone::UTC)
 }
 
-/// The day, by UTC.
+/// The date in UTC.
 pub fn utc_day(at: Timestamp) -> String {
     day(&utc(at))
 }
 
-/// The time of day, by UTC.
+/// The time of day in UTC.
 pub fn utc_time(at: Timestamp) -> Markup {
     html! { time datetime=(at) { (time(&utc(at))) } }
 }
 
-/// The time of day, by UTC, with the day where that is another than the one on which the update began.
+/// The time of day in UTC, with the date if it differs from that of `began`.
 pub fn since(began: Timestamp, at: Timestamp) -> Markup {
     html! { @if utc_day(at) == utc_day(began) { (utc_time(at)) } @else { (moment(at)) } }
 }
 
-/// Day and time, by UTC.
+/// The date and time in UTC.
 pub fn moment(at: Timestamp) -> Markup {
     html! { time datetime=(at) { (utc_day(at)) ", " (time(&utc(at))) } }
 }
 
-/// From when to when by the clocks of a place. A day is named where it is another than the one before.
+/// A time range in `zone`. The end includes its date only if that differs from the start's.
 pub fn span(from: Timestamp, to: Option<Timestamp>, zone: &TimeZone) -> Markup {
     let (began, ended) = (from.to_zoned(zone.clone()), to.map(|to| to.to_zoned(zone.clone())));
     html! {
@@ -138,7 +138,7 @@ pub fn span(from: Timestamp, to: Option<Timestamp>, zone: &TimeZone) -> Markup {
     }
 }
 
-/// `a, b and c`.
+/// Joins names as `a, b and c`.
 pub fn list(names: &[&str]) -> String {
     match names {
         [] => String::new(),

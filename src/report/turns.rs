@@ -1,4 +1,4 @@
-//! The times at which nodes were taken in hand, and how long each was out of service.
+//! Splits a history into node updates, and computes how long each node was out of service.
 
 use std::ops::Range;
 
@@ -8,10 +8,10 @@ use crate::domain::ids::NodeName;
 use crate::update::event::Event;
 use crate::update::state::{Body, InHand, Recorded, State, Step, round_ms};
 
-/// What is done to a node that is out of service.
+/// A phase of a node's time out of service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// A task that restarts the node, in place of the first three.
+    /// A task that restarts the node. It replaces `Stop`, `Modify` and `Start`.
     Task,
     Stop,
     Modify,
@@ -21,7 +21,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// In order, each with the step that ends it.
+    /// The phases of a resize or restart in order, each with the step that ends it.
     const ALL: [(Phase, Step); 5] = [
         (Phase::Stop, Step::Stopped),
         (Phase::Modify, Step::Modified),
@@ -30,11 +30,11 @@ impl Phase {
         (Phase::CatchUp, Step::CaughtUp),
     ];
 
-    /// The same for a task.
+    /// The phases of a task in order, each with the step that ends it.
     const OF_A_TASK: [(Phase, Step); 3] =
         [(Phase::Task, Step::Started), (Phase::Rejoin, Step::Rejoined), (Phase::CatchUp, Step::CaughtUp)];
 
-    /// For people.
+    /// The label in the report.
     pub fn name(self) -> &'static str {
         match self {
             Phase::Task => "task",
@@ -47,26 +47,26 @@ impl Phase {
     }
 }
 
-/// One time that a node was out of service.
+/// A period in which a node was out of service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Out {
     pub from: Timestamp,
-    /// Absent while it is, and where the update ended without it.
+    /// `None` while the node is out of service, or if the update ended before it returned.
     pub to: Option<Timestamp>,
-    /// Seconds of each phase, in order.
+    /// The seconds spent in each phase, in order.
     pub spent: Vec<(Phase, f64)>,
 }
 
 impl Out {
     fn of(hand: &InHand, until: Timestamp) -> Option<Self> {
-        // A node whose process outlived its task has served throughout.
+        // A node whose process survived its task stayed in service.
         let was_restarted = hand.marks.contains_key(&Step::Started) && !hand.ran_on();
         let (from, phases) = match hand.marks.get(&Step::Stopping) {
             Some(stop) => (*stop, Phase::ALL.as_slice()),
             None => (*hand.marks.get(&Step::Rebooting).filter(|_| was_restarted)?, Phase::OF_A_TASK.as_slice()),
         };
         let was_stopped = hand.marks.range(Step::Stopped..=Step::CaughtUp).next().is_some();
-        // A stop that came to nothing leaves the node in service.
+        // A stop that never took effect left the node in service.
         if !was_stopped && hand.step != Step::Stopping {
             return None;
         }
@@ -78,7 +78,7 @@ impl Out {
                     spent.push((phase, seconds(since, *at)));
                     since = *at;
                 }
-                // A restart changes no type.
+                // A restart skips the type change.
                 None if hand.marks.range(end..=Step::CaughtUp).next().is_some() => {}
                 None => {
                     spent.push((phase, seconds(since, until)));
@@ -94,29 +94,29 @@ impl Out {
     }
 }
 
-/// Never negative: writers' calendars differ.
+/// Clamped at zero, because the clocks of different writers can disagree.
 fn seconds(from: Timestamp, to: Timestamp) -> f64 {
     round_ms(to.duration_since(from).as_secs_f64().max(0.0))
 }
 
-/// One time that a node was in hand.
+/// One update of one node, from its selection to its result.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Turn {
     pub node: NodeName,
-    /// Where its facts stand in the history.
+    /// The indexes of its events in the history.
     pub facts: Range<usize>,
-    /// When it was taken.
+    /// When the node was selected.
     pub taken: Timestamp,
-    /// When it was let go, or until when this is told.
+    /// When the node update finished, or the time of the report if it has not.
     pub until: Timestamp,
-    /// Since when a task was done to it, in place of a stop.
+    /// When the node's task started, if the operation has one.
     pub task: Option<Timestamp>,
-    /// Whether it was done before, and got its old type back.
+    /// Whether this is the rollback of a node that had been updated.
     pub is_way_back: bool,
     pub out: Option<Out>,
-    /// Whether it was let go.
+    /// Whether the node update has finished.
     pub is_over: bool,
-    /// What became of it, where that is no success: a code, and what to do.
+    /// The code and remedy, if the node failed or was rolled back.
     pub trouble: Option<(String, String)>,
 }
 
@@ -142,7 +142,7 @@ impl Turn {
     }
 }
 
-/// An update's state, and the turns that led there, in order.
+/// An update's folded state, and its node updates in order.
 pub struct Turns {
     pub state: State,
     pub turns: Vec<Turn>,

@@ -1,4 +1,5 @@
-//! People are told of updates: whole updates in virtual time, with receivers that hang and workers that die around each call.
+//! Tests of notifications during whole updates in virtual time, including receivers that hang and workers that crash
+//! around each delivery.
 #![cfg(feature = "esdb")]
 
 use std::collections::BTreeSet;
@@ -30,13 +31,13 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
-/// Longer than one that lives is waited for before another tells.
+/// Longer than other workers wait for a live worker before they send in its place.
 const QUIET: Duration = Duration::from_secs(130);
 
-/// What is due at once is told within this time.
+/// A notification that is due immediately arrives within this time.
 const AT_ONCE: Duration = Duration::from_secs(10);
 
-/// The streams in which it stands what was told.
+/// The prefix of the checkpoint streams.
 const TOLD: &str = "updateWorkerNotified-";
 
 fn with(seed: u64, fault: Fault) -> Rig {
@@ -45,12 +46,12 @@ fn with(seed: u64, fault: Fault) -> Rig {
     Rig::new(config)
 }
 
-/// EC2 takes nobody's credentials for a while: a node is down, a person is called, and then it goes on by itself.
+/// The AWS credentials expire for a while: a node stays down, an alert is sent, and the update continues automatically.
 fn trouble(seed: u64) -> Rig {
     with(seed, Fault::CredentialsExpire { for_: Duration::from_secs(300) })
 }
 
-/// What arrived at a receiver, and from whom.
+/// The messages that a receiver got, each with its sender.
 #[derive(Clone, Default)]
 struct Mailbox(Arc<Mutex<Vec<(WorkerName, Message)>>>);
 
@@ -67,7 +68,7 @@ impl Mailbox {
         self.0.lock().unwrap().iter().map(|(from, _)| from.to_string()).collect()
     }
 
-    /// What arrived, without repeats, and how many of these there were. That another worker took over is told as well, and is not counted.
+    /// The kinds of the distinct messages, and the number of duplicates. Takeover notifications are ignored.
     fn told(&self) -> (Vec<&'static str>, usize) {
         let mut seen = BTreeSet::new();
         let mut messages = self.messages();
@@ -76,7 +77,7 @@ impl Mailbox {
         (first.iter().map(|message| message.moment).collect(), messages.len() - first.len())
     }
 
-    /// What a tool that keeps incidents has left.
+    /// The incidents that an incident management tool would still have open.
     fn open_incidents(&self) -> Vec<Uuid> {
         let mut open = Vec::new();
         for message in self.messages() {
@@ -105,7 +106,7 @@ impl Mailbox {
     }
 }
 
-/// A receiver that takes everything.
+/// A receiver that accepts every message.
 struct Takes {
     mailbox: Mailbox,
     from: WorkerName,
@@ -121,7 +122,7 @@ impl Receiver for Takes {
     }
 }
 
-/// A receiver that never answers.
+/// A receiver that never responds.
 struct Hangs;
 
 #[async_trait]
@@ -131,7 +132,7 @@ impl Receiver for Hangs {
     }
 }
 
-/// A receiver that takes nothing for a while.
+/// A receiver that fails a number of times before it accepts messages.
 struct Refuses {
     times: AtomicUsize,
     mailbox: Mailbox,
@@ -148,7 +149,7 @@ impl Receiver for Refuses {
     }
 }
 
-/// A receiver that never takes a call for a person, and notes when it is asked to.
+/// A receiver that fails every alert and records the time of each attempt.
 struct Unmoved(Arc<Mutex<Vec<Instant>>>);
 
 #[async_trait]
@@ -162,8 +163,8 @@ impl Receiver for Unmoved {
     }
 }
 
-/// Counts calls to the receiver and what is written of them, and lets the process die before one of these: what was before has had its effect,
-/// and nobody who lives knows of it.
+/// Counts deliveries and checkpoint writes, and crashes the process before the one at index `at`. Earlier steps have
+/// taken effect, although the checkpoint may not show that.
 struct Mine {
     count: AtomicUsize,
     at: Option<usize>,
@@ -199,7 +200,7 @@ fn addressee(name: &str, receiver: Arc<dyn Receiver>) -> Addressee {
     Addressee { name: name.to_owned(), clusters: BTreeSet::new(), on: Occasion::ALL.into(), receiver }
 }
 
-/// A worker's process: the worker, and who tells people beside it. It ends when this is dropped.
+/// A worker process with its notifier. Dropping it stops both.
 struct Process {
     parts: JoinSet<()>,
     _stop: watch::Sender<Stop>,
@@ -234,7 +235,7 @@ impl Process {
     }
 }
 
-/// One process, whose receiver is mined.
+/// Starts a process with a crash point.
 fn mined(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox, mine: &Arc<Mine>) -> Process {
     Process::start(&tapped(rig, mine.clone()), name, number, |from| {
         let (mailbox, from, mine) = (mailbox.clone(), from.clone(), mine.clone());
@@ -257,7 +258,7 @@ async fn a_person_in_bed_learns_what_is_down_since_when_why_and_what_to_do() {
     let (history, _) = rig.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
-    // It tries again and again meanwhile, and parks each time.
+    // The worker keeps retrying, and parks after each attempt.
     assert!(outline(&history).matches("UpdateParked").count() > 2);
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "ended"], "{}", lines(&history));
     let incidents: Vec<_> = mailbox.messages().iter().map(|message| message.incident).collect();
@@ -325,7 +326,7 @@ async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody
     assert_eq!(told[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
     let known = events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await.unwrap();
     assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
-    // That command moves it, and nothing is left to tell.
+    // Running that command moves the node, which clears the event.
     let moves = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-2"] });
     let (history, state) = rig.run(serde_json::from_value(moves).unwrap(), LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
@@ -334,13 +335,14 @@ async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody
     assert_eq!(mailbox.messages().len(), 1, "{}", mailbox.shown());
 }
 
-/// What arrived where a worker died at one of these points, and another process went on. None if there are no so many.
+/// The messages that arrive if a worker crashes at point `at` and another process continues. Returns `None` if the
+/// update has fewer points.
 async fn dies_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
     let rig = trouble(32);
     let (mailbox, mine) = (Mailbox::default(), Mine::new(Some(at)));
     let dying = mined(&rig, "w1", 0, &mailbox, &mine);
     rig.append(request("m6i.xlarge").into(), 1).await;
-    // The first one has it in hand.
+    // Let the first worker acquire the lease.
     rig.until("WorkerAssigned", 1).await;
     let beside = is_there.then(|| sound(&rig, next, 1, &mailbox));
     let whole = async {
@@ -355,13 +357,13 @@ async fn dies_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let _next = beside.unwrap_or_else(|| sound(&rig, next, 1, &mailbox));
     rig.ended(LIMIT).await;
-    // A repeat of the end comes once the first worker counts as silent.
+    // A duplicate of the last message is sent once the first worker's lease has expired.
     mailbox.until("ended").await;
     tokio::time::sleep(2 * LEASE).await;
     Some(mailbox)
 }
 
-/// Gives the number of points, and of repeats.
+/// Crashes a worker at each point in turn. Returns the number of points and of duplicates.
 async fn dies_at_each(next: &str, is_there: bool) -> (usize, usize) {
     let (mut at, mut repeated) = (0, 0);
     while let Some(mailbox) = dies_at(at, next, is_there).await {
@@ -380,18 +382,19 @@ async fn dies_at_each(next: &str, is_there: bool) -> (usize, usize) {
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_dies_around_a_call_leaves_none_out_and_repeats_one_at_most() {
     let (points, repeats) = dies_at_each("w1", false).await;
-    // Where it begins; and of four messages that one is sent, the call, and that it was sent. Dying before the last of these repeats it.
+    // One point is the initial checkpoint. Each of the four messages adds a claim, a delivery and a confirmation. A
+    // crash before the confirmation causes a duplicate.
     assert_eq!((points, repeats), (13, 4));
 }
 
 #[tokio::test(start_paused = true)]
 async fn another_worker_goes_on_where_one_died_around_a_call() {
-    // The update is handed over while EC2 answers nobody, so that not each message is the first worker's.
+    // The lease moves to the second worker while EC2 rejects all calls, so the first does not send every message.
     let (points, repeats) = dies_at_each("w2", true).await;
     assert!(points >= 4 && repeats >= 1, "{points} points, {repeats} repeats");
 }
 
-/// A plan may wait for Saturday.
+/// A planned update can wait days for its maintenance window.
 #[tokio::test(start_paused = true)]
 async fn that_it_begins_is_told_when_the_first_node_is_taken_and_not_when_it_is_planned() {
     let rig = Rig::new(quick_world(42));
@@ -466,7 +469,7 @@ async fn a_person_is_called_every_five_minutes_for_as_long_as_the_call_is_not_ta
     assert!(calls.last().unwrap().elapsed().as_secs() <= 310, "the retries stopped\n{gaps:?}");
 }
 
-/// The worst case: the store may be the very cluster in hand.
+/// The worst case: the event store runs on the cluster that is being updated.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_down_while_the_store_is_away_is_told_of_from_memory() {
     let world = Rig::new(quick_world(35));
@@ -484,7 +487,7 @@ async fn a_node_that_is_down_while_the_store_is_away_is_told_of_from_memory() {
     assert!(after < Duration::from_secs(90), "{after:?}\n{}", needed.text);
     assert_eq!((needed.code.as_deref(), needed.incident), (Some("storeAway"), Some(Incident::Trigger)));
     assert!(needed.command.starts_with("aws ec2 start-instances --instance-ids i-"), "{}", needed.text);
-    // Nobody can know who else has told it: each does, once.
+    // The workers cannot coordinate, so each sends the alert once.
     tokio::time::sleep(2 * QUIET).await;
     let told = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();
     assert_eq!((told("needsPerson"), mailbox.senders().len()), (2, 2), "{}", mailbox.shown());
@@ -497,7 +500,7 @@ async fn a_node_that_is_down_while_the_store_is_away_is_told_of_from_memory() {
     assert!(resolved && mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
 }
 
-/// Whoever has acknowledged the first incident is called for the second.
+/// An operator who has acknowledged the first incident is still alerted for the second.
 #[tokio::test(start_paused = true)]
 async fn a_worse_trouble_has_an_incident_of_its_own() {
     let world = trouble(39);
@@ -556,7 +559,7 @@ async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another(
     rig.until("InstanceStopRequested", 1).await;
     mailbox.until("started").await;
     dies.kill().await;
-    // One that cannot take the update over, and can tell.
+    // This worker runs only a notifier, so it cannot take the update over.
     let mut writer = rig.worker(1).writer;
     writer.worker = WorkerName::from("w2");
     let takes = Takes { mailbox: mailbox.clone(), from: writer.worker.clone(), mine: Mine::new(None) };
@@ -566,7 +569,7 @@ async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another(
     assert_eq!(needed.code.as_deref(), Some("noWorker"), "{}", needed.text);
     assert!(needed.text.contains("worker w1") && needed.down.len() == 1, "{}", needed.text);
     tells.abort();
-    // And one that takes it over.
+    // This worker takes the update over.
     let _other = sound(&rig, "w3", 2, &mailbox);
     rig.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
@@ -599,7 +602,7 @@ fn the_examples_of_the_documentation_are_configurations() {
     }
 }
 
-/// Calls to the store of who tells people alone.
+/// Counts the notifier's calls to the event store.
 #[derive(Default)]
 struct Counted(AtomicUsize);
 

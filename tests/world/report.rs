@@ -1,4 +1,4 @@
-//! Reports of recorded updates: what they say, that every event is in them, and that what others wrote stays text.
+//! Tests of the HTML report and the history rows, using recorded updates: content, completeness and escaping.
 #![cfg(feature = "esdb")]
 
 use std::collections::BTreeSet;
@@ -33,7 +33,7 @@ fn recorded(name: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// As it is read from the store. A command that does not say when it was written was written soon after the event before.
+/// Converts events to their stored form. An event without a timestamp gets that of the previous event.
 fn stored(events: &[Value]) -> Vec<StoredEvent> {
     let mut created = "2026-01-01T00:00:00Z".parse().unwrap();
     let read = events.iter().enumerate().map(|(revision, event)| {
@@ -90,7 +90,7 @@ fn unescaped(text: &str) -> String {
     text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&")
 }
 
-/// What is to be read in a part of a file: a line for each block.
+/// The visible text of an HTML fragment, with one line per block element.
 fn read(html: &str) -> String {
     let inline = ["bdi", "code", "i", "q", "strong", "time"];
     let mut text = String::new();
@@ -133,7 +133,7 @@ fn what_reports_say_is_as_kept() {
     let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", under_way)]);
     for (name, events) in histories {
         let html = report(&events);
-        // The checks are much the same in each, and the events are compared elsewhere.
+        // The checks are almost the same in every report, and another test covers the events.
         let end = if html.contains("<h2 id=\"checks\">") { "<h2 id=\"checks\">" } else { "<h2 id=\"events\">" };
         said.push_str(&format!("==== {name}\n{}\n", read(between(&html, "</header>", end))));
     }
@@ -213,7 +213,7 @@ fn colour_codes_in_a_reason_are_not_shown() {
     assert!(html.contains(">CVE-1 fix</q>") && !html.contains("[31m"), "{}", read(&html));
 }
 
-/// The same history with `words` wherever people and machines write freely, and in the names of nodes and of the cluster.
+/// Puts `words` into every free-text field, and into the names of the nodes and the cluster.
 fn with_words(value: &Value, words: &str) -> Value {
     match value {
         Value::String(text) => {
@@ -259,7 +259,7 @@ fn nothing_but_its_own_style_is_obeyed_and_nothing_is_loaded() {
     for way_out in ["<script", "<link", "<img", " src=", " href=", " style=", "url(", "@import"] {
         assert!(!html.contains(way_out), "{way_out}");
     }
-    // Its colours are the page's, which has others in the dark.
+    // Every colour variable must come from the page's style sheet, which also has a dark theme.
     let named = |before: &'static str| {
         style.split(before).skip(1).filter_map(|rest| rest.split([')', ':', ',']).next()).collect::<BTreeSet<_>>()
     };

@@ -1,4 +1,6 @@
-//! The article's documents: its input, taken as a request; its status document, field for field, as a view of an update.
+//! The input and status documents of the state machine in the article "Scaling up/down EventStoreDB without downtime".
+//!
+//! An input document is converted to a request, and an update can be shown as a status document with the same fields.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,36 +15,38 @@ use crate::update::state::{End, InHand, Recorded, State, Step};
 use crate::update::strategy::Strategy;
 use crate::update::task::Run;
 
-/// Seconds between two runs of the article's machine.
+/// Seconds between two iterations of the article's state machine.
 const ITERATION_SECONDS: f64 = 5.0;
 
-/// The article's input document, or its status document, from which a new update goes on: its nodes are looked at anew, those that are
-/// said to be done as well; what cannot be seen (the priority a node had, the time spent on it, a restart) is taken from it.
+/// The article's input document, or a status document from which a new update continues.
+///
+/// All listed nodes are inspected again, including those marked as done. Facts that cannot be observed (a node's
+/// original priority, the time spent on it, a completed restart) are taken from the document.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Input {
-    /// What is done to each node.
+    /// The operation to perform on each node.
     #[serde(default)]
     pub update_strategy: Strategy,
-    /// The wanted type.
+    /// The instance type to resize to.
     pub target_instance_type: Option<InstanceType>,
-    /// Runs of the machine after which a node has timed out.
+    /// The node timeout, in iterations of five seconds.
     pub max_number_of_iterations_per_node_update: Option<u64>,
-    /// The nodes of a status document. A node that is not listed is not touched.
+    /// The nodes of a status document. Nodes that are not listed are left unchanged.
     pub event_store_node_updates: Option<Vec<InputNode>>,
 }
 
-/// A node of a status document, as far as it is read.
+/// The fields that are read from a node of a status document.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InputNode {
-    /// Its name.
+    /// The node's name.
     pub node_name: NodeName,
-    /// Overall.
+    /// The status of the node's update.
     pub node_update_status: Status,
-    /// Its priority before.
+    /// The node's priority before the update.
     pub original_node_priority: Option<i32>,
-    /// Runs of the machine for it so far.
+    /// The iterations spent on the node so far.
     pub update_iterations: Option<u64>,
 }
 
@@ -52,7 +56,7 @@ impl InputNode {
             Status::Success => true,
             Status::Pending | Status::InProgress | Status::Failed => false,
         };
-        // A node that failed, or waits, begins anew; the time of one that was under way goes on.
+        // The timeout restarts for a failed or pending node, and continues for one that was in progress.
         let under_way = self.node_update_status == Status::InProgress;
         ResumedNode {
             node: self.node_name,
@@ -64,14 +68,14 @@ impl InputNode {
 }
 
 impl Input {
-    /// Whether a document is one of the article's, by its field names.
+    /// Whether a document has one of the article's field names.
     pub fn recognises(document: &serde_json::Value) -> bool {
         ["UpdateStrategy", "TargetInstanceType", "MaxNumberOfIterationsPerNodeUpdate", "EventStoreNodeUpdates"]
             .iter()
             .any(|name| document.get(name).is_some())
     }
 
-    /// The same as a request.
+    /// Converts the document to a request for `cluster`.
     pub fn into_request(self, cluster: ClusterName) -> UpdateRequested {
         let resumes: Option<Vec<ResumedNode>> =
             self.event_store_node_updates.map(|nodes| nodes.into_iter().map(InputNode::into_resumed).collect());
@@ -100,69 +104,70 @@ impl Input {
     }
 }
 
-/// Status of a node or of the update.
+/// The status of a node or of the whole update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
-    /// Not begun.
+    /// Not started.
     Pending,
-    /// Begun.
+    /// Started and not finished.
     InProgress,
-    /// Ended well.
+    /// Finished successfully.
     Success,
-    /// Ended otherwise.
+    /// Ended without success.
     Failed,
 }
 
-/// The step a node is at.
+/// The last step that a node has completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum StatusDetail {
-    /// Not begun.
+    /// The node has not been selected.
     Pending,
-    /// In hand.
+    /// The node is the current node.
     NodeSelected,
-    /// Its priority is lowered.
+    /// The node's priority has been lowered.
     PriorityLowered,
-    /// Another node leads.
+    /// The node has resigned, and another node is the leader.
     Resigned,
-    /// Its instance is stopped.
+    /// The instance is stopped.
     InstanceStopped,
-    /// Its type is changed.
+    /// The instance type has been changed.
     TypeModified,
-    /// Its instance runs.
+    /// The instance is running.
     InstanceStarted,
-    /// It has caught up.
+    /// The node has caught up with the leader.
     CaughtUp,
-    /// Done.
+    /// The node has been updated.
     Success,
-    /// Failed, or brought back as it was.
+    /// The node's update failed or was rolled back.
     Failed,
-    /// Needed nothing.
+    /// The node needed no change.
     Skipped,
 }
 
-/// One node.
+/// One node of a status document.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeUpdate {
-    /// Its name.
+    /// The node's name.
     pub node_name: NodeName,
-    /// The step it is at.
+    /// The last step that the node has completed.
     pub node_update_status_detail: StatusDetail,
-    /// Overall.
+    /// The status of the node's update.
     pub node_update_status: Status,
-    /// Its role when selected, before that when planned.
+    /// The node's role when it was selected, or its role in the plan until then.
     pub node_type: Role,
-    /// Its host.
+    /// The node's host.
     pub node_address: String,
-    /// Its port.
+    /// The node's port.
     pub node_port: u16,
-    /// Its instance.
+    /// The node's EC2 instance.
     pub ec2_instance_id: InstanceId,
-    /// Its priority before it was lowered, by this update or by the one that it goes on from.
+    /// The priority before it was lowered by this update, or by the update that this one continues.
     pub original_node_priority: i32,
-    /// Its priority by the last fact that says so.
+    /// The most recently recorded priority.
     pub current_node_priority: i32,
-    /// Whole times five seconds in hand, with those of the update that it goes on from.
+    /// The time spent on the node in whole five-second iterations, including that of the update that this one
+    /// continues.
     pub update_iterations: u64,
 }
 
@@ -172,18 +177,18 @@ pub struct NodeUpdate {
 pub struct StatusDocument {
     /// The nodes, in processing order.
     pub event_store_node_updates: Vec<NodeUpdate>,
-    /// The whole update.
+    /// The status of the whole update.
     pub cluster_update_status: Status,
-    /// As asked for.
+    /// The requested strategy.
     pub update_strategy: Strategy,
-    /// As asked for.
+    /// The requested instance type.
     pub target_instance_type: Option<InstanceType>,
-    /// The node's time limit, in times of five seconds.
+    /// The node timeout, in iterations of five seconds.
     pub max_number_of_iterations_per_node_update: u64,
 }
 
 impl StatusDocument {
-    /// The update with this history, which folds to `state`, at `now`.
+    /// Builds the document at `now` from an update's history and the `state` that the history folds to.
     pub fn of(state: &State, history: &[Recorded], now: jiff::Timestamp) -> Self {
         let request = state.request.as_ref();
         let limit = request.and_then(|r| r.node_timeout_seconds).unwrap_or(NODE_TIMEOUT.as_secs_f64());
@@ -202,7 +207,7 @@ impl StatusDocument {
     }
 }
 
-/// The status document with the real operation. The fields that the article lacks are present only where the update uses them.
+/// The status document, extended to every operation. Fields that the article lacks appear only if the update uses them.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FullDocument<'a> {
@@ -241,10 +246,10 @@ pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serializ
     }
 }
 
-/// Removes the operation and its options from one of the article's documents. What is left reads as an [`Input`].
+/// Removes the operation and its options from one of the article's documents. The remainder parses as an [`Input`].
 ///
 /// # Errors
-/// The field that cannot be read, or that belongs to another operation.
+/// Returns a message that names the field that is invalid or belongs to another operation.
 pub fn take_spec(document: &mut Value) -> Result<Spec, String> {
     let remove =
         |document: &mut Value, field: &str| document.as_object_mut()?.remove(field).filter(|value| !value.is_null());
@@ -315,7 +320,7 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
     }
 }
 
-/// The last of the article's steps that the node in hand has reached and not fallen behind again.
+/// The last of the article's steps that the current node has reached, ignoring steps that it has to repeat.
 fn reached(hand: &InHand) -> StatusDetail {
     let milestones = [
         (Step::CaughtUp, StatusDetail::CaughtUp),

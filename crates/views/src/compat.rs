@@ -1,4 +1,4 @@
-//! Released functions that take events as the released `decode` reads them. They convert, and delegate.
+//! Compatibility wrappers for released functions, which take events in the form that the released `decode` returns.
 
 use jiff::Timestamp;
 
@@ -13,20 +13,20 @@ use crate::update::state::{Recorded, State};
 use crate::update::task::Run;
 
 impl Account {
-    /// Of an update with this history, which folds to `state`.
+    /// Builds the account of an update from its history and the `state` that the history folds to.
     pub fn of(update: UpdateId, state: &State, history: &[Recorded], heard: &Heard, now: Timestamp) -> Self {
         let history = history_of(history);
         Self::build(Progress::in_history(update, state, &history, now), state, &history, heard, now)
     }
 
-    /// The same where it is known where it is.
+    /// Like [`Account::of`], with a [`Progress`] that the caller has already computed.
     pub fn with(progress: Progress, state: &State, history: &[Recorded], heard: &Heard, now: Timestamp) -> Self {
         Self::build(progress, state, &history_of(history), heard, now)
     }
 }
 
-/// The history of events that the released `decode` has read. That drops the operation, so a task is known only from its first `TaskStarted` on,
-/// and without its arguments.
+/// Builds a [`History`] from the output of the released `decode`. That function drops the operation, so a task is
+/// recognised only after its first `TaskStarted`, and its arguments are unknown.
 pub fn history_of(recorded: &[Recorded]) -> History {
     let task = events(recorded).find_map(|(_, event)| match event {
         Event::TaskStarted(started) => Some(started.task.as_str()),

@@ -1,4 +1,4 @@
-//! The condition of the current node, whatever the operation.
+//! Determines whether the current node is up or down, for every kind of operation.
 
 use jiff::Timestamp;
 
@@ -9,19 +9,19 @@ use crate::domain::ids::NodeName;
 use crate::update::event::Event;
 use crate::update::state::{Body, InHand, NODE_NOT_REACHED, Recorded, State, Step, TLS_FAILED};
 
-/// What the stream says about the process of the current node.
+/// The state of the current node's process, according to the update's stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Condition {
-    /// It has not been taken out of service yet, or its process is back.
+    /// The node has not been taken out of service yet, or its process is back.
     Up,
-    /// Its task is running or has just ended, and nothing says that it is down.
+    /// The node's task is running or has just finished, and no outage has been recorded.
     InTask,
-    /// Its command has ended, and nothing says that the declared restart has begun.
+    /// The node's command has finished, and the declared restart is not known to have started.
     AwaitsRestart,
-    /// It runs, but the worker cannot connect to it.
+    /// The node is running, but the worker cannot connect to it.
     Unreachable,
-    /// Its process does not answer.
+    /// The node's process is not responding.
     Down,
 }
 
@@ -57,18 +57,18 @@ impl Condition {
     }
 }
 
-/// Whether a task has taken the place of the node's stop, and its process has not been seen since.
+/// Whether a task has replaced the node's stop, and the node has not rejoined since.
 pub(crate) fn is_in_task(hand: &InHand) -> bool {
     let was_stopped = hand.marks.range(Step::Stopping..Step::Started).next().is_some();
     hand.has_a_task() || hand.step == Step::Started && !was_stopped
 }
 
-/// Whether a wait or park with this code says that the current node is down.
+/// Whether a delay or park with this code means that the current node is down.
 pub(crate) fn says_down(code: &str) -> bool {
     [NODE_SILENT, INSTANCE_STOPPED].contains(&code)
 }
 
-/// When the worker recorded that the current node is down, unless it has recorded an answer of the node since.
+/// When the worker recorded that the current node is down, unless it has since recorded a response from the node.
 pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestamp> {
     let delayed = state.delayed.as_ref().is_some_and(|delay| says_down(&delay.reason));
     if !delayed && !state.parked.as_ref().is_some_and(|parked| says_down(&parked.code)) {
@@ -88,11 +88,11 @@ pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestam
             _ => {}
         }
     }
-    // A state without its events, as a projection gives it.
+    // A state that was read from a projection has no events.
     since.or(state.last_at.filter(|_| history.recorded().is_empty()))
 }
 
-/// When a node's last turn took it out of service: by its first stop, else by the last start of its task.
+/// When a node's last update took it out of service: its first stop, or else the last start of its task.
 pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
     let is_selected = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
     let turn = || events(history).rev().take_while(|(_, event)| !is_selected(event));
@@ -101,8 +101,8 @@ pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timesta
     stop.or_else(task).map(|(recorded, _)| recorded.at)
 }
 
-/// Since when a node has been out of service by this update. A node may serve throughout a command or a scavenge, so it then counts from when the
-/// worker found it down, else from the end of the task.
+/// Since when this update has had a node out of service. A node may stay in service during a command or scavenge, so
+/// for those the time counts from when the worker found it down, or else from the end of the task.
 pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
     let (state, operation) = (history.state(), &history.update().spec().operation);
     let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;

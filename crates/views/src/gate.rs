@@ -1,9 +1,9 @@
-//! How a gate is named, and what overriding it means.
+//! Wording for gates: their names, and the effect of overriding each one.
 
 use crate::aggregate::GateName;
 use crate::domain::ids::NodeName;
 
-/// Its name in a sentence.
+/// The gate's name as it appears in messages.
 pub fn gate_name(gate: GateName) -> &'static str {
     match gate {
         GateName::Freeze => "freeze",
@@ -23,14 +23,15 @@ pub fn gate_name(gate: GateName) -> &'static str {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Override {
-    /// What it skips: `before_node`.
+    /// What the override skips, such as `before_node`.
     pub skips: &'static str,
-    /// What follows from that, as a sentence.
+    /// The consequence, as a complete sentence.
     pub effect: String,
 }
 
 impl Override {
-    /// `None`: the gate cannot be overridden, so `retry` only checks it again. `node` is the node that the gate is about.
+    /// Describes the override of `gate` for `node`. Returns `None` if the gate cannot be overridden, in which case
+    /// `retry` only checks it again.
     pub fn of(gate: GateName, node: Option<&NodeName>) -> Option<Self> {
         let node = node.map_or("the next node", NodeName::as_str);
         let (skips, effect) = match gate {

@@ -1,6 +1,7 @@
-//! Whether the worker that holds an update is heard, for whoever tells people.
+//! Tracks the heartbeats of an update's lease holder, for status output and alerts.
 //!
-//! Nothing is decided by it: who takes over is for workers ([`crate::lease`]). A person is told, since nobody else acts meanwhile.
+//! This module only reports. Workers decide on takeovers themselves, with [`crate::lease`]. An operator is alerted
+//! because the update makes no progress until a takeover happens.
 
 use std::time::Duration;
 
@@ -10,71 +11,71 @@ use crate::domain::time::Moment;
 use crate::lease::{Elders, HEARTBEAT_EVERY, LEASE};
 use crate::update::state::{Holder, round_ms};
 
-/// By the calendars a heartbeat may look old because clocks differ: so long a living worker is given to show another one.
+/// Clock skew can make a heartbeat look old, so a worker gets this long to send another before it is reported.
 const CONFIRMED_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_secs(2));
 
-/// A worker that was started again takes its own update over within this time. One that does not will not.
+/// A restarted worker takes over its own update within this time, if it does so at all.
 const TAKEN_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
-/// The last heartbeat under a worker's name.
+/// The latest heartbeat in a worker's stream.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LastBeat {
-    /// Whose it is.
+    /// The process that sent the heartbeat.
     pub incarnation: Incarnation,
-    /// Where it stands.
+    /// The heartbeat's revision in the worker's stream.
     pub revision: Revision,
-    /// What it tells of the earlier processes of that name.
+    /// How long each previous incarnation of the worker has been unresponsive.
     pub elders: Elders,
 }
 
 impl LastBeat {
-    /// As it stands in the store.
+    /// Creates the value from the fields of a stored heartbeat.
     pub fn new(incarnation: Incarnation, revision: Revision, elders: Elders) -> Self {
         Self { incarnation, revision, elders }
     }
 }
 
-/// The heartbeats of the worker that holds an update, as one who listens hears them.
+/// A heartbeat monitor for the worker that holds an update's lease.
 #[derive(Clone, Debug)]
 pub struct Hearing {
     worker: WorkerName,
     incarnation: Incarnation,
     last: Option<Revision>,
-    /// Since when whoever listens has not heard a new one.
+    /// When this monitor last saw a new heartbeat, or started.
     since: Moment,
-    /// How old the last one was by the calendars at the first look.
+    /// The wall-clock age of the heartbeat that the first poll found.
     before: Duration,
-    /// For how long it had been silent at a moment, as a later process of its name tells, which lives.
+    /// How long the process had been unresponsive at a given moment, as reported by a live later incarnation.
     told: Option<(Duration, Moment)>,
     restarts: Option<Restarts>,
-    /// Whether it fell silent together with everybody else who writes to the store.
+    /// Whether all other writers to the event store stopped at the same time.
     with_all_others: bool,
 }
 
 impl Hearing {
-    /// Begins to listen.
+    /// Starts monitoring the lease holder.
     pub fn of(holder: &Holder, now: Moment) -> Self {
         Self::of_process(holder.worker.clone(), holder.incarnation, now)
     }
 
-    /// The same of a process that is known by its name.
+    /// Starts monitoring one incarnation of a worker.
     pub fn of_process(worker: WorkerName, incarnation: Incarnation, now: Moment) -> Self {
         let (last, before, told, restarts) = (None, Duration::ZERO, None, None);
         Self { worker, incarnation, last, since: now, before, told, restarts, with_all_others: false }
     }
 
-    /// Whom it listens to.
+    /// The monitored worker.
     pub fn worker(&self) -> &WorkerName {
         &self.worker
     }
 
-    /// Which process of that name.
+    /// The monitored process of that worker.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// Takes the last heartbeat under the worker's name, and how old it is by the calendars.
+    /// Records the result of a poll: the latest heartbeat in the worker's stream, and its wall-clock age.
     pub fn read(&mut self, beat: Option<LastBeat>, age: Duration, now: Moment) {
         let first = self.last.is_none() && self.before.is_zero();
         self.restarts = beat.as_ref().filter(|_| age < LEASE).and_then(|beat| Restarts::of(&beat.elders));
@@ -86,12 +87,12 @@ impl Hearing {
                     self.before = if first { age } else { Duration::ZERO };
                 }
             }
-            // It was started again, and takes over what it held.
+            // The worker was restarted, and the new process is expected to take over the lease.
             Some(beat) if age < LEASE => {
                 let silent = beat.elders.silent_for(self.incarnation).unwrap_or_else(|| now.since(self.since));
                 self.told = Some((silent + age, now));
             }
-            // Whoever took the update is not there any more, nor is anybody else of its name.
+            // The lease holder is gone, and no other process with its name is alive.
             Some(_) | None => {
                 self.told = None;
                 if first {
@@ -101,17 +102,18 @@ impl Hearing {
         }
     }
 
-    /// Says whether it fell silent together with everybody else who writes to the store: then it is the store that takes nothing.
+    /// Records whether all other writers stopped at the same time, which means that the event store rejects writes.
     pub fn fell_silent_with_all_others(&mut self, did: bool) {
         self.with_all_others = did;
     }
 
-    /// While the store is away nobody can be heard.
+    /// Records a failed poll. This resets the timer, because no heartbeat is visible while the event store is
+    /// unavailable.
     pub fn read_failed(&mut self, now: Moment) {
         (self.since, self.before, self.told) = (now, Duration::ZERO, None);
     }
 
-    /// For how many seconds it has been silent, if that is longer than a worker that lives is.
+    /// The seconds since the last heartbeat, or `None` if the worker may still be alive.
     pub fn silent(&self, now: Moment) -> Option<f64> {
         let (silent, is_sure) = match self.told {
             Some((silent, at)) => {
@@ -127,12 +129,12 @@ impl Hearing {
         is_sure.then(|| round_ms(silent.as_secs_f64()))
     }
 
-    /// Whether it looks silent, and has not been listened to for long enough.
+    /// Whether the last heartbeat looks expired, but the worker has not been monitored long enough to confirm that.
     pub fn in_doubt(&self, now: Moment) -> bool {
         self.told.is_none() && self.before >= LEASE && self.silent(now).is_none()
     }
 
-    /// What there is to say of it.
+    /// The monitor's findings at `now`.
     pub fn heard(&self, now: Moment) -> Heard {
         let silent = self.silent(now);
         if self.with_all_others {
@@ -162,7 +164,7 @@ mod tests {
         Some(LastBeat::new(ITS, Revision(revision), Elders::default()))
     }
 
-    /// Of the process with this number, before which others of its name fell silent so many seconds ago.
+    /// A heartbeat of process `number`. `silent` lists its previous incarnations and their seconds without a heartbeat.
     fn of_another(number: u128, silent: &[(u128, u64)]) -> Option<LastBeat> {
         let elders = silent.iter().map(|(who, s)| (Incarnation(Uuid::from_u128(*who)), Duration::from_secs(*s)));
         Some(LastBeat::new(Incarnation(Uuid::from_u128(number)), Revision(99), Elders::carried(elders)))
@@ -197,7 +199,7 @@ mod tests {
         assert_eq!((hearing.silent(at(0)), hearing.in_doubt(at(0))), (None, false));
         hearing.read(of_another(2, &[(1, 70)]), Duration::from_secs(2), at(45));
         assert_eq!(hearing.silent(at(45)), Some(72.0), "the new process has not taken the update over");
-        // Where that one has ended as well nobody is there.
+        // If the new process has exited too, no worker is left.
         hearing.read(of_another(2, &[(1, 70)]), Duration::from_secs(90), at(135));
         assert!(hearing.silent(at(135)).is_some());
     }

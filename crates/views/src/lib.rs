@@ -1,6 +1,7 @@
-//! What a person or a script is shown of an update: computed from its history alone, at a moment that the caller names.
+//! Read models of an update, for operators and scripts: status, history, plan and problem diagnosis.
 //!
-//! It decides nothing. Pure: no I/O, no clock, no randomness.
+//! Every view is computed from the update's event history, at a time that the caller passes in. Views make no
+//! decisions, and the crate is pure: no I/O, no clock, no randomness.
 
 use esdb_rollout_core::{aggregate, domain, lease, update};
 
@@ -33,7 +34,7 @@ use crate::domain::ids::NodeName;
 use crate::update::event::{Event, Evidence, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};
 
-/// When a node was taken in hand, and when it was let go (absent while it is in hand).
+/// The period in which a node was the current node. `to` is `None` while it still is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 struct Span {
     from: jiff::Timestamp,
@@ -41,13 +42,13 @@ struct Span {
 }
 
 impl Span {
-    /// Seconds in hand up to `now`.
+    /// The length in seconds. An open span ends at `now`.
     fn seconds(self, now: jiff::Timestamp) -> f64 {
         seconds_between(self.from, self.to.unwrap_or(now))
     }
 }
 
-/// The events that can be read.
+/// The events of the history, skipping those that are unreadable or of a newer type.
 fn events(history: &[Recorded]) -> impl DoubleEndedIterator<Item = (&Recorded, &Event)> {
     history.iter().filter_map(|recorded| match &recorded.body {
         Body::Event(event) => Some((recorded, &**event)),
@@ -55,7 +56,7 @@ fn events(history: &[Recorded]) -> impl DoubleEndedIterator<Item = (&Recorded, &
     })
 }
 
-/// The time each node was in hand, the last time that it was taken.
+/// The span of each node's most recent update.
 fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
     let mut spans: BTreeMap<NodeName, Span> = BTreeMap::new();
     for (recorded, event) in events(history) {
@@ -64,7 +65,7 @@ fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
             spans.insert(node.clone(), Span { from: recorded.at, to: None });
         }
         let lets_go = matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_));
-        // Nothing is in hand after an end.
+        // The end of the update closes every span.
         for (name, span) in &mut spans {
             if event.ends_the_update() || lets_go && node == Some(name) {
                 span.to.get_or_insert(recorded.at);
@@ -74,40 +75,41 @@ fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
     spans
 }
 
-/// The nodes taken so far, in the order in which they were taken, then the others as planned.
+/// The nodes that have been selected, in selection order, followed by the remaining nodes in planned order.
 fn members(state: &State) -> impl Iterator<Item = &PlannedMember> {
     let planned = state.plan.iter().flat_map(|plan| &plan.order);
     let others = planned.filter(move |node| !state.order.contains(node));
     state.order.iter().chain(others).filter_map(move |node| state.member(node))
 }
 
-/// Whether a rollback can undo the update. The node lifecycle knows that much of every operation.
+/// Whether a rollback can undo the update. The request's `strategy` is enough to determine this for every operation.
 fn is_reversible(state: &State) -> bool {
     state.request.as_ref().is_none_or(|request| Spec::from(request.strategy).operation.is_reversible())
 }
 
-/// `esdb-1, esdb-2`.
+/// Joins node names with commas.
 fn names(nodes: &[NodeName]) -> String {
     nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// A code with EC2's own sentence, where that stands in what a fact rests on.
+/// Returns `code: message` if the evidence contains EC2's error message for `code`, and otherwise the code alone.
 fn in_ec2s_words<'a>(code: &'a str, observed: &'a [Evidence]) -> &'a str {
     let says = |e: &&Evidence| e.by == "ec2" && e.what.strip_prefix(code).is_some_and(|rest| rest.starts_with(": "));
     observed.iter().find(says).map_or(code, |e| e.what.as_str())
 }
 
-/// Seconds from `a` to `b`, never negative: writers' calendars differ.
+/// Seconds from `a` to `b`. The result is clamped at zero because the clocks of different writers can disagree.
 fn seconds_between(a: jiff::Timestamp, b: jiff::Timestamp) -> f64 {
     crate::update::state::round_ms(b.duration_since(a).as_secs_f64().max(0.0))
 }
 
-/// Text for one line of a terminal: whoever can append an event must not be able to steer the terminal that shows it.
+/// Makes text safe for one line of a terminal: removes ANSI escape sequences and replaces other control characters with
+/// `·`. Anyone who can append an event could otherwise control the terminal that shows it.
 pub fn plain(text: &str) -> String {
     ansi::strip(text).chars().map(|c| if c.is_control() { '·' } else { c }).collect()
 }
 
-/// A word as a shell takes it.
+/// Quotes a word for a POSIX shell, if it needs quoting.
 pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:,=@+%".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -117,7 +119,7 @@ pub fn quoted(word: &str) -> String {
     }
 }
 
-/// Rows in aligned columns, two spaces apart, nothing at the ends of lines.
+/// Formats rows as aligned columns that are two spaces apart, without trailing whitespace.
 pub fn columns(rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
     let mut widths: Vec<usize> = Vec::new();
@@ -139,7 +141,7 @@ pub fn columns(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// A duration for people: `42s`, `3m07s`, `2h05m`.
+/// Formats a duration compactly: `42s`, `3m07s`, `2h05m`.
 pub fn short_seconds(seconds: f64) -> String {
     let whole = seconds.max(0.0).round() as u64;
     match (whole / 3600, whole / 60 % 60, whole % 60) {

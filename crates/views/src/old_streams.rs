@@ -1,4 +1,7 @@
-//! Streams of older workers lack some fields. For those alone, the same facts are read from the text of their events.
+//! Fallbacks for streams of older releases, whose events lack some fields.
+//!
+//! This is the only module that derives facts from the text of events. The phrases here must keep matching what those
+//! releases wrote, whatever the current wording is.
 
 use super::events;
 use crate::aggregate::{Extension, History};
@@ -13,7 +16,7 @@ pub fn lacks_added_fields(history: &History) -> bool {
     !matches!(accepted.and_then(|(recorded, _)| history.extension(recorded.revision)), Some(Extension::Accepted(_)))
 }
 
-/// The nodes that the text of the current park or delay calls unresponsive.
+/// The nodes that the text of the current park or delay reports as unresponsive.
 pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
     let parked = state.parked.as_ref().map(|parked| parked.found.as_str());
     let text = format!(" {}", parked.or(state.delayed.as_ref().map(|delay| delay.detail.as_str())).unwrap_or_default());
@@ -21,12 +24,13 @@ pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
     members.filter(|node| text.contains(&format!(" {node} does not answer"))).cloned().collect()
 }
 
-/// The seconds for each node that the text of the plan's checks predicts.
+/// The estimated seconds per node, parsed from the text of the plan's checks.
 pub(crate) fn estimate_by_text(state: &State) -> Option<f64> {
     foretold(state.plan.as_ref()?)
 }
 
-/// A remedy without its advice to roll back. Older workers did not record a new remedy after a rollback was requested.
+/// Removes the advice to roll back from a remedy. Older workers did not record a new remedy after a rollback was
+/// requested.
 pub(crate) fn without_rollback_advice(remedy: &str) -> Option<String> {
     let left: Vec<&str> = remedy.split("; ").filter(|way| !way.contains("esdb-rollout rollback ")).collect();
     Some(left.join("; ")).filter(|left| !left.is_empty())

@@ -1,4 +1,4 @@
-//! How an operation and its options are named.
+//! Wording for operations and their options.
 
 use super::{names, quoted};
 use crate::aggregate::{Operation, Outcome, Spec, Update};
@@ -30,7 +30,7 @@ pub fn with_arguments(operation: &Operation) -> String {
     }
 }
 
-/// The word that joins the operation to a cluster or node: a reboot is `of` it, a command runs `on` it.
+/// The preposition that joins the operation to a cluster or node: "reboot of", but "command on".
 pub fn preposition(operation: &Operation) -> &'static str {
     if matches!(operation, Operation::Run(_)) { "on" } else { "of" }
 }

@@ -1,5 +1,5 @@
-//! [`Progress`] and what it does not say by itself: that an update is rolled back, what is done to each node in place of a stop, and how long it may
-//! still take.
+//! Extends [`Progress`] with the operation, rollback progress, warnings, write availability and the estimated time
+//! left.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,21 +20,21 @@ use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult, WritesProbed};
 use crate::update::state::{End, Recorded, State};
 
-/// How far a rollback has come.
+/// The progress of a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Rollback {
-    /// The types that its nodes get back.
+    /// The instance types that are being restored.
     pub to: BTreeSet<InstanceType>,
-    /// How many of them are back.
+    /// The number of nodes that have been rolled back.
     pub done: usize,
-    /// How many there are.
+    /// The total number of nodes to roll back.
     pub of: usize,
 }
 
 impl Rollback {
-    /// The rollback that the update is, or has ended with: a person asked for it, or the request does so after a failure.
+    /// The running or finished rollback, whether an operator requested it or the failure policy triggered it.
     fn of(state: &State) -> Option<Self> {
         let ended = match &state.end {
             Some(End::Cancelled(_) | End::Failed(_)) => state.to_roll_back().next().is_none(),
@@ -53,42 +53,42 @@ impl Rollback {
     }
 }
 
-/// A [`Progress`] with its operation, its warnings, and a rollback that is called one.
+/// A [`Progress`] with the update's operation, warnings and rollback.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(remote = "Self", rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Overview {
-    /// Where the update is.
+    /// The update's progress.
     #[serde(flatten)]
     pub progress: Progress,
-    /// The rollback, while it is under way and after it.
+    /// The rollback, if one is running or has finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
-    /// The nodes that stay changed, where a rollback was requested and the operation cannot be undone.
+    /// The nodes that were or may have been changed, if a rollback was requested and the operation cannot be undone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_undone: Option<Vec<NodeName>>,
-    /// The operation and its options; absent where the request cannot be read.
+    /// The operation and its options, or `None` if the request is unreadable.
     #[serde(flatten)]
     pub spec: Option<Spec>,
-    /// What is done to each node in place of a stop.
+    /// The name of the task that runs on each node instead of an instance stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
-    /// The last run of a task that failed.
+    /// The most recent task failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task_failure: Option<TaskFailure>,
-    /// What the update continued in spite of.
+    /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
-    /// What became of the writes of those who wrote to the cluster meanwhile, where somebody looked.
+    /// Write availability during the update, if a probe measured it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes: Option<ProbedWrites>,
-    /// What was worse of them than the request allows.
+    /// Describes the measurement that exceeded the request's limit, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_warning: Option<String>,
-    /// Time of the nodes' turns for which the requested probe recorded nothing, seconds.
+    /// Seconds of node updates for which the requested probe recorded no measurement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unmeasured_seconds: Option<f64>,
-    /// For about how long it still goes on, by the nodes that are done, or by past updates.
+    /// The estimated seconds left, based on the finished nodes or on past updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<f64>,
     #[serde(skip)]
@@ -97,7 +97,8 @@ pub struct Overview {
     possibly_changed: Vec<NodeName>,
 }
 
-/// The fields as derived, with the operation's own `strategy`: that of [`Progress`] has no name for a reboot, a command or a scavenge.
+/// Serializes the derived fields and overwrites `strategy`, because [`Progress`] has no value for a reboot, command or
+/// scavenge.
 impl Serialize for Overview {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = Overview::serialize(self, serde_json::value::Serializer).map_err(serde::ser::Error::custom)?;
@@ -106,10 +107,11 @@ impl Serialize for Overview {
     }
 }
 
-/// A node that takes longer than the others did is about to be done, as far as anybody knows: this part of their time is counted for it still.
+/// The minimum time left for the current node, as a fraction of the average. It applies when the node is overdue.
 const OVERDUE: f64 = 0.1;
 
-/// As long as nothing holds it up: by the nodes that are done, and before there are any by past updates, as the plan foretold it.
+/// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes or,
+/// before there are any, the plan's `estimate`.
 fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
     let is_held = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
     if progress.verdict != "running" || is_held || state.goes_back() {
@@ -133,7 +135,7 @@ fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Op
 }
 
 impl Overview {
-    /// The overview of an update whose history folds to `state`. It knows no operation but a resize and a restart.
+    /// Builds an overview from the folded `state` alone, which distinguishes only a resize and a restart.
     pub fn new(progress: Progress, state: &State) -> Self {
         Self::with_spec(
             progress,
@@ -165,7 +167,7 @@ impl Overview {
         }
     }
 
-    /// The overview with all that `history` says.
+    /// Builds an overview from the full history.
     pub(crate) fn in_history(progress: Progress, state: &State, history: &History) -> Self {
         let update = history.update();
         let spec = state.request.as_ref().map(|_| update.spec().clone());
@@ -182,23 +184,23 @@ impl Overview {
         overview
     }
 
-    /// What is done to each node; absent where the request cannot be read.
+    /// The operation, or `None` if the request is unreadable.
     pub fn operation(&self) -> Option<&Operation> {
         self.spec.as_ref().map(|spec| &spec.operation)
     }
 
-    /// The `strategy` of a request for the operation.
+    /// The value of `strategy` that requests this operation.
     pub fn strategy_name(&self) -> Option<&'static str> {
         self.operation().map(Operation::strategy_name)
     }
 
-    /// Says that a rollback has undone nothing, and which nodes stay changed, if that is so.
+    /// If a rollback could not undo the operation, explains that and names the affected nodes.
     pub fn not_undone_in_words(&self) -> Option<String> {
         let limits = rollback_limits(self.operation()?, self.not_undone.as_deref()?, &self.possibly_changed);
         Some(format!("nothing was undone, because {limits}"))
     }
 
-    /// With what its history tells of writes meanwhile: the worst of it is what was worse than the request allows.
+    /// Adds the write probe's results. The warning describes the worst measurement that exceeded the request's limit.
     pub(crate) fn with_writes(mut self, history: &[Recorded]) -> Self {
         let probed = events(history).filter_map(|(_, event)| match event {
             Event::WritesProbed(probed) => Some(probed),
@@ -214,7 +216,7 @@ impl Overview {
         self
     }
 
-    /// What became of writes meanwhile, in a line.
+    /// A one-line summary of write availability, if a probe was requested or ran.
     pub fn writes_in_words(&self) -> Option<String> {
         let warning = self.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}"));
         let measured = warning.or_else(|| self.writes.as_ref().map(ToString::to_string));
@@ -226,13 +228,14 @@ impl Overview {
         Some(plain(&line))
     }
 
-    /// What was asked for, in a few words.
+    /// A short description of the request, such as `resize to m6i.xlarge`.
     pub fn what(&self) -> String {
         let operation = self.operation().filter(|operation| **operation != Operation::Resize);
         operation.map_or_else(|| self.progress.what(), with_arguments)
     }
 
-    /// How it stands, for people: `rolling back` and `rolled back` where the verdict is `running` and `cancelled`.
+    /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
+    /// `rolled back`.
     pub fn standing(&self) -> &'static str {
         match (&self.rollback, self.verdict) {
             (Some(_), "running") => "rolling back",
@@ -241,7 +244,7 @@ impl Overview {
         }
     }
 
-    /// The update as a whole in one line.
+    /// A one-line summary of the update.
     pub fn headline(&self) -> String {
         let Some(Rollback { to, done, of }) = &self.rollback else {
             let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
@@ -313,7 +316,7 @@ mod tests {
         let (headline, left) = (overview(&story).headline(), overview(&story).seconds_left);
         assert!(headline.ends_with("2 of 4 nodes updated, about 3 min left"), "{headline}");
         assert_eq!(left, Some(180.0));
-        // The third takes longer than the two did.
+        // The third node takes longer than the first two.
         story.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").pass(200);
         assert_eq!(overview(&story).seconds_left, Some(100.0));
         story.say(UpdatePaused { by: None, why: None });

@@ -1,4 +1,4 @@
-//! Where an update is: node by node, and as a whole. The object that `--output json` prints.
+//! The progress of an update, per node and overall. This is the object that `--output json` prints.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,66 +23,66 @@ use crate::update::strategy::Strategy;
 #[doc(hidden)]
 pub use super::overview::{Overview, Rollback};
 
-/// The phase of a node whose turn was given up, where the operation has nothing to roll back.
+/// The phase of a node whose update was abandoned, when the operation has nothing to roll back.
 pub const NOT_COMPLETED: &str = "not completed";
 
-/// The phase of a node that has not been selected, and for which `before_node` has been started and not undone.
+/// The phase of an unselected node for which `before_node` has started and has not been undone.
 pub const HOOKS_RAN: &str = "before_node started";
 
-/// The same once `after_node` has succeeded.
+/// The phase of an unselected node whose `before_node` has been undone by a successful `after_node`.
 pub const HOOKS_UNDONE: &str = "before_node undone";
 
-/// The phase of a node without a result, whose task may or may not have been done.
+/// The phase of a node that has no result and whose task has an unknown outcome.
 pub const TASK_UNKNOWN: &str = "outcome unknown";
 
-/// The phase of a node without a result, whose task was stopped before its end.
+/// The phase of a node that has no result and whose task was stopped before it finished.
 pub const TASK_STOPPED: &str = "stopped early";
 
-/// One node of an update.
+/// The progress of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeProgress {
-    /// The node.
+    /// The node's name.
     pub name: NodeName,
-    /// Its role when it was selected or skipped.
+    /// The node's role when it was selected or skipped.
     pub role_at_selection: Option<Role>,
-    /// Its role when planned.
+    /// The node's role when the update was planned.
     pub planned_role: Role,
-    /// Its type when planned.
+    /// The instance type when the update was planned.
     pub from_type: InstanceType,
-    /// Its type as planned for afterwards.
+    /// The planned new instance type.
     pub to_type: InstanceType,
-    /// Its type by the last fact that names it.
+    /// The most recently recorded instance type.
     #[serde(rename = "type")]
     pub instance_type: InstanceType,
-    /// Its instance.
+    /// The node's EC2 instance.
     pub instance: InstanceId,
-    /// Where it listens.
+    /// The node's host and port.
     pub address: Address,
-    /// The step it is at; the result once it has one and is not in hand again.
+    /// The current step for the current node. For other nodes, usually the result.
     pub phase: String,
-    /// How it ended, `pending` before, and while it is in hand, be it once more.
+    /// The result. It is `pending` until the node is done, and again while the node is being rolled back.
     pub result: NodeResult,
-    /// What it was left in, where that is not plain.
+    /// The condition in which the node was left, if that is unusual.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub left_in: Option<String>,
-    /// Seconds per phase, and in all; up to now while it is in hand.
+    /// Seconds per phase and in total. For the current node, they are counted up to now.
     pub seconds: PhaseSeconds,
 }
 
-/// A check that a person has taken upon themselves.
+/// A waiver of a preflight check that is currently in effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LiveWaiver {
-    /// The check.
+    /// The code of the check.
     pub check: String,
-    /// The node; absent: every one.
+    /// The node for which the check is waived, or `None` for all nodes.
     pub node: Option<NodeName>,
-    /// Who waived it.
+    /// The operator who waived the check.
     pub by: Option<String>,
-    /// Why.
+    /// The operator's reason.
     pub why: Option<String>,
-    /// Until when.
+    /// When the waiver expires.
     pub until: Option<jiff::Timestamp>,
 }
 
@@ -96,7 +96,7 @@ impl fmt::Display for LiveWaiver {
     }
 }
 
-/// Waivers that hold at `now`: those that the plan took, or, before there is one, those that it will be offered.
+/// The waivers in effect at `now`: those that the plan used or, before planning, all that were submitted.
 fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
     let offered = state.waivers.iter().map(|w| (&w.check, &w.node, &w.by, &w.why, w.until));
     let taken = state.plan.iter().flat_map(|plan| &plan.checks).filter(|c| c.waived_by.is_some());
@@ -114,72 +114,74 @@ fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
         .collect()
 }
 
-/// Where an update is.
+/// The progress of an update.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
     /// `completed`, `failed`, `cancelled`, `rejected`, `parked` or `running`.
     pub verdict: &'static str,
-    /// The update.
+    /// The update's id.
     pub update: UpdateId,
-    /// Its cluster; absent where the request cannot be read.
+    /// The cluster, or `None` if the request is unreadable.
     pub cluster: Option<ClusterName>,
-    /// What is done to each node.
+    /// The requested strategy.
     pub strategy: Option<Strategy>,
-    /// The wanted type.
+    /// The requested instance type.
     pub target_instance_type: Option<InstanceType>,
-    /// Who asked.
+    /// The requester.
     pub by: Option<String>,
-    /// Why.
+    /// The requester's reason.
     pub why: Option<String>,
-    /// When.
+    /// When the update was requested.
     pub requested_at: Option<jiff::Timestamp>,
-    /// Seconds since acceptance, or from acceptance to the end.
+    /// Seconds from acceptance to the end of the update, or to now.
     pub seconds: f64,
-    /// The worker that holds it.
+    /// The lease holder.
     pub worker: Option<WorkerName>,
-    /// For how many seconds that worker has been silent, where whoever reads this listened and did not hear it: nobody acts then.
+    /// Seconds since the lease holder's last heartbeat, if the caller found it unresponsive. The update is then
+    /// stalled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker_silent_seconds: Option<f64>,
-    /// Whether it is paused.
+    /// Whether the update is paused.
     pub paused: bool,
-    /// Whether it was cancelled and has not ended yet.
+    /// Whether the update was cancelled and has not ended yet.
     pub cancelling: bool,
-    /// The node in hand.
+    /// The current node.
     pub in_hand: Option<NodeName>,
-    /// Nodes: those taken so far in the order in which they were taken, then the others as planned.
+    /// The selected nodes in selection order, followed by the remaining nodes in planned order.
     pub nodes: Vec<NodeProgress>,
-    /// Elections caused.
+    /// The number of leader elections that the update has caused.
     pub elections: u32,
-    /// Nodes that are not running: those that the end names, and the one in hand from its stop until its process answers.
+    /// Nodes that are not running: those listed in the final event or, before that, the current node from its stop
+    /// until it responds again.
     pub not_running: Vec<NodeName>,
-    /// Checks that are waived now; none once it has ended.
+    /// The waivers in effect. Empty once the update has ended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waivers: Vec<LiveWaiver>,
-    /// What it is waiting for; absent once it has ended.
+    /// What the update is waiting for, or `None` once it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Why>,
-    /// Code of the failure.
+    /// The failure code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
-    /// What a person should do after the failure.
+    /// What the operator should do about the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
-    /// Why it was rejected.
+    /// The reasons why the request was rejected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<Reason>,
-    /// Whether it does not get on by itself, or not as it should: its history is broken, it is parked, or its step is delayed.
+    /// Whether the update is blocked: its history is invalid, it is parked, or its current step is delayed.
     #[serde(skip)]
     pub stuck: bool,
 }
 
 impl Progress {
-    /// Where the update with this history, which folds to `state`, is at `now`.
+    /// Computes the progress at `now` from an update's history and the `state` that the history folds to.
     pub fn of(update: UpdateId, state: &State, history: &[Recorded], now: jiff::Timestamp) -> Self {
         Self::in_history(update, state, &history.iter().cloned().map(Entry::from_recorded).collect(), now)
     }
 
-    /// The same, with the operation and the added events.
+    /// Like [`Progress::of`], but also uses the operation and the added events.
     pub(super) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
         let mut progress = Self::build(update, state, history, &spans(history.recorded()), now);
         progress.waiting = called_for(state, history).or(progress.waiting);
@@ -195,7 +197,7 @@ impl Progress {
         progress
     }
 
-    /// The same, where the time each node was in hand is known without the history.
+    /// Computes the progress without a history, from node spans that a projection supplies.
     pub(super) fn with_spans(
         update: UpdateId,
         state: &State,
@@ -256,7 +258,7 @@ impl Progress {
         }
     }
 
-    /// What was asked for, in a few words.
+    /// A short description of the request, such as `resize to m6i.xlarge`.
     pub fn what(&self) -> String {
         match (&self.strategy, &self.target_instance_type) {
             (Some(Strategy::Ec2InstanceTypeUpdate), Some(target)) => format!("resize to {target}"),
@@ -266,12 +268,12 @@ impl Progress {
         }
     }
 
-    /// The update as a whole in one line.
+    /// A one-line summary of the update.
     pub fn headline(&self) -> String {
         self.headed(None, self.stands(true))
     }
 
-    /// `reversible`: whether a node that ended as `rolledBack` has had anything undone.
+    /// The verdict, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
     pub(super) fn stands(&self, reversible: bool) -> String {
         let mut text = self.standing().to_owned();
         if self.has_begun() {
@@ -284,7 +286,7 @@ impl Progress {
         text
     }
 
-    /// What was asked for and where, how it stands, and what holds it.
+    /// Builds a headline from the operation, the cluster and `status`. `operation` defaults to the request's strategy.
     pub(super) fn headed(&self, operation: Option<&Operation>, stands: String) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
         let requested = self.strategy.map(|strategy| Spec::from(strategy).operation);
@@ -310,12 +312,12 @@ impl Progress {
         self.verdict != "running" || self.worker.is_some()
     }
 
-    /// The verdict, for people: what nobody has taken is not running.
+    /// The verdict for display. An update that no worker has picked up is `not started` rather than `running`.
     pub fn standing(&self) -> &'static str {
         if self.has_begun() { self.verdict } else { "not started" }
     }
 
-    /// What became of the nodes that are done: `2 updated, 1 skipped`; `0` before there are any.
+    /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
     fn done(&self, reversible: bool) -> String {
         let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
         let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
@@ -328,7 +330,7 @@ impl Progress {
         text
     }
 
-    /// How many nodes are done with each type that is not the planned one.
+    /// Counts the updated nodes by instance type, for types other than the planned one.
     fn other_types(&self) -> BTreeMap<&InstanceType, usize> {
         let mut counted = BTreeMap::new();
         for node in self.nodes.iter().filter(|n| n.result == NodeResult::Updated && n.instance_type != n.to_type) {
@@ -337,12 +339,13 @@ impl Progress {
         counted
     }
 
-    /// What a person should know at once, of one among several: a silent worker, nodes that do not run.
+    /// The most urgent problem, for a list of updates: an unresponsive worker, or nodes that are not running.
     pub fn trouble(&self) -> Option<String> {
         self.silence().or_else(|| self.loudly_down().then(|| format!("NOT RUNNING: {}", self.down_names())))
     }
 
-    /// Whether the nodes that do not run are worth saying: the one in hand of an update that goes on is not.
+    /// Whether to warn about nodes that are not running. The current node is expected to be down during normal
+    /// progress.
     fn loudly_down(&self) -> bool {
         !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict == "parked" || self.stuck)
     }
@@ -351,7 +354,7 @@ impl Progress {
         plain(&names(&self.not_running))
     }
 
-    /// Says that the worker is silent, and what to do, where that was found.
+    /// A message with a remedy, if the lease holder was found to be unresponsive.
     pub fn silence(&self) -> Option<String> {
         let silent = self.worker_silent_seconds?;
         let worker = self.worker.as_ref().map_or("(unknown)", WorkerName::as_str);
@@ -365,13 +368,13 @@ impl Progress {
 }
 
 impl NodeProgress {
-    /// The phase, for people, who know `pending` as the state of an instance that starts.
+    /// The phase for display. It avoids `pending`, which EC2 uses for an instance that is starting.
     fn standing(&self) -> &str {
         let is_untaken = self.result == NodeResult::Pending && self.phase == self.result.to_string();
         if is_untaken { "not started" } else { &self.phase }
     }
 
-    /// The node in one line, for a live display.
+    /// A one-line summary of the node, for a live display.
     pub fn line(&self) -> String {
         let role = self.role_at_selection.unwrap_or(self.planned_role);
         let mut text = format!("{role:<15}  {}  {}", types(&self.from_type, &self.to_type), self.standing());
@@ -382,7 +385,7 @@ impl NodeProgress {
     }
 }
 
-/// The code of the last start that failed, and EC2's own sentence: a fold holds codes alone.
+/// The error code and EC2's message for the last failed start. The folded state keeps only the code.
 fn why_not_started(history: &[Recorded]) -> Option<(&str, &str)> {
     let last = events(history).rev().find_map(|(_, event)| {
         let Event::InstanceStartFailed(e) = event else { return None };
@@ -395,15 +398,15 @@ fn types(from: &InstanceType, to: &InstanceType) -> String {
     if from == to { from.to_string() } else { format!("{from} → {to}") }
 }
 
-/// The node in hand, from its stop until its process answers again, the worker or, where that cannot reach it, others; or one that somebody
-/// stopped, as last told.
+/// The node that is down: the current node from its stop until it responds to the worker or to other nodes, or else a
+/// node that was last reported as stopped externally.
 fn down(state: &State, history: &History) -> Option<NodeName> {
     let is_down = Condition::of(state, history) == Some(Condition::Down);
     let ours = state.in_hand.as_ref().filter(|_| is_down).map(|h| h.node.clone());
     ours.or_else(|| state.delayed.as_ref().filter(|d| d.reason == OTHER_OFF)?.node.clone())
 }
 
-/// What is being done to the current node.
+/// The phase of the current node.
 fn doing(hand: &InHand, state: &State, history: &History) -> String {
     let task = history.update().spec().operation.task_name();
     let phase = match Condition::of(state, history) {
@@ -429,7 +432,7 @@ fn node(
 ) -> NodeProgress {
     let name = &member.node;
     let hand = state.in_hand.as_ref().filter(|h| &h.node == name);
-    // One that is taken again, to be brought back, is not done whatever it was before.
+    // A node that is selected again for a rollback is no longer done, whatever its earlier result.
     let outcome = state.results.get(name).filter(|_| hand.is_none());
     let result = outcome.map_or(NodeResult::Pending, |o| o.result);
     let update = history.update();
@@ -444,7 +447,7 @@ fn node(
         None if result == NodeResult::Pending && update.before_node_ran(name) => HOOKS_RAN.to_owned(),
         None => result.to_string(),
     };
-    // A failure records no seconds: those on record are of a turn before.
+    // A failure records no durations, so any recorded ones belong to an earlier update of the node.
     let recorded = state.phases.get(name).filter(|_| result != NodeResult::Failed);
     let seconds = match (hand, recorded) {
         (Some(hand), _) => phases_so_far(hand, now),
@@ -470,7 +473,7 @@ fn node(
     }
 }
 
-/// Seconds per phase of the node in hand: phases that are over, and the one it is in up to `now`.
+/// Seconds per phase of the current node: the finished phases, and the current phase up to `now`.
 fn phases_so_far(hand: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     let mut phases = PhaseSeconds::default();
     let Some(selected) = hand.marks.get(&Step::Selected).copied() else { return phases };
@@ -485,14 +488,14 @@ fn phases_so_far(hand: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     ];
     let mut since = selected;
     for (end, seconds) in ends {
-        // A task takes the place of the stop, and counts as `start`.
+        // A task replaces the stop, and its time is counted as `start`.
         let task = hand.marks.get(&Step::Rebooting).filter(|_| !hand.marks.contains_key(&Step::Stopping));
         match task.filter(|_| end < Step::Started).or(hand.marks.get(&end)) {
             Some(at) => {
                 *seconds = seconds_between(since, *at);
                 since = *at;
             }
-            // A restart changes no type.
+            // A restart skips the type change.
             None if end == Step::Modified && hand.step >= Step::Starting => {}
             None => {
                 *seconds = seconds_between(since, now);
@@ -551,7 +554,7 @@ impl Progress {
         if let Some(code) = &self.code {
             writeln!(f, "failed: {}: {}", plain(code), plain(self.remedy.as_deref().unwrap_or_default()))?;
         }
-        // Whoever is told of the silence is told of them there.
+        // The heartbeat warning above already lists these nodes.
         if self.worker_silent_seconds.is_none() && self.loudly_down() {
             writeln!(f, "NOT RUNNING: {}", self.down_names())?;
         }

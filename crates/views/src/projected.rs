@@ -1,4 +1,4 @@
-//! An update as the projection `update-state` has it (`projections/update-state.js`): what its state says, as far as it vouches for it.
+//! Reads an update from the state of the `update-state` projection (`projections/update-state.js`).
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,10 @@ use crate::update::state::{
     AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, InHand, NOT_RESTARTED, Recorded, State, Step,
 };
 
-/// The form of the state that this program reads.
+/// The version of the projection's state format that this module reads.
 const FORMAT: u64 = 5;
 
-/// Steps, as the projection numbers them.
+/// The steps, indexed by the numbers that the projection uses for them.
 const STEPS: [Step; 19] = [
     Step::Selected,
     Step::LoweringPriority,
@@ -44,7 +44,7 @@ const STEPS: [Step; 19] = [
     Step::Untagging,
 ];
 
-/// A state of the projection that can be believed.
+/// A projection state that is complete enough to be used instead of the update's events.
 #[derive(Clone, Debug)]
 pub struct Projected {
     revision: Revision,
@@ -53,24 +53,25 @@ pub struct Projected {
     spans: BTreeMap<NodeName, Span>,
 }
 
-/// What stands under a name, if it can be read. What is missing reads as an option that is empty.
+/// Deserializes a field, or returns `None` if it is invalid. A missing field is read as `null`.
 fn get<T: DeserializeOwned>(object: &Value, name: &str) -> Option<T> {
     T::deserialize(&object[name]).ok()
 }
 
-/// The same of a part that is put together by `read`.
+/// Parses an optional field with `read`. Returns `Some(None)` if the field is absent, and `None` if it is invalid.
 fn part<T>(object: &Value, name: &str, read: impl Fn(&Value) -> Option<T>) -> Option<Option<T>> {
     let part = &object[name];
     if part.is_null() { Some(None) } else { read(part).map(Some) }
 }
 
 impl Projected {
-    /// Reads a state; none if it is of another form, of a stream for which the projection does not vouch, or lacks what only the events say.
+    /// Parses a projection state. Returns `None` if it has another format version, is marked `odd` (unreliable), or
+    /// lacks information that only the events contain.
     pub fn read(stored: &Value) -> Option<Projected> {
         let revision = get(stored, "revision")?;
         let (paused, rollback): (Option<UpdatePaused>, Option<RollbackRequested>) =
             (get(stored, "paused")?, get(stored, "rollback")?);
-        // To an older projection it is paused still, whoever has asked for a rollback since.
+        // Older projections did not clear a pause when a rollback was requested after it.
         let held_by_mistake = paused.is_some() && rollback.is_some() && stored["pausedAt"].is_null();
         if get(stored, "format") != Some(FORMAT) || !stored["odd"].is_null() || held_by_mistake {
             return None;
@@ -122,7 +123,7 @@ impl Projected {
         };
         state.in_hand = part(stored, "inHand", |hand| in_hand(&state, hand))?;
         if state.parked.is_none() && state.was_parked_for_its_node() {
-            // What for stands in its history alone.
+            // The reason why it was parked is only in the events.
             return None;
         }
         if is_down_since_unknown(&state) {
@@ -131,7 +132,7 @@ impl Projected {
         Some(Projected { revision, spec, state, spans: get(stored, "spans")? })
     }
 
-    /// Revision of the last event that it has seen.
+    /// The revision of the last event that the projection has processed.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -141,28 +142,29 @@ impl Projected {
         &self.spec
     }
 
-    /// What it comes to, as far as the projection keeps it.
+    /// The update's state, limited to the fields that the projection keeps.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Whether it knows when the update was asked for: the writer of a request need not say so, and projections are not told by the store.
+    /// Whether the request time is known. A request need not include it, and projections cannot see an event's creation
+    /// time.
     pub fn knows_when(&self) -> bool {
         self.state.requested_at.is_some()
     }
 
-    /// Says when the update was asked for.
+    /// Sets the request time.
     pub fn requested(&mut self, at: jiff::Timestamp) {
         self.state.requested_at = Some(at);
     }
 
-    /// Where the update is at `now`.
+    /// The update's progress at `now`.
     pub fn progress(&self, update: UpdateId, now: jiff::Timestamp) -> Progress {
         Progress::with_spans(update, &self.state, &self.spans, now)
     }
 }
 
-/// Whether the current node is down other than by its stop. Only the events say since when.
+/// Whether the current node is down for a reason other than an instance stop. Only the events show since when.
 fn is_down_since_unknown(state: &State) -> bool {
     let Some(hand) = &state.in_hand else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));

@@ -1,4 +1,4 @@
-//! Small histories for tests, written by hand: their facts as they are stored.
+//! A builder of small event histories for unit tests.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::update::state::{Body, Recorded};
 
 pub const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc));
 
-/// A history, and the time since its beginning.
+/// A history, and the seconds that have elapsed since its first event.
 pub struct Story {
     pub history: Vec<Recorded>,
     seconds: u64,
@@ -104,7 +104,7 @@ impl Story {
         self.say(serde_json::from_value::<Event>(json!({ "type": name, "data": data })).expect("an event"))
     }
 
-    /// A fact of a node's turn.
+    /// Appends an event about a node.
     fn of(&mut self, node: &str, name: &str, mut says: Value) -> &mut Self {
         (says["node"], says["attempt"]) = (node.into(), 1.into());
         self.stored(name, says)
@@ -134,14 +134,14 @@ impl Story {
         self.pass(1).of(node, "InstanceStopRequested", json!({ "instance": instance(node), "returnTypes": types }))
     }
 
-    /// From the stop to the new type, 46 s.
+    /// Runs from the stop to the type change, in 46 s.
     pub fn modify(&mut self, node: &str) -> &mut Self {
         let is = |t: &str| json!({ "instance": instance(node), "type": t, "ec2": { "state": "stopped" } });
         self.stop(node).pass(45).of(node, "InstanceStopped", is("m6i.large"));
         self.of(node, "TypeModificationRequested", is("m6i.xlarge")).pass(1).of(node, "TypeModified", is("m6i.xlarge"))
     }
 
-    /// From the stop to the first answer, 75 s.
+    /// Runs from the stop to the node's first response, in 75 s.
     pub fn rejoin(&mut self, node: &str) -> &mut Self {
         let runs = json!({ "instance": instance(node), "type": "m6i.xlarge", "ec2": { "state": "running" } });
         self.modify(node).of(node, "InstanceStartRequested", runs.clone()).pass(25).of(node, "InstanceStarted", runs);
@@ -151,7 +151,7 @@ impl Story {
         self.pass(3).of(node, "NodeRejoined", answers)
     }
 
-    /// All of a node after its selection, 83 s.
+    /// Runs a selected node's whole update, in 83 s.
     pub fn change(&mut self, node: &str) -> &mut Self {
         let caught_up = json!({
             "instanceIdOfProcess": Uuid::from_u128(5), "state": "Follower", "epoch": 7, "delaySeconds": 1.1, "indexDelaySeconds": 1.2,

@@ -1,4 +1,4 @@
-//! The failure of a reboot, command or scavenge. Every view shows it first: what follows is usually its consequence.
+//! The failure of a reboot, command or scavenge. Every view shows it first, because it is usually the root cause.
 
 use std::fmt;
 
@@ -10,21 +10,22 @@ use crate::aggregate::{Outcome, Update};
 use crate::domain::ids::NodeName;
 use crate::update::event::NodeResult;
 
-/// The last run of a node's task, which did not succeed.
+/// An unsuccessful last run of a node's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct TaskFailure {
-    /// The node.
+    /// The node on which the task ran.
     pub node: NodeName,
-    /// What failed, where and why, in one line.
+    /// One line that states what failed, where and why.
     pub message: String,
-    /// The last lines of its output, in order.
+    /// The last lines of the task's output, oldest first.
     pub output: Vec<String>,
 }
 
 impl TaskFailure {
-    /// The failure of the current node's task, else that of the last node which failed. A new run supersedes it.
+    /// Returns the failure of the current node's task, or else that of the most recent node whose task failed. A new
+    /// run on a node replaces its earlier failure.
     pub(crate) fn of(update: &Update) -> Option<Self> {
         let (state, operation) = (update.state(), &update.spec().operation);
         let current = state.in_hand.as_ref().map(|hand| &hand.node);

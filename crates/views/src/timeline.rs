@@ -1,4 +1,4 @@
-//! An update's history for people: one line an event.
+//! The rows of `history` and `watch`: one line per event.
 
 mod added;
 
@@ -15,28 +15,28 @@ use crate::update::event::*;
 use crate::update::react::change_in_words;
 use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, node_of};
 
-/// One event.
+/// The row for one event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// When it was written.
+    /// When the event was written.
     pub at: jiff::Timestamp,
-    /// Its revision.
+    /// The event's revision.
     pub revision: Revision,
-    /// Its stored type.
+    /// The stored event type.
     pub type_name: String,
-    /// The node it is about.
+    /// The node that the event is about.
     pub node: Option<NodeName>,
-    /// What it says beside that.
+    /// A short summary of the event's other fields.
     pub essence: String,
 }
 
 impl Line {
-    /// The line of an event as the released `decode` reads it, without the operation and the added fields.
+    /// The row for an event as the released `decode` returns it, without the operation and the added fields.
     pub fn of(recorded: &Recorded) -> Self {
         Self::with(recorded, None, None)
     }
 
-    /// The line of one of the events of `history`.
+    /// The row for an event of `history`.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
         let spec = (recorded.revision == Revision(0)).then(|| history.update().spec());
         let mut line = Self::with(recorded, history.extension(recorded.revision), spec);
@@ -69,7 +69,7 @@ impl Line {
         Self { at: recorded.at, revision: recorded.revision, type_name, node, essence }
     }
 
-    /// Its cells: time, revision, type, node, essence.
+    /// The table cells: time, revision, type, node and details.
     pub fn cells(&self) -> Vec<String> {
         vec![
             self.at.strftime("%Y-%m-%d %H:%M:%SZ").to_string(),
@@ -80,13 +80,13 @@ impl Line {
         ]
     }
 
-    /// Titles of the cells.
+    /// The column headers for [`Line::cells`].
     pub fn titles() -> Vec<String> {
         ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"].map(String::from).to_vec()
     }
 }
 
-/// In columns that fit nearly every event, for lines that are printed as they come.
+/// Uses fixed column widths that fit almost every event, so that rows can be printed as they arrive.
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at.strftime("%H:%M:%SZ");
@@ -109,12 +109,12 @@ fn join(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().filter(|p| !p.is_empty()).collect::<Vec<_>>().join(", ")
 }
 
-/// What is said of something that may be missing.
+/// Formats an optional value, or returns an empty string.
 fn told<T>(of: &Option<T>, tell: impl Fn(&T) -> String) -> String {
     of.as_ref().map(tell).unwrap_or_default()
 }
 
-/// How a task ended, and what it said last.
+/// The outcome of a task, and its last line of output.
 fn how_it_ended(e: &TaskEnded) -> String {
     let how = match e.code.as_deref() {
         None => String::new(),
@@ -138,7 +138,7 @@ fn or(types: &[InstanceType]) -> String {
     types.iter().map(InstanceType::as_str).collect::<Vec<_>>().join(", else ")
 }
 
-/// What is asked for, and at which attempt.
+/// Appends the attempt number, except for the first attempt.
 fn tried(attempt: u32, what: String) -> String {
     join([what, if attempt > 1 { format!("attempt {attempt}") } else { String::new() }])
 }
@@ -171,14 +171,14 @@ fn caught_up(e: &CaughtUp) -> String {
     format!("{}, lag {:.1}s, index lag {:.1}s, {data}", e.state, e.delay_seconds, e.index_delay_seconds)
 }
 
-/// How an update ended. What a person may copy comes last.
+/// Summarises the end of an update. `what` comes last because it may end with a command to copy.
 fn end(what: String, seconds: f64, elections: u32, not_running: &[NodeName]) -> String {
     let down = if not_running.is_empty() { String::new() } else { format!("NOT RUNNING: {}", names(not_running)) };
     let took = join([format!("after {}", short_seconds(seconds)), count(elections as usize, "election")]);
     [took, down, what].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// What an event says beside its type and node: one of a released type with its added fields, or one of an added type.
+/// The details of a row, for a released event with its added fields or for an event of an added type.
 pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) -> String {
     match (event, extension) {
         (Some(event), Some(fields)) => added::extended(event, fields, essence(event)),
@@ -187,7 +187,7 @@ pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) ->
     }
 }
 
-/// What an event says beside its type and node, in a few words.
+/// The details of a row: a short summary of the event, without its type and node.
 pub fn essence(event: &Event) -> String {
     match event {
         Event::UpdateRequested(e) => request(e, &e.strategy.into()),

@@ -1,4 +1,6 @@
-//! What the trouble is, and for whom: the one place that decides it. Command line, page, report, metrics and calls to people say what it says.
+//! Diagnoses whether an update needs an operator's attention, and why.
+//!
+//! The command line, the web page, reports, metrics and alerts all show this one diagnosis.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,46 +24,47 @@ use crate::update::limits::TICKET_AFTER;
 use crate::update::react::next_start_after;
 use crate::update::state::{Recorded, State, Step, TLS_FAILED};
 
-/// Code of an update whose worker ends again and again.
+/// The code for an update whose worker is in a crash loop.
 pub const WORKER_KEEPS_ENDING: &str = "workerKeepsEnding";
 
-/// Code of a store that takes nothing while a node is out of service.
+/// The code for an event store that is unavailable while a node is out of service.
 pub const STORE_AWAY: &str = "storeAway";
 
-/// Code of a node that an update left down, where the update has not failed.
+/// The code for an update that ended with a node down, if it has no failure code.
 const LEFT_DOWN: &str = "leftDown";
 
-/// What was heard beside an update's history.
+/// Live observations that supplement an update's history.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Heard {
-    /// What keeps workers from taking it, as other streams tell.
+    /// What prevents workers from picking up the update, according to other streams.
     pub held_back: Option<Why>,
-    /// For how many seconds the worker that holds it has been silent, if it is.
+    /// Seconds since the lease holder's last heartbeat, if it is unresponsive.
     pub silent: Option<f64>,
-    /// How often that worker was started of late, if it ends again and again.
+    /// The lease holder's recent restarts, if it is in a crash loop.
     pub restarts: Option<Restarts>,
-    /// For how many seconds the store has answered nothing, or taken nothing.
+    /// Seconds for which the event store has been unavailable for reads or writes.
     pub store_away: Option<f64>,
-    /// Nodes that do not answer meanwhile, though the update has not stopped them.
+    /// Voters that are not responding during that outage, although the update has not stopped them.
     pub mute: Vec<NodeName>,
-    /// Whether the reader has just polled the current node, and got no answer.
+    /// Whether the caller has just polled the current node and got no response.
     pub current_node_unresponsive: bool,
 }
 
 impl Heard {
-    /// Nothing is heard: the store has been away for so long.
+    /// The observations when the event store has been unavailable for this long and nothing else is known.
     pub fn with_store_away(for_: Duration) -> Self {
         Self { store_away: Some(for_.as_secs_f64()), ..Self::default() }
     }
 
-    /// Says which nodes answer. Where none does, the store is another cluster, or out of reach, and nothing follows for the others.
+    /// Records which nodes respond. If none does, the event store is on another cluster or is unreachable, so no node
+    /// is marked as unresponsive.
     pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
         let members = || state.plan.iter().flat_map(|plan| &plan.members);
         let answers = |member: &&PlannedMember| answering.contains(&member.address);
         let ours = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()).map(|hand| &hand.node);
         if members().any(|member| answers(&member)) {
-            // A replica serves nobody without a leader, and is not what the store lacks.
+            // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
             let votes = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
             let mute = members().filter(votes).filter(|member| !answers(member) && Some(&member.node) != ours);
             self.mute = mute.map(|member| member.node.clone()).collect();
@@ -70,36 +73,36 @@ impl Heard {
     }
 }
 
-/// A store that has been away for so long is in no election.
+/// An outage of the event store that lasts this long is not just a leader election.
 pub const STORE_AWAY_AFTER: Duration = TICKET_AFTER;
 
-/// A worker that ends again and again.
+/// A worker's crash loop.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Restarts {
-    /// How often it was started.
+    /// The number of restarts.
     pub times: usize,
-    /// Within how many seconds.
+    /// The period in which they happened, in seconds.
     pub within: f64,
-    /// For about how many seconds one of its processes lived, the one that lived longest.
+    /// The approximate uptime of the longest-running of those processes, in seconds.
     pub lived: f64,
 }
 
-/// Restarts that are looked at: those of the last ten minutes.
+/// Only restarts within this period are counted.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(10 * 60);
 
-/// So many of them are no deployment.
+/// This many restarts are a crash loop rather than a deployment.
 const RESTARTS_MANY: usize = 5;
 
-/// Whoever has lived for longer goes on living.
+/// A process that ran for longer than this is considered stable.
 const LIVES_AFTER: Duration = Duration::from_secs(60);
 
 impl Restarts {
-    /// As the last heartbeat of a worker tells: for how long the earlier processes of its name have been silent.
+    /// Detects a crash loop from the previous incarnations that a worker's latest heartbeat lists.
     pub fn of(elders: &Elders) -> Option<Self> {
         let mut silent: Vec<Duration> = elders.iter().map(|(_, silent)| silent).collect();
         silent.sort();
-        // From the present process back to the first that lived longer than the one after it.
+        // Walk back from the current process until one is found that was stable.
         let (mut times, mut after, mut lived) = (0, Duration::ZERO, Duration::ZERO);
         for silent in silent.into_iter().take_while(|silent| *silent <= RESTARTS_WITHIN) {
             let apart = silent.saturating_sub(after);
@@ -114,50 +117,51 @@ impl Restarts {
     }
 }
 
-/// Why a person is needed.
+/// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Trouble {
-    /// In a few words: `esdb-4 is DOWN`.
+    /// A short title, such as `esdb-4 is DOWN`.
     pub title: String,
-    /// The node that it is about.
+    /// The affected node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
-    /// Since when a node has been out of service by the update's doing.
+    /// When the update took the node out of service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// When its instance is started again; the moment at which this was told, or before, where that goes on.
+    /// When the instance start is retried. While a retry is in progress, this is not later than the time of the
+    /// diagnosis.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_try: Option<Timestamp>,
-    /// What was found, and what to do.
+    /// The cause and the remedy.
     #[serde(flatten)]
     pub why: Why,
-    /// Tells one trouble from the next. What is tried meanwhile does not change it.
+    /// Identifies the problem for deduplication. It stays the same across retries.
     #[serde(skip)]
     pub key: String,
-    /// For how long it had been so when it was found, where that is known.
+    /// How long the problem had existed when it was detected, or zero if that is unknown.
     #[serde(skip)]
     pub lasted: Duration,
-    /// When this was told.
+    /// The time of the diagnosis.
     #[serde(skip)]
     at: Timestamp,
 }
 
-/// An update as people are told of it: where it is, and what the trouble is.
+/// The full status of an update: its progress and its problem, if any.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Account {
-    /// Where it is.
+    /// The update's progress.
     #[serde(flatten)]
     pub progress: Overview,
-    /// Why a person is needed; absent where nobody is.
+    /// The problem, or `None` if the update needs no attention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Trouble>,
 }
 
 impl Account {
-    /// Of an update with this history, including its operation and the added events.
+    /// Builds the status from an update's full history, including the operation and the added events.
     pub fn in_history(update: UpdateId, history: &History, heard: &Heard, now: Timestamp) -> Self {
         let state = history.state();
         Self::build(Progress::in_history(update, state, history, now), state, history, heard, now)
@@ -183,7 +187,7 @@ impl Account {
     }
 }
 
-/// A node that may serve during its task does not answer the reader, although the stream does not say so yet.
+/// Marks the current node as down if it does not respond to the caller during its task, before the stream records that.
 fn report_unresponsive(progress: &mut Progress, state: &State, history: &History) {
     let may_serve = matches!(Condition::of(state, history), Some(Condition::InTask | Condition::AwaitsRestart));
     let Some(hand) = state.in_hand.as_ref().filter(|_| may_serve) else { return };
@@ -205,7 +209,7 @@ impl fmt::Display for Account {
         if let Some(trouble) = &self.trouble {
             writeln!(f, "{}", trouble.headline())?;
         }
-        // That line, and what it waits for, say the same of nodes that are down and of a silent worker.
+        // The problem's headline and the `waiting` line already report down nodes and an unresponsive worker.
         progress.worker_silent_seconds = None;
         if self.trouble.is_some() {
             progress.not_running.clear();
@@ -215,7 +219,7 @@ impl fmt::Display for Account {
 }
 
 impl Trouble {
-    /// The trouble of an update with this history, which folds to `state` and stands at `progress`; `None` where nobody is needed.
+    /// Diagnoses an update. Returns `None` if it needs no attention.
     fn of(progress: &Progress, state: &State, history: &History, heard: &Heard, now: Timestamp) -> Option<Self> {
         let (why, lasted) = match of_worker(progress, state, heard).or_else(|| of_store(state, heard)) {
             Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
@@ -227,20 +231,20 @@ impl Trouble {
         let call = last_call(state, history.recorded()).filter(|_| lasted.is_none());
         let code = call.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
         let of = match &state.awaited {
-            // Each approval is asked for anew.
+            // Each approval is a separate problem.
             Some(awaited) if lasted.is_none() && call.is_none() => awaited.revision.to_string(),
             Some(_) | None => node.as_ref().map(ToString::to_string).unwrap_or_default(),
         };
         let key = format!("{code} {of}").trim_end().to_owned();
         let next_try = if lasted.is_none() { next_try(state, history.recorded(), now) } else { None };
-        // After its end somebody may have brought it back.
+        // After the update has ended, an operator may have started the node.
         let down = progress.not_running.first().filter(|_| state.end.is_none());
         let since = down.and_then(|down| current_node::down_since(history, down));
         let (title, lasted) = (title(progress, history, &heard.mute, node.as_ref(), &why), lasted.unwrap_or_default());
         Some(Self { title, node, since, next_try, why, key, lasted, at: now })
     }
 
-    /// The first thing to read: `esdb-4 is DOWN, for 1m20s; next try at 20:26:10 UTC`.
+    /// The first line of the status, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
     pub fn headline(&self) -> String {
         let mut text = plain(&self.title);
         if let Some(since) = self.since {
@@ -256,18 +260,18 @@ impl Trouble {
         text
     }
 
-    /// All of it in one line.
+    /// The headline, cause and remedy in one line.
     pub fn line(&self) -> String {
         format!("{}: {}", self.headline(), self.why.line())
     }
 
-    /// Whether it was heard, and stands in no history.
+    /// Whether the problem comes from live observations and is not recorded in the update's history.
     pub fn is_heard(&self) -> bool {
         [NO_WORKER, WORKER_KEEPS_ENDING, STORE_AWAY].contains(&self.why.code.as_str())
     }
 }
 
-/// The trouble with whoever holds the update, and for how many seconds it has lasted.
+/// A problem with the lease holder, and its duration in seconds.
 fn of_worker(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, f64)> {
     let worker = progress.worker.as_ref().filter(|_| state.end.is_none())?;
     if let Some(Restarts { times, within, lived }) = heard.restarts {
@@ -282,7 +286,8 @@ fn of_worker(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, 
     Some((Why::new(NO_WORKER, found).remedy(START_ANOTHER), silent))
 }
 
-/// Nothing can be recorded, for want of nodes that no update has stopped, or while one is out of service.
+/// An outage of the event store, and its duration in seconds. It is reported only while the current node is out of
+/// service or other voters are unresponsive.
 fn of_store(state: &State, heard: &Heard) -> Option<(Why, f64)> {
     let away = heard.store_away.filter(|away| *away >= STORE_AWAY_AFTER.as_secs_f64())?;
     let hand = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
@@ -316,7 +321,7 @@ fn do_not_answer(mute: &[NodeName]) -> String {
     format!("{} {is} not responding", names(mute))
 }
 
-/// What the update itself needs a person for.
+/// A problem that is recorded in the update's own history.
 fn of_update(progress: &Progress, state: &State) -> Option<Why> {
     if state.end.is_some() {
         return left_down(progress);
@@ -336,7 +341,8 @@ fn left_down(progress: &Progress) -> Option<Why> {
     Some(Why { remedy: progress.remedy.clone().or(start), ..why })
 }
 
-/// What a person was called for while the node in hand was down, and whether that is over, though the node is not back yet.
+/// The last park while the current node was down, and whether its cause has been resolved although the node is still
+/// down.
 fn last_call<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdateParked, bool)> {
     if !state.was_parked_for_its_node() {
         return None;
@@ -346,7 +352,7 @@ fn last_call<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
         match event {
             Event::UpdateParked(parked) => return Some((parked, is_over)),
             Event::NodeSelected(_) => return None,
-            // It could be stopped, or does run: another cause keeps it down from here on.
+            // The stop or start succeeded, so a different cause keeps the node down from here on.
             Event::InstanceStopped(_) | Event::InstanceStarted(_) => is_over = true,
             _ => {}
         }
@@ -354,13 +360,13 @@ fn last_call<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
     None
 }
 
-/// What a person was called for, and what holds still while another try is made.
+/// The reason for the last park, if it still applies while the worker retries.
 pub(super) fn called_for(state: &State, history: &History) -> Option<Why> {
     let (parked, is_over) = last_call(state, history.recorded()).filter(|_| state.parked.is_none())?;
     (!is_over).then(|| Why::of_parked(parked).since_the_rollback(state, history))
 }
 
-/// The node that a trouble is about.
+/// The node that a problem affects.
 fn node(progress: &Progress, state: &State, why: &Why) -> Option<NodeName> {
     let awaited = || state.awaited.as_ref()?.node.clone();
     let foreign = || state.foreign.as_ref().map(|change| change.node.clone());
@@ -369,12 +375,12 @@ fn node(progress: &Progress, state: &State, why: &Why) -> Option<NodeName> {
     down.or_else(awaited).or_else(foreign).or_else(delayed).or_else(|| progress.in_hand.clone())
 }
 
-/// When a node was taken out of service the last time.
+/// When a node was last taken out of service.
 pub fn down_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
     out_since(history, node)
 }
 
-/// When an instance that did not start is started again.
+/// When a failed instance start is retried.
 fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Timestamp> {
     let hand = state.in_hand.as_ref().filter(|hand| !hand.failed_starts.is_empty() && hand.step < Step::Started)?;
     if hand.step != Step::StartFailed {
@@ -401,7 +407,7 @@ fn title(progress: &Progress, history: &History, mute: &[NodeName], node: Option
             None => "a hook is failing".to_owned(),
         },
         (_, _, true) => "operator action is required".to_owned(),
-        // It has ended. Perhaps somebody has brought them back since.
+        // The update has ended, and an operator may have started the nodes since.
         (_, _, false) if progress.waiting.is_none() => format!("{} {was} left DOWN", names(down)),
         (_, _, false) => format!("{} {is} DOWN", names(down)),
     }

@@ -1,4 +1,4 @@
-//! Why an update does not go on right now, as far as its own stream says.
+//! Explains what an update is currently waiting for, using only its own stream.
 
 use serde::Serialize;
 
@@ -13,64 +13,65 @@ use crate::update::event::{Number, StepDelayed, UpdateParked};
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
 use crate::update::window;
 
-/// Why the next step is not taken yet.
+/// The reason why the next step has not started yet.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
-    /// Stable code.
+    /// A stable code for scripts.
     pub code: String,
-    /// In words.
+    /// A description for operators.
     pub detail: String,
-    /// The numbers behind it.
+    /// Related measurements, such as elapsed seconds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub numbers: Vec<Number>,
-    /// What a person should do; absent where nothing is needed.
+    /// What the operator should do, or `None` if no action is needed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
 }
 
 impl Why {
-    /// Without numbers, and without anything for a person to do.
+    /// Creates a reason without measurements or a remedy.
     pub fn new(code: &str, detail: impl Into<String>) -> Self {
         Self { code: code.into(), detail: detail.into(), numbers: Vec::new(), remedy: None }
     }
 
-    /// The same, with what a person should do.
+    /// Adds a remedy.
     pub fn remedy(self, remedy: impl Into<String>) -> Self {
         Self { remedy: Some(remedy.into()), ..self }
     }
 
-    /// What a person was called for.
+    /// The reason why the update was parked.
     pub(crate) fn of_parked(parked: &UpdateParked) -> Self {
         Self::new(&parked.code, parked.found.as_str()).remedy(parked.remedy.as_str())
     }
 
-    /// The same where a rollback was asked for since: it is not recommended again.
+    /// Adjusts a park's reason if a rollback was requested afterwards, so that it does not recommend a rollback again.
     pub(crate) fn since_the_rollback(mut self, state: &State, history: &History) -> Self {
         if state.rollback_at > state.parked_at {
             self.detail.push_str("; a rollback has been requested");
             self.remedy = match self.remedy {
                 Some(remedy) if lacks_added_fields(history) => without_rollback_advice(&remedy),
-                // A gate's remedy still holds. Any other is outdated: the worker parks again if an operator is still needed.
+                // A gate's remedy still applies. Any other is outdated, and the worker parks again if it still needs
+                // attention.
                 remedy => remedy.filter(|_| history.update().parked_gate().is_some()),
             };
         }
         self
     }
 
-    /// A delay as it was recorded.
+    /// The reason for a recorded delay.
     pub(crate) fn of_delay(delayed: &StepDelayed) -> Self {
         Self { numbers: delayed.numbers.clone(), ..Self::new(&delayed.reason, delayed.detail.as_str()) }
     }
 
-    /// What happened: code, detail and numbers.
+    /// Formats the code, detail and measurements.
     pub fn what(&self) -> String {
         let numbers = numbers(&self.numbers);
         let numbers = if numbers.is_empty() { numbers } else { format!(" ({numbers})") };
         format!("{}: {}{numbers}", self.code, self.detail)
     }
 
-    /// The same with the remedy, in one line.
+    /// Formats [`Why::what`] and the remedy as one line.
     pub fn line(&self) -> String {
         let mut text = self.what();
         if let Some(remedy) = &self.remedy {
@@ -80,7 +81,7 @@ impl Why {
     }
 }
 
-/// `40 s, try 3`.
+/// Formats measurements, such as `40 s, attempt 3`.
 pub fn numbers(numbers: &[Number]) -> String {
     numbers.iter().filter_map(in_words).collect::<Vec<_>>().join(", ")
 }
@@ -88,7 +89,7 @@ pub fn numbers(numbers: &[Number]) -> String {
 fn in_words(number: &Number) -> Option<String> {
     let (value, name) = (number.value, number.name.as_str());
     match (name, name.strip_prefix("seconds")) {
-        // The text before tells them.
+        // The detail text already includes these.
         ("doubts" | "seconds behind" | "seconds behind in the index", _) => None,
         ("try", _) => Some(format!("attempt {value}")),
         (_, Some(of)) if value < 120.0 => Some(format!("{value} s{of}")),
@@ -100,12 +101,12 @@ fn in_words(number: &Number) -> Option<String> {
     }
 }
 
-/// What the update is waiting for, from the most to the least pressing; `None` once it has ended.
+/// The most urgent thing that the update is waiting for, or `None` once it has ended.
 pub fn why(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
     why_in(update, state, &History::default(), now)
 }
 
-/// The same, with what `history` says of the operation and the hooks. An empty one says nothing.
+/// Like [`why`], but also uses the operation and the hooks in `history`, which may be empty.
 pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     if state.end.is_some() {
         return None;
@@ -126,7 +127,7 @@ pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: ji
 
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let mut why = Why::of_delay(state.delayed.as_ref()?);
-    // How far ahead it opens is not told by what was recorded.
+    // The recorded text lacks the time remaining until the window opens.
     let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| why.code == WINDOW_CLOSED);
     if let Some(closed) = window.and_then(|window| window::closed(window, now)) {
         why.detail = closed;
@@ -146,7 +147,7 @@ fn not_begun(state: &State, now: jiff::Timestamp) -> Option<Why> {
     }
     let request = state.request.as_ref();
     if state.holder.is_none() {
-        // Whether the one that it supersedes has ended stands in another stream.
+        // Only the superseded update's own stream shows whether it has ended.
         let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(state, now)) };
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
         return Some(Why::new("waitsForSuperseded", waits).remedy(see(old)));
@@ -158,7 +159,7 @@ fn not_begun(state: &State, now: jiff::Timestamp) -> Option<Why> {
     })
 }
 
-/// How long ago it was asked for.
+/// The time since the request.
 fn waited(state: &State, now: jiff::Timestamp) -> String {
     short_seconds(state.requested_at.map_or(0.0, |at| seconds_between(at, now)))
 }
@@ -167,11 +168,11 @@ fn see(other: UpdateId) -> String {
     format!("check that update: esdb-rollout status {other}")
 }
 
-/// What to do about a worker that is silent.
+/// The remedy for an unresponsive worker.
 pub(crate) const START_ANOTHER: &str =
     "restart it, or start another worker that is configured for this cluster: esdb-rollout worker";
 
-/// Code of an update that no worker has taken.
+/// The code for an update that has no live worker.
 pub const NO_WORKER: &str = "noWorker";
 
 fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
@@ -179,12 +180,14 @@ fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
         .remedy("start a worker that is configured for this event store and this cluster: esdb-rollout worker")
 }
 
-/// What a request waits for that supersedes another update, as its stream and the other's say: `active` is the update that has to end
-/// first, the one it names or one that that superseded; none if its cluster is free.
+/// What a superseding request is waiting for, based on its own state and that of the cluster's active update.
+///
+/// `active` must end first. It is the update that the request names, or one that that update superseded, and is `None`
+/// if the cluster is free.
 pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now: jiff::Timestamp) -> Option<Why> {
     let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
     let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;
-    // Where another update than the one it names is in its way, and goes on, it will be refused.
+    // If the active update is a different one and is not being cancelled, this request will be rejected.
     let Some((old, theirs)) = active.filter(|(old, theirs)| *old == named || theirs.cancelled.is_some()) else {
         return Some(no_worker(state, now));
     };
@@ -197,7 +200,7 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
     Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| see(old))))
 }
 
-/// A hook that has been started and has not ended. A delay with its code says more: that the worker which started it is gone.
+/// Describes a running hook, unless a `hookRuns` delay reports that the worker that started it is gone.
 fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
     let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
@@ -205,7 +208,7 @@ fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Optio
     Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({so_far})", hook.command, hook.node)))
 }
 
-/// What the current node does during its task and until it rejoins, unless a recorded delay says more.
+/// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
 fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let hand = state.in_hand.as_ref().filter(|hand| is_in_task(hand))?;
     let (node, update, condition) = (&hand.node, history.update(), Condition::of(state, history)?);
@@ -213,7 +216,7 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
     let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
     let so_far = since(hand.marks.get(&hand.step).copied());
     let task = if operation.stops_the_instance() { "the task".to_owned() } else { noun(operation) };
-    // These delays say no more than the condition, and may be older than it.
+    // These delays add nothing to the node's condition, and may be out of date.
     let is_implied = |code: &str| [NODE_SILENT, RESTART_AWAITED].contains(&code);
     if state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason)) {
         return None;
@@ -274,9 +277,9 @@ fn in_hand(state: &State, now: jiff::Timestamp) -> Option<Why> {
     Some(Why::new(code, format!("{what} ({})", short_seconds(since))))
 }
 
-/// The pause, else the approval, at which it stands: between two nodes, or with a node in hand that is to be taken out of service.
+/// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.
 fn held_up(update: UpdateId, state: &State) -> Option<Why> {
-    // One that is let go waits for nobody.
+    // A node that is being released after a failure or rollback request does not wait for an operator.
     let to_be_taken = |hand: &InHand| {
         hand.step < Step::Stopping && (hand.rolling_back || state.failure.is_none() && state.rollback.is_none())
     };
@@ -284,7 +287,8 @@ fn held_up(update: UpdateId, state: &State) -> Option<Why> {
     held_by_a_person(update, state).filter(|_| is_held)
 }
 
-/// The pause, else the approval, that holds an update up whatever else is asked for; `None` where a person has said that it shall end.
+/// The pause, or else the pending approval, that blocks the update regardless of other requests. Returns `None` if the
+/// update was cancelled or has ended.
 pub fn held_by_a_person(update: UpdateId, state: &State) -> Option<Why> {
     if state.cancelled.is_some() || state.end.is_some() {
         return None;
@@ -295,7 +299,7 @@ pub fn held_by_a_person(update: UpdateId, state: &State) -> Option<Why> {
 fn paused(update: UpdateId, state: &State) -> Option<Why> {
     let paused = state.paused.as_ref()?;
     let detail = match (&paused.by, &paused.why) {
-        // A change by somebody else is told in a sentence of its own.
+        // A pause for an external change has a reason that is already a complete sentence.
         (None, Some(why)) if state.foreign.is_some() => why.clone(),
         (by, why) => {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The lines of the event types and fields that were added after `Event` was released.
+//! History rows for the event types and fields that were added after `Event` was released.
 
 use super::{join, told, tried};
 use crate::aggregate::{
@@ -10,7 +10,7 @@ use crate::short_seconds;
 use crate::update::event::{Event, TaskEnded};
 use crate::update::state::{OUTCOME_UNKNOWN, Recorded};
 
-/// What an event of an added type says.
+/// The details for an event of an added type.
 pub(super) fn essence(extension: &Extension) -> String {
     match extension {
         Extension::HookStarted(e) => tried(e.attempt, hook(e.hook, &e.command)),
@@ -36,12 +36,12 @@ pub(super) fn essence(extension: &Extension) -> String {
             tried(e.attempt, format!("stop scavenge {}: {reason}", e.scavenge_id))
         }
         Extension::CapacityReserved(e) => capacity(e),
-        // Fields of a released type: see `extended`.
+        // The other variants are fields added to released types, which `extended` handles.
         _ => String::new(),
     }
 }
 
-/// What an event of a released type says with its added fields. `released` is what it says without them.
+/// The details for a released event with added fields. `released` is the text without those fields.
 pub(super) fn extended(event: &Event, extension: &Extension, released: String) -> String {
     match (event, extension) {
         (_, Extension::Accepted(e)) => {
