@@ -13,13 +13,13 @@ use super::receiver::{NotTaken, Receiver};
 use crate::views::plain;
 
 /// The program is killed after this time.
-const TIME_OUT: Duration = Duration::from_secs(25);
+const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The maximum characters of the program's output in an error message.
-const SAID_MAX: usize = 300;
+const OUTPUT_MAX: usize = 300;
 
 /// Runs a program for each message.
-pub(super) struct Program {
+pub(super) struct CommandReceiver {
     /// The program, followed by its arguments.
     pub line: Vec<String>,
 }
@@ -39,14 +39,14 @@ fn variables(message: &Message) -> [(&'static str, String); 8] {
 }
 
 /// The last non-empty line of a program's output, sanitised and truncated.
-fn said(output: &[u8]) -> String {
+fn last_line(output: &[u8]) -> String {
     let text = String::from_utf8_lossy(output);
     let last = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
-    plain(last).chars().take(SAID_MAX).collect()
+    plain(last).chars().take(OUTPUT_MAX).collect()
 }
 
 #[async_trait]
-impl Receiver for Program {
+impl Receiver for CommandReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let (program, arguments) =
             self.line.split_first().ok_or_else(|| NotTaken::Never("the command is empty".into()))?;
@@ -68,16 +68,16 @@ impl Receiver for Program {
             // Read the output concurrently, because the program may write before it reads.
             tokio::join!(write, child.wait_with_output()).1
         };
-        let output = match tokio::time::timeout(TIME_OUT, run).await {
+        let output = match tokio::time::timeout(TIMEOUT, run).await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => return Err(NotTaken::later(format!("{program}: {error}"))),
-            Err(_) => return Err(NotTaken::later(format!("{program} timed out after {} s", TIME_OUT.as_secs()))),
+            Err(_) => return Err(NotTaken::later(format!("{program} timed out after {} s", TIMEOUT.as_secs()))),
         };
         if output.status.success() {
             return Ok(format!("{program} exited with code 0"));
         }
-        let said = said(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
-        let said = if said.is_empty() { said } else { format!(": {said}") };
-        Err(NotTaken::later(format!("{program} failed with {}{said}", output.status)))
+        let detail = last_line(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
+        let detail = if detail.is_empty() { detail } else { format!(": {detail}") };
+        Err(NotTaken::later(format!("{program} failed with {}{detail}", output.status)))
     }
 }

@@ -9,17 +9,17 @@ use reqwest::Client;
 use super::http::send;
 use super::message::Message;
 use super::receiver::{NotTaken, Receiver};
-use super::standing::Process;
+use super::snapshot::WorkerProcess;
 use crate::config::notify::host;
 use crate::domain::ids::{Revision, WorkerName};
 use crate::ports::{Clock, EventLog};
 use crate::worker::beat_of;
 
 /// The interval between pings.
-const EVERY: Duration = Duration::from_secs(60);
+const PING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The delay before an unhealthy worker is checked again.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RECHECK_DELAY: Duration = Duration::from_secs(10);
 
 /// The placeholder for the worker's name in the URL, which lets all workers share one configuration.
 const WORKER: &str = "{worker}";
@@ -27,16 +27,16 @@ const WORKER: &str = "{worker}";
 /// Considers a worker healthy if the event store has a new heartbeat from it since the previous check.
 pub(super) struct WorkerHealth {
     log: Arc<dyn EventLog>,
-    me: Process,
+    me: WorkerProcess,
     last: Option<Revision>,
 }
 
 impl WorkerHealth {
-    pub fn of(log: Arc<dyn EventLog>, me: Process) -> Self {
+    pub fn of(log: Arc<dyn EventLog>, me: WorkerProcess) -> Self {
         Self { log, me, last: None }
     }
 
-    pub async fn beats(&mut self) -> bool {
+    pub async fn is_healthy(&mut self) -> bool {
         let found = self.log.read_last(&self.me.worker.stream()).await.ok().flatten();
         let beat = beat_of(found.as_ref()).filter(|(incarnation, _)| *incarnation == self.me.incarnation);
         let beat = beat.map(|(_, revision)| revision);
@@ -54,51 +54,51 @@ fn slug(worker: &WorkerName) -> String {
 
 /// The heartbeat URL of one worker.
 #[derive(Clone)]
-pub(super) struct Sign {
+pub(super) struct HeartbeatUrl {
     client: Client,
     url: String,
 }
 
-impl Sign {
+impl HeartbeatUrl {
     pub fn of(client: Client, url: &str, worker: &WorkerName) -> Self {
         Self { client, url: url.replace(WORKER, &slug(worker)) }
     }
 
     /// Sends one ping and returns a description of the response.
-    async fn give(&self) -> Result<String, NotTaken> {
+    async fn ping(&self) -> Result<String, NotTaken> {
         send(self.client.get(&self.url), host(&self.url)).await
     }
 }
 
 /// Lets `notify test` test the heartbeat URL like a channel.
 #[async_trait]
-impl Receiver for Sign {
+impl Receiver for HeartbeatUrl {
     async fn take(&self, _message: &Message) -> Result<String, NotTaken> {
-        self.give().await
+        self.ping().await
     }
 }
 
 /// Pings the URL while the worker is healthy. Never returns.
-pub(super) async fn run(sign: Sign, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, me: Process) {
-    let to = host(&sign.url);
-    let mut pulse = WorkerHealth::of(log, me);
+pub(super) async fn run(target: HeartbeatUrl, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, me: WorkerProcess) {
+    let to = host(&target.url);
+    let mut health = WorkerHealth::of(log, me);
     // A worker that has just started has no heartbeat yet, which needs no warning.
-    let mut is_silent = true;
+    let mut was_unhealthy = true;
     loop {
         let began = clock.now();
-        if !pulse.beats().await {
-            if !std::mem::replace(&mut is_silent, true) {
+        if !health.is_healthy().await {
+            if !std::mem::replace(&mut was_unhealthy, true) {
                 tracing::warn!(to, "skipping the heartbeat URL: the event store has no new heartbeat from this worker");
             }
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RECHECK_DELAY).await;
             continue;
         }
-        is_silent = false;
-        match sign.give().await {
+        was_unhealthy = false;
+        match target.ping().await {
             Ok(answer) => tracing::debug!(answer, "pinged the heartbeat URL"),
             Err(error) => tracing::warn!(%error, "cannot ping the heartbeat URL"),
         }
-        tokio::time::sleep(EVERY.saturating_sub(clock.now().since(began))).await;
+        tokio::time::sleep(PING_INTERVAL.saturating_sub(clock.now().since(began))).await;
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_s_full_name_is_a_slug() {
+    fn a_fully_qualified_host_name_becomes_a_slug() {
         let table =
             [("w1", "w1"), ("ip-10-0-1-7.eu-west-1.compute.internal", "ip-10-0-1-7-eu-west-1-compute-internal")];
         for (name, expected) in

@@ -10,18 +10,18 @@ use reqwest::header::{LOCATION, RETRY_AFTER};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
 
-use super::forms::{PAGERDUTY, pagerduty, slack, teams};
 use super::message::Message;
+use super::payloads::{PAGERDUTY, pagerduty, slack, teams};
 use super::receiver::{NotTaken, Receiver};
 use crate::config::notify::{AN_ADDRESS, host, is_address};
 use crate::config::text;
 use crate::views::plain;
 
 /// The timeout for one request, from connecting to the last byte of the response.
-const TIME_OUT: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum characters of a response body that are reported.
-const ANSWER_MAX: usize = 300;
+const BODY_MAX: usize = 300;
 
 /// The placeholder for the secret in a URL or header.
 const SECRET: &str = "{secret}";
@@ -30,11 +30,11 @@ const SECRET: &str = "{secret}";
 /// secrets go only to the configured URL.
 pub(super) fn client() -> Result<Client, reqwest::Error> {
     let agent = concat!("esdb-rollout/", env!("CARGO_PKG_VERSION"));
-    Client::builder().user_agent(agent).timeout(TIME_OUT).redirect(reqwest::redirect::Policy::none()).build()
+    Client::builder().user_agent(agent).timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none()).build()
 }
 
 /// Formats an error with its causes, omitting the URL, which may be secret.
-pub(super) fn chain(error: reqwest::Error) -> String {
+pub(super) fn error_chain(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut text = error.to_string();
     let mut source = std::error::Error::source(&error);
@@ -46,7 +46,7 @@ pub(super) fn chain(error: reqwest::Error) -> String {
 }
 
 /// The service to post to, and its settings.
-pub(super) enum Form {
+pub(super) enum Service {
     Webhook { url: String, headers: BTreeMap<String, String>, secret_file: Option<PathBuf> },
     Slack { url_file: PathBuf },
     Teams { url_file: PathBuf },
@@ -54,9 +54,9 @@ pub(super) enum Form {
 }
 
 /// Delivers messages with HTTP POST requests.
-pub(super) struct Post {
+pub(super) struct HttpReceiver {
     pub client: Client,
-    pub form: Form,
+    pub service: Service,
 }
 
 /// Reads a secret from a one-line file. The file is read for every request, so rotating a secret needs no restart.
@@ -81,17 +81,17 @@ fn secret_address(file: &Path) -> Result<String, NotTaken> {
 
 /// Statuses that are not retried, because the receiver has rejected the message itself. Other errors, such as an
 /// expired key, a missing permission or a moved URL, can be fixed while the retries continue.
-const FOR_GOOD: [StatusCode; 4] =
+const PERMANENT_ERRORS: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::GONE, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
-impl Post {
+impl HttpReceiver {
     /// The requests for a message, and their host. There are none if the service has no use for the message.
     fn requests(&self, message: &Message) -> Result<(Vec<RequestBuilder>, String), NotTaken> {
         let never = |error: serde_json::Error| NotTaken::Never(error.to_string());
         let post = |url: &str, body: &Value| self.client.post(url).json(body);
         let one = |url: &str, body: &Value| Ok((vec![post(url, body)], host(url).to_owned()));
-        match &self.form {
-            Form::Webhook { url, headers, secret_file } => {
+        match &self.service {
+            Service::Webhook { url, headers, secret_file } => {
                 let secret = secret_file.as_deref().map(secret).transpose()?;
                 let with = |text: &str| secret.as_ref().map_or(text.to_owned(), |secret| text.replace(SECRET, secret));
                 let mut request = post(&with(url), &serde_json::to_value(message).map_err(never)?);
@@ -104,9 +104,9 @@ impl Post {
                 }
                 Ok((vec![request.header("Idempotency-Key", message.id.to_string())], host(url).to_owned()))
             }
-            Form::Slack { url_file } => one(&secret_address(url_file)?, &slack(message)),
-            Form::Teams { url_file } => one(&secret_address(url_file)?, &teams(message)),
-            Form::PagerDuty { key_file, url } => {
+            Service::Slack { url_file } => one(&secret_address(url_file)?, &slack(message)),
+            Service::Teams { url_file } => one(&secret_address(url_file)?, &teams(message)),
+            Service::PagerDuty { key_file, url } => {
                 let url = url.as_deref().unwrap_or(PAGERDUTY);
                 let events = pagerduty(message, &secret(key_file)?);
                 Ok((events.iter().map(|event| post(url, event)).collect(), host(url).to_owned()))
@@ -116,7 +116,7 @@ impl Post {
 }
 
 #[async_trait]
-impl Receiver for Post {
+impl Receiver for HttpReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let (requests, to) = self.requests(message)?;
         let answers = join_all(requests.into_iter().map(|request| send(request, &to))).await;
@@ -131,7 +131,7 @@ impl Receiver for Post {
 
     async fn try_out(&self, test: &Message) -> Result<String, NotTaken> {
         let answer = self.take(test).await?;
-        if let Form::PagerDuty { .. } = &self.form {
+        if let Service::PagerDuty { .. } = &self.service {
             self.take(&test.clone().resolved()).await?;
         }
         Ok(answer)
@@ -140,26 +140,26 @@ impl Receiver for Post {
 
 pub(super) async fn send(request: RequestBuilder, to: &str) -> Result<String, NotTaken> {
     match request.send().await {
-        Ok(response) => answer(response, to).await,
+        Ok(response) => classify(response, to).await,
         // Even an invalid request is retried, because its URL or secret may come from a file that is read again.
-        Err(error) => Err(NotTaken::later(format!("{to}: {}", chain(error)))),
+        Err(error) => Err(NotTaken::later(format!("{to}: {}", error_chain(error)))),
     }
 }
 
 /// Classifies a response as a success, a temporary error or a permanent error.
-async fn answer(response: Response, from: &str) -> Result<String, NotTaken> {
+async fn classify(response: Response, from: &str) -> Result<String, NotTaken> {
     let status = response.status();
     let after = response.headers().get(RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());
     let elsewhere = response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).filter(|to| is_address(to));
     let moved = elsewhere.map(|to| format!(" with a redirect to {}: configure the new URL", host(to)));
     let moved = moved.filter(|_| status.is_redirection()).unwrap_or_default();
     let body = response.text().await.unwrap_or_default();
-    let said: String = plain(body.trim()).chars().take(ANSWER_MAX).collect();
-    let said = if said.is_empty() { said } else { format!(": {said}") };
-    let found = format!("{from} responded {status}{moved}{said}");
+    let excerpt: String = plain(body.trim()).chars().take(BODY_MAX).collect();
+    let excerpt = if excerpt.is_empty() { excerpt } else { format!(": {excerpt}") };
+    let found = format!("{from} responded {status}{moved}{excerpt}");
     if status.is_success() {
         Ok(found)
-    } else if FOR_GOOD.contains(&status) {
+    } else if PERMANENT_ERRORS.contains(&status) {
         Err(NotTaken::Never(found))
     } else {
         Err(NotTaken::Later { found, after: after.map(Duration::from_secs) })
@@ -171,11 +171,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_message_that_was_read_and_refused_is_given_up() {
+    async fn only_a_rejection_of_the_message_itself_is_permanent() {
         let answered = async |status: u16| {
             let to = "https://elsewhere.example.com/topsecret";
             let response = axum::http::Response::builder().status(status).header("location", to).body("").unwrap();
-            answer(response.into(), "a").await
+            classify(response.into(), "a").await
         };
         for status in [200, 202, 204] {
             assert!(answered(status).await.is_ok(), "{status}");

@@ -3,8 +3,8 @@
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::standing::{Down, Standing};
-use super::told::{Due, Told, incident};
+use super::checkpoint::{Checkpoint, Due, incident};
+use super::snapshot::{Down, Snapshot};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
@@ -112,66 +112,67 @@ struct Wording {
 
 impl Message {
     /// Builds the message that is due for a channel with this checkpoint.
-    pub(super) fn of(due: Due, now: &Standing, told: &Told, at: jiff::Timestamp) -> Self {
-        let Wording { subject, lines, code, found, remedy, command } = say(due, now, at);
-        let by = now.progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
-        let why = now.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-        let worker = now.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
-        let about = format!("Cluster {}, {}{by}{why}{worker}.", now.cluster, now.progress.what());
-        let task_failure = now.progress.task_failure.clone().filter(|_| matches!(due, Due::NeedsPerson | Due::Ended));
+    pub(super) fn of(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Timestamp) -> Self {
+        let Wording { subject, lines, code, found, remedy, command } = wording(due, snapshot, at);
+        let by = snapshot.progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
+        let why = snapshot.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        let worker = snapshot.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
+        let about = format!("Cluster {}, {}{by}{why}{worker}.", snapshot.cluster, snapshot.progress.what());
+        let task_failure =
+            snapshot.progress.task_failure.clone().filter(|_| matches!(due, Due::NeedsPerson | Due::Ended));
         let failure = task_failure.iter().flat_map(failure_lines).collect::<Vec<_>>();
-        let lines = failure.iter().chain(&lines).chain([&about, &command]).map(|line| shown(line));
-        let key = match (due, &now.need) {
-            (Due::NeedsPerson, Some(need)) => need.key.as_str(),
+        let lines = failure.iter().chain(&lines).chain([&about, &command]).map(|line| sanitize(line));
+        let key = match (due, &snapshot.problem) {
+            (Due::NeedsPerson, Some(problem)) => problem.key.as_str(),
             _ => "",
         };
-        let took_over = now.took_over.as_ref().filter(|_| due == Due::TookOver).map(|by| by.revision.0);
-        let (opens, closes) = incidents(due, now, told);
-        let becomes = match (&opens, closes.is_empty()) {
+        let took_over = snapshot.took_over.as_ref().filter(|_| due == Due::TookOver).map(|by| by.revision.0);
+        let (opens, closes) = incidents(due, snapshot, checkpoint);
+        let action = match (&opens, closes.is_empty()) {
             (Some(_), _) => Some(Incident::Trigger),
             (None, false) => Some(Incident::Resolve),
             (None, true) => None,
         };
-        let which = format!("{}\n{due:?}\n{}\n{key}\n{took_over:?}", now.update, told.troubles_over);
+        let which = format!("{}\n{due:?}\n{}\n{key}\n{took_over:?}", snapshot.update, checkpoint.troubles_over);
         Self {
             id: Uuid::new_v5(&NAMESPACE, which.as_bytes()),
             moment: due.occasion().name(),
-            incident: becomes,
+            incident: action,
             opens,
             closes,
-            subject: shown(&subject),
+            subject: sanitize(&subject),
             text: lines.collect::<Vec<_>>().join("\n"),
-            cluster: now.cluster.clone(),
-            update: now.update,
-            operation: now.progress.operation().cloned(),
+            cluster: snapshot.cluster.clone(),
+            update: snapshot.update,
+            operation: snapshot.progress.operation().cloned(),
             task_failure,
-            warnings: now.progress.warnings.clone(),
-            verdict: now.progress.verdict,
+            warnings: snapshot.progress.warnings.clone(),
+            verdict: snapshot.progress.verdict,
             code,
             found,
             remedy,
             command,
-            down: now.down.clone(),
-            worker: now.progress.worker.clone(),
-            by: now.progress.by.clone(),
-            why: now.progress.why.clone(),
+            down: snapshot.down.clone(),
+            worker: snapshot.progress.worker.clone(),
+            by: snapshot.progress.by.clone(),
+            why: snapshot.progress.why.clone(),
             at: to_ms(at),
             test: false,
         }
     }
 
     /// Builds a message that is not about an update. Its id is derived from `about`.
-    fn beside_updates(cluster: ClusterName, about: &str, said: Wording, at: jiff::Timestamp) -> Self {
-        let Wording { subject, lines, code, found, remedy, command } = said;
+    fn standalone(cluster: ClusterName, about: &str, content: Wording, at: jiff::Timestamp) -> Self {
+        let Wording { subject, lines, code, found, remedy, command } = content;
         let id = Uuid::new_v5(&NAMESPACE, about.as_bytes());
-        let lines = lines.iter().chain([&command]).map(|line| shown(line));
+        let lines = lines.iter().chain([&command]).map(|line| sanitize(line));
         Self {
             id,
             moment: Due::NeedsPerson.occasion().name(),
             incident: None,
             opens: None,
             closes: Vec::new(),
-            subject: shown(&subject),
+            subject: sanitize(&subject),
             text: lines.collect::<Vec<_>>().join("\n"),
             cluster,
             update: UpdateId(id),
@@ -194,7 +195,7 @@ impl Message {
 
     /// Builds a test message.
     pub fn test(cluster: ClusterName, at: jiff::Timestamp) -> Self {
-        let said = Wording {
+        let content = Wording {
             subject: format!("{cluster}: test notification from esdb-rollout"),
             lines: vec![
                 "This is a test, sent by `esdb-rollout notify test`. No action is required.".to_owned(),
@@ -205,15 +206,15 @@ impl Message {
             remedy: None,
             command: "esdb-rollout list".to_owned(),
         };
-        let message = Self::beside_updates(cluster, &at.to_string(), said, at);
+        let message = Self::standalone(cluster, &at.to_string(), content, at);
         Self { incident: Some(Incident::Trigger), opens: Some(message.id), test: true, ..message }
     }
 
     /// Builds the message for an AWS scheduled event on a node's instance.
-    pub(super) fn of_aws(cluster: &ClusterName, event: &AwsEvent, at: jiff::Timestamp) -> Self {
+    pub(super) fn scheduled_event(cluster: &ClusterName, event: &AwsEvent, at: jiff::Timestamp) -> Self {
         let found = event.what(at);
         let remedy = "move the node to another host before then, at a time of your choice; a leader resigns first";
-        let said = Wording {
+        let content = Wording {
             subject: format!("{cluster}: {found}"),
             lines: vec![format!("What to do: {remedy}.")],
             code: Some("scheduledEvent".to_owned()),
@@ -222,7 +223,7 @@ impl Message {
             command: event.command(cluster),
         };
         let about = format!("{cluster}\n{}\n{}\n{:?}", event.instance, event.code, event.not_before);
-        Self::beside_updates(cluster.clone(), &about, said, at)
+        Self::standalone(cluster.clone(), &about, content, at)
     }
 
     /// Marks a test message as sent by `worker`, and gives it an id of its own.
@@ -244,17 +245,17 @@ impl Message {
 }
 
 /// The incident that a message opens, and the incidents that it resolves.
-fn incidents(due: Due, now: &Standing, told: &Told) -> (Option<Uuid>, Vec<Uuid>) {
-    let of = |key: &str| match &told.trouble {
-        Some(trouble) => trouble.incident(now.update, key),
-        None => incident(now.update, key),
+fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<Uuid>, Vec<Uuid>) {
+    let of = |key: &str| match &checkpoint.trouble {
+        Some(trouble) => trouble.incident(snapshot.update, key),
+        None => incident(snapshot.update, key),
     };
-    let over = || told.trouble.as_ref().map(|trouble| trouble.incidents(now.update)).unwrap_or_default();
+    let over = || checkpoint.trouble.as_ref().map(|trouble| trouble.incidents(snapshot.update)).unwrap_or_default();
     match due {
-        Due::NeedsPerson => (now.need.as_ref().map(|need| of(&need.key)), Vec::new()),
+        Due::NeedsPerson => (snapshot.problem.as_ref().map(|problem| of(&problem.key)), Vec::new()),
         // Ending with a node down or with data lost opens a new incident, because no worker is handling the node any
         // more.
-        Due::Ended => (now.calls_at_its_end().map(of), over()),
+        Due::Ended => (snapshot.final_alert_key().map(of), over()),
         Due::GoesOn => (None, over()),
         Due::Started | Due::TookOver => (None, Vec::new()),
     }
@@ -267,7 +268,7 @@ fn failure_lines(failure: &TaskFailure) -> Vec<String> {
 }
 
 /// Sanitises and truncates one line of untrusted text.
-fn shown(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let line = plain(text);
     match line.char_indices().nth(LINE_MAX) {
         Some((end, _)) => format!("{}…", &line[..end]),
@@ -296,11 +297,11 @@ fn down_line(down: &Down, at: jiff::Timestamp) -> String {
     }
 }
 
-fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
-    let Standing { update, cluster, what, progress, .. } = now;
+fn wording(due: Due, snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
+    let Snapshot { update, cluster, what, progress, .. } = snapshot;
     let status = format!("esdb-rollout status {update}");
-    let down = now.down.iter().map(|down| down_line(down, at));
-    let plainly = |subject: String, lines: Vec<String>| Wording {
+    let down = snapshot.down.iter().map(|down| down_line(down, at));
+    let informational = |subject: String, lines: Vec<String>| Wording {
         subject,
         lines,
         code: None,
@@ -308,19 +309,19 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
         remedy: None,
         command: status.clone(),
     };
-    match (due, &now.need) {
+    match (due, &snapshot.problem) {
         (Due::Started, _) => {
             let order: Vec<&str> = progress.nodes.iter().map(|node| NodeName::as_str(&node.name)).collect();
             let nodes = format!("Nodes are updated one at a time: {}.", order.join(", "));
-            plainly(format!("{cluster}: {what} has started"), vec![nodes])
+            informational(format!("{cluster}: {what} has started"), vec![nodes])
         }
-        (Due::NeedsPerson, Some(need)) => {
-            let subject = if now.down.is_empty() && need.why.code != STORE_AWAY {
-                format!("{cluster}: {what} needs attention: {}", need.why.code)
+        (Due::NeedsPerson, Some(problem)) => {
+            let subject = if snapshot.down.is_empty() && problem.why.code != STORE_AWAY {
+                format!("{cluster}: {what} needs attention: {}", problem.why.code)
             } else {
-                format!("{cluster}: {}; {what} needs attention", need.title)
+                format!("{cluster}: {}; {what} needs attention", problem.title)
             };
-            let Why { code, detail, remedy, .. } = &need.why;
+            let Why { code, detail, remedy, .. } = &problem.why;
             let why = format!("Cause: {code}: {detail}");
             let what_to_do = remedy.as_ref().map(|remedy| format!("What to do: {remedy}"));
             Wording {
@@ -329,34 +330,35 @@ fn say(due: Due, now: &Standing, at: jiff::Timestamp) -> Wording {
                 code: Some(code.clone()),
                 found: Some(detail.clone()),
                 remedy: remedy.clone(),
-                command: now.command.clone(),
+                command: snapshot.command.clone(),
             }
         }
-        (Due::GoesOn | Due::NeedsPerson, _) => {
-            plainly(format!("{cluster}: {what} is running again"), vec!["No further action is required.".to_owned()])
-        }
+        (Due::GoesOn | Due::NeedsPerson, _) => informational(
+            format!("{cluster}: {what} is running again"),
+            vec!["No further action is required.".to_owned()],
+        ),
         (Due::TookOver, _) => {
-            let from = now.took_over.as_ref().map_or("(unknown)", |by| by.from.as_str());
+            let from = snapshot.took_over.as_ref().map_or("(unknown)", |by| by.from.as_str());
             let by = progress.worker.as_ref().map_or("(unknown)", |worker| worker.as_str());
             let lines = [
                 format!("Worker {from} stopped sending heartbeats during the update. Worker {by} took over."),
                 format!("What to do: restart {from}. Until then, there may be no worker left to take over from {by}."),
             ];
-            plainly(
+            informational(
                 format!("{cluster}: worker {by} took over {what} from unresponsive worker {from}"),
                 down.chain(lines).collect(),
             )
         }
-        (Due::Ended, _) => ended(now, down.collect(), status),
+        (Due::Ended, _) => ended(snapshot, down.collect(), status),
     }
 }
 
-fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Wording {
-    let Standing { cluster, what, progress, .. } = now;
-    let subject = match (now.down.is_empty(), progress.verdict) {
+fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording {
+    let Snapshot { cluster, what, progress, .. } = snapshot;
+    let subject = match (snapshot.down.is_empty(), progress.verdict) {
         (false, verdict) => {
-            let left = if now.down.len() == 1 { "was left" } else { "were left" };
-            format!("{cluster}: {} {left} DOWN: {what} has ended ({verdict})", names(&now.down))
+            let left = if snapshot.down.len() == 1 { "was left" } else { "were left" };
+            format!("{cluster}: {} {left} DOWN: {what} has ended ({verdict})", names(&snapshot.down))
         }
         (true, "failed") => format!("{cluster}: {what} FAILED; all nodes are running"),
         (true, "completed") => format!("{cluster}: {what} has completed"),
@@ -378,7 +380,7 @@ fn ended(now: &Standing, mut lines: Vec<String>, status: String) -> Wording {
         let found = found.as_ref().map(|found| format!(": {found}")).unwrap_or_default();
         lines.push(format!("Cause: {code}{found}"));
     }
-    if !now.down.is_empty() {
+    if !snapshot.down.is_empty() {
         lines.push("Restore the node first: the update has ended, so no worker will start it.".to_owned());
     }
     lines.extend(remedy.as_ref().map(|remedy| format!("What to do: {remedy}")));

@@ -6,21 +6,22 @@
 //! For each cluster, a `watcher` publishes a `snapshot` of the active update. For each channel, a `sender` compares the
 //! snapshot with the `checkpoint`, builds a `message`, and delivers it with the backoff in `retry`.
 
-mod aws;
-mod bell;
+mod change_feed;
+mod channel_test;
+mod checkpoint;
+mod checkpoint_store;
 mod command;
-mod courier;
-mod desk;
-mod ears;
-mod eyes;
-mod forms;
 mod heartbeat;
 mod http;
+mod liveness;
 mod message;
+mod payloads;
 mod receiver;
-mod standing;
-mod told;
-mod trial;
+mod retry;
+mod scheduled_events;
+mod sender;
+mod snapshot;
+mod watcher;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,30 +30,30 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
-pub use aws::look_out_for_aws;
+pub use channel_test::{TrialOutcome, ask_workers, try_out};
 pub use message::{Incident, Message};
 pub use receiver::{NotTaken, Receiver};
-pub use standing::Down;
-pub use trial::{TrialOutcome, ask_workers, try_out};
+pub use scheduled_events::look_out_for_aws;
+pub use snapshot::Down;
 
 use crate::codec::Writer;
 use crate::config::notify::{self as configured, Notify, Occasion, Way};
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
-use bell::Bell;
-use courier::Courier;
-use desk::Desk;
-use eyes::{Eyes, UpdatesSeen};
-use heartbeat::Sign;
-use http::{Form, Post};
-use standing::Process;
-use trial::Tester;
+use change_feed::ChangeFeed;
+use channel_test::TestResponder;
+use checkpoint_store::CheckpointStore;
+use heartbeat::HeartbeatUrl;
+use http::{HttpReceiver, Service};
+use sender::ChannelSender;
+use snapshot::WorkerProcess;
+use watcher::{ClusterView, Watcher};
 
 /// The channel name under which `notify test` reports the heartbeat URL.
 pub const HEARTBEAT: &str = "heartbeat";
 
 /// The delay before a task that panicked is restarted.
-const BEGIN_ANEW_AFTER: Duration = Duration::from_secs(60);
+const RESTART_DELAY: Duration = Duration::from_secs(60);
 
 /// A notification channel: a receiver and its filters.
 #[derive(Clone)]
@@ -72,22 +73,22 @@ pub struct Addressee {
 /// # Errors
 /// Fails if the HTTP client cannot be created.
 pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
-    let client = http::client().map_err(|error| NotTaken::Never(http::chain(error)))?;
-    let reached = |way: &Way| -> Arc<dyn Receiver> {
-        let form = match way.clone() {
-            Way::Command(line) => return Arc::new(command::Program { line }),
-            Way::Webhook { url, headers, secret_file } => Form::Webhook { url, headers, secret_file },
-            Way::Slack { url_file } => Form::Slack { url_file },
-            Way::Teams { url_file } => Form::Teams { url_file },
-            Way::PagerDuty { key_file, url } => Form::PagerDuty { key_file, url },
+    let client = http::client().map_err(|error| NotTaken::Never(http::error_chain(error)))?;
+    let receiver_for = |way: &Way| -> Arc<dyn Receiver> {
+        let service = match way.clone() {
+            Way::Command(line) => return Arc::new(command::CommandReceiver { line }),
+            Way::Webhook { url, headers, secret_file } => Service::Webhook { url, headers, secret_file },
+            Way::Slack { url_file } => Service::Slack { url_file },
+            Way::Teams { url_file } => Service::Teams { url_file },
+            Way::PagerDuty { key_file, url } => Service::PagerDuty { key_file, url },
         };
-        Arc::new(Post { client: client.clone(), form })
+        Arc::new(HttpReceiver { client: client.clone(), service })
     };
     let addressee = |r: &configured::Receiver| Addressee {
         name: r.name.clone(),
         clusters: r.clusters.clone(),
         on: r.on.clone(),
-        receiver: reached(&r.way),
+        receiver: receiver_for(&r.way),
     };
     Ok(notify.receivers.iter().map(addressee).collect())
 }
@@ -113,47 +114,47 @@ impl Notifier {
     /// Sends notifications until `ending` becomes true, then sends those that are still due. Each cluster and channel
     /// has its own task, so one that hangs does not block the others. A cluster's tasks are restarted after a panic.
     pub async fn run(self, mut ending: watch::Receiver<bool>) {
-        let bell = Bell::new();
-        let mut parts = JoinSet::new();
-        for place in 0..self.clusters.len() {
-            let (notifier, ending, bell) = (self.clone(), ending.clone(), bell.clone());
-            parts.spawn(async move {
-                while let Err(panic) = notifier.cluster(place, &bell, ending.clone()).await {
-                    let cluster = &notifier.clusters[place];
+        let changes = ChangeFeed::new();
+        let mut tasks = JoinSet::new();
+        for position in 0..self.clusters.len() {
+            let (notifier, ending, changes) = (self.clone(), ending.clone(), changes.clone());
+            tasks.spawn(async move {
+                while let Err(panic) = notifier.run_cluster(position, &changes, ending.clone()).await {
+                    let cluster = &notifier.clusters[position];
                     tracing::error!(%cluster, error = %panic, "the notification task panicked; restarting it");
-                    tokio::time::sleep(BEGIN_ANEW_AFTER).await;
+                    tokio::time::sleep(RESTART_DELAY).await;
                 }
             });
         }
-        let mut beside = JoinSet::new();
-        let mut tried = self.addressees.clone();
-        if let Some(sign) = self.sign() {
-            let (name, receiver) = (HEARTBEAT.to_owned(), Arc::new(sign.clone()));
-            tried.push(Addressee { name, clusters: BTreeSet::new(), on: BTreeSet::new(), receiver });
-            beside.spawn(heartbeat::run(sign, self.log.clone(), self.clock.clone(), self.me()));
+        let mut background = JoinSet::new();
+        let mut testable = self.addressees.clone();
+        if let Some(heartbeat_url) = self.heartbeat_url() {
+            let (name, receiver) = (HEARTBEAT.to_owned(), Arc::new(heartbeat_url.clone()));
+            testable.push(Addressee { name, clusters: BTreeSet::new(), on: BTreeSet::new(), receiver });
+            background.spawn(heartbeat::run(heartbeat_url, self.log.clone(), self.clock.clone(), self.me()));
         }
-        if !tried.is_empty() {
-            beside.spawn(self.tester(tried).run(bell.heard()));
-            beside.spawn(bell.run(self.log.clone()));
+        if !testable.is_empty() {
+            background.spawn(self.test_responder(testable).run(changes.subscribe()));
+            background.spawn(changes.run(self.log.clone()));
         }
         // A closed channel also means that the worker has stopped.
         let _ = ending.wait_for(|ending| *ending).await;
-        while parts.join_next().await.is_some() {}
+        while tasks.join_next().await.is_some() {}
     }
 
-    fn sign(&self) -> Option<Sign> {
+    fn heartbeat_url(&self) -> Option<HeartbeatUrl> {
         let url = self.heartbeat.as_ref()?;
         match http::client() {
-            Ok(client) => Some(Sign::of(client, url, &self.writer.worker)),
+            Ok(client) => Some(HeartbeatUrl::of(client, url, &self.writer.worker)),
             Err(error) => {
-                tracing::error!(error = http::chain(error), "cannot create an HTTP client for the heartbeat URL");
+                tracing::error!(error = http::error_chain(error), "cannot create an HTTP client for the heartbeat URL");
                 None
             }
         }
     }
 
-    fn tester(&self, addressees: Vec<Addressee>) -> Arc<Tester> {
-        Arc::new(Tester {
+    fn test_responder(&self, addressees: Vec<Addressee>) -> Arc<TestResponder> {
+        Arc::new(TestResponder {
             writer: self.writer.clone(),
             clusters: self.clusters.clone(),
             log: self.log.clone(),
@@ -162,47 +163,52 @@ impl Notifier {
         })
     }
 
-    fn me(&self) -> Process {
-        Process { worker: self.writer.worker.clone(), incarnation: self.writer.incarnation }
+    fn me(&self) -> WorkerProcess {
+        WorkerProcess { worker: self.writer.worker.clone(), incarnation: self.writer.incarnation }
     }
 
     /// Runs the watcher and the senders for one cluster.
-    async fn cluster(&self, place: usize, bell: &Bell, ending: watch::Receiver<bool>) -> Result<(), JoinError> {
-        let cluster = &self.clusters[place];
-        let told = self.addressees.iter().filter(|a| a.clusters.is_empty() || a.clusters.contains(cluster));
-        let told: Vec<&Addressee> = told.collect();
-        if told.is_empty() {
+    async fn run_cluster(
+        &self,
+        position: usize,
+        changes: &ChangeFeed,
+        ending: watch::Receiver<bool>,
+    ) -> Result<(), JoinError> {
+        let cluster = &self.clusters[position];
+        let channels = self.addressees.iter().filter(|a| a.clusters.is_empty() || a.clusters.contains(cluster));
+        let channels: Vec<&Addressee> = channels.collect();
+        if channels.is_empty() {
             return Ok(());
         }
-        let (view, seen) = watch::channel(UpdatesSeen::default());
-        let mut parts = JoinSet::new();
-        for addressee in told {
+        let (view, seen) = watch::channel(ClusterView::default());
+        let mut tasks = JoinSet::new();
+        for addressee in channels {
             let (log, clock) = (self.log.clone(), self.clock.clone());
-            let desk = Desk::new(log.clone(), clock.clone(), self.writer.clone(), cluster, &addressee.name);
-            let courier = Courier {
+            let store = CheckpointStore::new(log.clone(), clock.clone(), self.writer.clone(), cluster, &addressee.name);
+            let sender = ChannelSender {
                 cluster: cluster.clone(),
                 name: addressee.name.clone(),
                 to: addressee.receiver.clone(),
                 on: addressee.on.clone(),
                 log,
                 clock,
-                desk,
+                store,
                 view: seen.clone(),
             };
-            parts.spawn(courier.run());
+            tasks.spawn(sender.run());
         }
-        let eyes = Eyes {
+        let watcher = Watcher {
             cluster: cluster.clone(),
             log: self.log.clone(),
             clock: self.clock.clone(),
             me: self.me(),
-            place: (place, self.clusters.len()),
+            position: (position, self.clusters.len()),
             view,
-            bell: bell.heard(),
+            changes: changes.subscribe(),
             ending,
         };
-        parts.spawn(eyes.run());
-        while let Some(ended) = parts.join_next().await {
+        tasks.spawn(watcher.run());
+        while let Some(ended) = tasks.join_next().await {
             ended?;
         }
         Ok(())

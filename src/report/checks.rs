@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::text::{begun, list, moment, said, who};
+use super::text::{capitalize, list, moment, quotation, who};
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{CheckOutcome, PlannedCheck, Severity};
@@ -14,7 +14,7 @@ fn has_passed(check: &PlannedCheck) -> bool {
 }
 
 /// The same label that `plan` shows for the check.
-fn tone(check: &PlannedCheck) -> &'static str {
+fn label(check: &PlannedCheck) -> &'static str {
     match (&check.waived_by, check.severity) {
         (Some(_), _) => "Waived",
         (None, Some(Severity::Info)) => "Note",
@@ -23,27 +23,27 @@ fn tone(check: &PlannedCheck) -> &'static str {
 }
 
 /// Groups checks that have the same finding for several nodes, and lists the nodes that the finding does not name.
-fn objections<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, Vec<&'a str>)> {
-    let said = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
-    let mut told: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();
+fn grouped_findings<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, Vec<&'a str>)> {
+    let quotation = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
+    let mut description: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();
     for check in checks {
         let node = check.node.iter().map(NodeName::as_str).filter(|node| !check.found.contains(node));
-        match told.iter_mut().find(|(known, _)| said(known) == said(check)) {
+        match description.iter_mut().find(|(known, _)| quotation(known) == quotation(check)) {
             Some((_, nodes)) => nodes.extend(node),
-            None => told.push((check, node.collect())),
+            None => description.push((check, node.collect())),
         }
     }
-    told
+    description
 }
 
-fn objection(check: &PlannedCheck, nodes: &[&str]) -> Markup {
+fn finding(check: &PlannedCheck, nodes: &[&str]) -> Markup {
     let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
     html! {
         li {
-            span.label { (tone(check)) }
+            span.label { (label(check)) }
             div {
                 p {
-                    @if nodes.is_empty() { (begun(&format!("{unknown}{}", check.found))) }
+                    @if nodes.is_empty() { (capitalize(&format!("{unknown}{}", check.found))) }
                     @else { bdi { (list(nodes)) } ": " (unknown) (check.found) }
                     " " code.soft { (check.code) }
                 }
@@ -52,7 +52,7 @@ fn objection(check: &PlannedCheck, nodes: &[&str]) -> Markup {
                     p {
                         "Waived by " (who(check.waived_by.as_deref()))
                         @if let Some(until) = check.until { " until " (moment(until)) " UTC" }
-                        @if let Some(why) = &check.why { ": " (said(why)) } @else { ", no reason given" }
+                        @if let Some(why) = &check.why { ": " (quotation(why)) } @else { ", no reason given" }
                     }
                 }
             }
@@ -69,7 +69,7 @@ pub fn checks(state: &State) -> Markup {
             @if others.is_empty() {
                 p { "All checks passed." }
             } @else {
-                ul.rows { @for (check, nodes) in objections(&others) { (objection(check, &nodes)) } }
+                ul.rows { @for (check, nodes) in grouped_findings(&others) { (finding(check, &nodes)) } }
             }
             details {
                 summary { (count(passed.len(), "check")) " passed" }
@@ -79,8 +79,8 @@ pub fn checks(state: &State) -> Markup {
                         @for check in passed {
                             @let holds = find(&check.code).map_or(check.code.as_str(), |known| known.holds);
                             tr {
-                                @if check.found == holds { td colspan="2" { (begun(holds)) } }
-                                @else { td { (begun(holds)) } td { (check.found) } }
+                                @if check.found == holds { td colspan="2" { (capitalize(holds)) } }
+                                @else { td { (capitalize(holds)) } td { (check.found) } }
                             }
                         }
                     }

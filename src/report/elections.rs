@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 
-use super::text::{begun, since};
-use super::turns::{Out, Turn};
+use super::node_updates::{NodeUpdate, Outage};
+use super::text::{capitalize, since};
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{Event, Role, StepDelayed};
@@ -15,7 +15,7 @@ use crate::views::trouble::STORE_AWAY;
 use crate::views::why::numbers;
 
 /// A leadership transfer that the update requested.
-pub struct Handover<'a> {
+pub struct LeaderTransfer<'a> {
     pub from: &'a NodeName,
     pub to: &'a NodeName,
     /// When all voters were observed to follow the new leader.
@@ -24,21 +24,21 @@ pub struct Handover<'a> {
     pub within: Option<f64>,
 }
 
-pub fn handovers(history: &[Recorded]) -> Vec<Handover<'_>> {
+pub fn leader_transfers(history: &[Recorded]) -> Vec<LeaderTransfer<'_>> {
     let mut asked: Option<Timestamp> = None;
-    let mut handovers = Vec::new();
+    let mut leader_transfers = Vec::new();
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
         if let Event::ResignationRequested(_) = &**event {
             asked.get_or_insert(recorded.at);
         } else if let Event::LeadershipTransferred(e) = &**event {
             let within = asked.take().map(|asked| recorded.at.duration_since(asked).as_secs_f64().max(0.0));
-            handovers.push(Handover { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
+            leader_transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
         } else if let Event::WorkerAssigned(_) | Event::NodeSelected(_) = &**event {
             asked = None;
         }
     }
-    handovers
+    leader_transfers
 }
 
 /// The recorded event store outages, each with its duration and the node that was current at the time.
@@ -56,28 +56,34 @@ const ENOUGH_VOTERS: u32 = 3;
 /// The node updates that took a voter out of service although the quorum needed it.
 pub fn voters_out_without_a_quorum<'a>(
     state: &'a State,
-    turns: &'a [Turn],
-) -> impl Iterator<Item = (&'a Turn, &'a Out)> {
+    node_updates: &'a [NodeUpdate],
+) -> impl Iterator<Item = (&'a NodeUpdate, &'a Outage)> {
     let is_few = state.plan.as_ref().is_some_and(|plan| plan.voters.0 < ENOUGH_VOTERS);
     let votes = |node: &NodeName| state.member(node).is_some_and(|member| member.role != Role::ReadOnlyReplica);
-    let missed = turns.iter().filter(move |turn| is_few && votes(&turn.node));
-    missed.filter_map(|turn| Some((turn, turn.out.as_ref()?)))
+    let missed = node_updates.iter().filter(move |node_update| is_few && votes(&node_update.node));
+    missed.filter_map(|node_update| Some((node_update, node_update.out.as_ref()?)))
 }
 
-pub fn elections(progress: &Overview, state: &State, history: &[Recorded], turns: &[Turn], began: Timestamp) -> Markup {
+pub fn elections(
+    progress: &Overview,
+    state: &State,
+    history: &[Recorded],
+    node_updates: &[NodeUpdate],
+    began: Timestamp,
+) -> Markup {
     let Some(plan) = &state.plan else { return html! {} };
-    let handovers = handovers(history);
+    let leader_transfers = leader_transfers(history);
     let measured = progress.writes_in_words();
-    let without_quorum: f64 = voters_out_without_a_quorum(state, turns).map(|(_, out)| out.seconds()).sum();
+    let without_quorum: f64 = voters_out_without_a_quorum(state, node_updates).map(|(_, out)| out.seconds()).sum();
     html! {
         section aria-labelledby="elections" {
             h2 #elections { "Elections and writes" }
             @if progress.elections == 0 {
                 p { "The update caused no election." }
-            } @else if handovers.len() != 1 || progress.elections != 1 {
+            } @else if leader_transfers.len() != 1 || progress.elections != 1 {
                 p { "The update caused " (count(progress.elections as usize, "election")) "." }
             }
-            @for Handover { from, to, seen, within } in &handovers {
+            @for LeaderTransfer { from, to, seen, within } in &leader_transfers {
                 p {
                     "Leadership moved from " bdi { (from) } " to " bdi { (to) } " at " (since(began, *seen)) "."
                     // Rounded up, because it is an upper bound.
@@ -94,7 +100,7 @@ pub fn elections(progress: &Overview, state: &State, history: &[Recorded], turns
             }
             @for outage in outages(history) {
                 p {
-                    (begun(&outage.detail)) " (" (numbers(&outage.numbers)) ")"
+                    (capitalize(&outage.detail)) " (" (numbers(&outage.numbers)) ")"
                     @if let Some(node) = &outage.node { ", during the update of " bdi { (node) } } "."
                 }
             }

@@ -1,21 +1,21 @@
 //! Renders an update as a self-contained HTML report, for change tickets and audits.
 //!
 //! The file loads no resources and runs no scripts. All stream content is shown as text: `maud` escapes it, and
-//! [`text::legible`] then removes control characters. Stream content never appears in an attribute.
+//! [`text::sanitize`] then removes control characters. Stream content never appears in an attribute.
 
+mod annotations;
 mod checks;
-mod clock;
 mod compat;
-mod decisions;
 mod elections;
 mod events;
+mod node_updates;
 mod nodes;
-mod picture;
+mod operator_actions;
 mod steps;
-mod story;
 mod summary;
 mod text;
-mod turns;
+mod time_axis;
+mod timeline;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -25,8 +25,8 @@ use maud::{DOCTYPE, PreEscaped, html};
 use sha2::{Digest, Sha256};
 
 pub use self::compat::{html, html_of};
+use self::node_updates::NodeUpdates;
 pub(crate) use self::text::list;
-use self::turns::Turns;
 use crate::aggregate::History;
 use crate::views::trouble::Account;
 
@@ -34,9 +34,9 @@ use crate::views::trouble::Account;
 const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!("report.css"));
 
 /// Renders the report as of `at`. If the reader's time `zone` is known, the start and end are also shown in it.
-pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
-    let (Account { progress, trouble, .. }, history) = (account, whole.recorded());
-    let Turns { state, turns } = Turns::of(history, at);
+pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
+    let (Account { progress, trouble, .. }, history) = (account, full_history.recorded());
+    let NodeUpdates { state, node_updates } = NodeUpdates::of(history, at);
     let began = state.accepted_at.or(state.requested_at).unwrap_or(at);
     let title = summary::title(progress, trouble.as_ref(), &state);
     let last = state.last_revision().map(|revision| revision.0).unwrap_or_default();
@@ -69,15 +69,15 @@ pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Op
                         }
                     }
                     (summary::summary(&title, account, &state, history, at, zone))
-                    @let picture = picture::picture(progress, &state, &turns, whole, at, &TimeZone::UTC, false);
+                    @let picture = timeline::chart(progress, &state, &node_updates, full_history, at, &TimeZone::UTC, false);
                     @if !picture.0.is_empty() {
                         section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (picture) }
                     }
-                    (nodes::nodes(progress, &state, &turns, began))
-                    (elections::elections(progress, &state, history, &turns, began))
-                    (decisions::decisions(history, began))
+                    (nodes::nodes(progress, &state, &node_updates, began))
+                    (elections::elections(progress, &state, history, &node_updates, began))
+                    (operator_actions::operator_actions(history, began))
                     (checks::checks(&state))
-                    (events::events(whole))
+                    (events::events(full_history))
                 }
                 footer {
                     p {
@@ -91,11 +91,11 @@ pub(crate) fn render(account: &Account, whole: &History, at: Timestamp, zone: Op
             }
         }
     };
-    text::legible(&page.into_string())
+    text::sanitize(&page.into_string())
 }
 
 /// Renders only the timeline, for the web page, which has the same style sheet. Stream content is escaped.
 pub(crate) fn timeline(account: &Account, history: &History, at: Timestamp, zone: &TimeZone) -> String {
-    let Turns { state, turns } = Turns::of(history.recorded(), at);
-    text::legible(&picture::picture(&account.progress, &state, &turns, history, at, zone, true).into_string())
+    let NodeUpdates { state, node_updates } = NodeUpdates::of(history.recorded(), at);
+    text::sanitize(&timeline::chart(&account.progress, &state, &node_updates, history, at, zone, true).into_string())
 }

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 
+use super::node_updates::{NodeUpdate, Outage, Phase};
 use super::text::{list, remedy, since};
-use super::turns::{Out, Phase, Turn};
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
@@ -22,9 +22,9 @@ pub fn role(role: Role) -> &'static str {
 }
 
 /// The label for a node's result.
-pub fn result(node: &NodeProgress, is_in_hand: bool) -> &'static str {
+pub fn result(node: &NodeProgress, is_current: bool) -> &'static str {
     match node.result {
-        NodeResult::Pending if is_in_hand => "in progress",
+        NodeResult::Pending if is_current => "in progress",
         NodeResult::Pending if [HOOKS_RAN, HOOKS_UNDONE].contains(&&*node.phase) => {
             "prepared by before_node, not changed"
         }
@@ -46,7 +46,7 @@ pub fn left_in<'a>(node: &NodeProgress, state: &'a State) -> Option<&'a str> {
 }
 
 /// The phases to show. Those under half a second are omitted.
-fn spent(out: &Out) -> impl Iterator<Item = &(Phase, f64)> {
+fn spent(out: &Outage) -> impl Iterator<Item = &(Phase, f64)> {
     out.spent.iter().filter(|(_, seconds)| *seconds >= 0.5)
 }
 
@@ -58,21 +58,21 @@ struct NodesContext<'a> {
     began: Timestamp,
 }
 
-fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
+fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
     // A rollback or cancellation by an operator is not a failure.
-    let trouble = turn.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
-    let stands_above = |what: &str| scene.state.failure.as_ref().is_some_and(|failure| failure.remedy == what);
+    let trouble = node_update.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
+    let stands_above = |what: &str| context.state.failure.as_ref().is_some_and(|failure| failure.remedy == what);
     html! {
-        @if let Some(out) = &turn.out {
+        @if let Some(out) = &node_update.out {
             div.turn {
                 p {
                     // The stream does not record when the node went down during its task.
                     @if out.spent.iter().any(|(phase, _)| *phase == Phase::Task) { "Up to " }
                     strong { (short_seconds(out.seconds())) } " out of service"
-                    @if turn.is_way_back { " for the rollback" }
-                    ", " (since(scene.began, out.from))
-                    @if let Some(to) = out.to { " to " (since(scene.began, to)) }
-                    @else if turn.is_over { " onwards; it was not seen to return" }
+                    @if node_update.is_rollback { " for the rollback" }
+                    ", " (since(context.began, out.from))
+                    @if let Some(to) = out.to { " to " (since(context.began, to)) }
+                    @else if node_update.is_over { " onwards; it was not seen to return" }
                     @else { " to now" }
                 }
                 ul.phases {
@@ -81,8 +81,8 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
                     }
                 }
             }
-        } @else if let Some(started) = turn.task {
-            p.turn { "The task started at " (since(scene.began, started)) "; no outage was observed" }
+        } @else if let Some(started) = node_update.task {
+            p.turn { "The task started at " (since(context.began, started)) "; no outage was observed" }
         } @else {
             p.turn { "Selected, but not stopped" }
         }
@@ -92,8 +92,8 @@ fn turn(turn: &Turn, scene: &NodesContext<'_>) -> Markup {
     }
 }
 
-fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Markup {
-    let NodesContext { progress, state, .. } = scene;
+fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContext<'_>) -> Markup {
+    let NodesContext { progress, state, .. } = context;
     let became = match (progress.not_running.contains(&node.name), &state.end) {
         (true, Some(_)) => "not running",
         (true, None) => "out of service",
@@ -109,8 +109,8 @@ fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Marku
                 p { (node.instance) }
             }
             div {
-                @for one in turns { (turn(one, scene)) }
-                @if turns.is_empty() { p.turn.soft { "Not stopped by this update" } }
+                @for one in node_updates { (node_update(one, context)) }
+                @if node_updates.is_empty() { p.turn.soft { "Not stopped by this update" } }
             }
             div.became {
                 strong.alarm[is_left_down] { (became) }
@@ -121,18 +121,18 @@ fn node(node: &NodeProgress, turns: &[&Turn], scene: &NodesContext<'_>) -> Marku
     }
 }
 
-pub fn nodes(progress: &Progress, state: &State, turns: &[Turn], began: Timestamp) -> Markup {
+pub fn nodes(progress: &Progress, state: &State, node_updates: &[NodeUpdate], began: Timestamp) -> Markup {
     if progress.nodes.is_empty() {
         return html! {};
     }
-    let out: f64 = turns.iter().filter_map(|turn| turn.out.as_ref()).map(Out::seconds).sum();
-    let scene = NodesContext { progress, state, began };
-    let of = |name: &NodeName| turns.iter().filter(|turn| turn.node == *name).collect::<Vec<_>>();
+    let out: f64 = node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(Outage::seconds).sum();
+    let context = NodesContext { progress, state, began };
+    let of = |name: &NodeName| node_updates.iter().filter(|node_update| node_update.node == *name).collect::<Vec<_>>();
     html! {
         section aria-labelledby="nodes" {
             h2 #nodes { "Nodes, in update order" }
             @if out > 0.0 { p { "Nodes were out of service one at a time, for " (short_seconds(out)) " in total." } }
-            ol.nodes { @for one in &progress.nodes { (node(one, &of(&one.name), &scene)) } }
+            ol.nodes { @for one in &progress.nodes { (node(one, &of(&one.name), &context)) } }
             @if let Some(others) = others(progress, state) { p.soft { (others) } }
         }
     }

@@ -4,8 +4,8 @@
 use maud::{Markup, html};
 use serde_json::Value;
 
+use super::node_updates::NodeUpdate;
 use super::text::{utc_time, words};
-use super::turns::Turn;
 use crate::aggregate::{Extension, History, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
@@ -18,38 +18,38 @@ use crate::views::timeline::Line;
 /// A step as shown to operators. It can cover several events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StepKind {
-    Take,
+    PreStopChecks,
     Tag,
-    HandOver,
+    TransferLeadership,
     Task,
     Stop,
     ChangeType,
     Start,
-    Answer,
+    Rejoin,
     CatchUp,
-    LetGo,
+    Untag,
 }
 
 impl StepKind {
     /// All steps, in execution order.
     const ALL: [StepKind; 10] = [
-        StepKind::Take,
+        StepKind::PreStopChecks,
         StepKind::Tag,
-        StepKind::HandOver,
+        StepKind::TransferLeadership,
         StepKind::Task,
         StepKind::Stop,
         StepKind::ChangeType,
         StepKind::Start,
-        StepKind::Answer,
+        StepKind::Rejoin,
         StepKind::CatchUp,
-        StepKind::LetGo,
+        StepKind::Untag,
     ];
 
     fn name(self, operation: &Operation) -> &'static str {
         match self {
-            StepKind::Take => "Pre-stop checks",
+            StepKind::PreStopChecks => "Pre-stop checks",
             StepKind::Tag => "Tag",
-            StepKind::HandOver => "Transfer leadership",
+            StepKind::TransferLeadership => "Transfer leadership",
             StepKind::Task => match operation {
                 Operation::Reboot => "Reboot",
                 Operation::Scavenge(_) => "Scavenge",
@@ -58,9 +58,9 @@ impl StepKind {
             StepKind::Stop => "Stop",
             StepKind::ChangeType => "Change type",
             StepKind::Start => "Start",
-            StepKind::Answer => "Rejoin",
+            StepKind::Rejoin => "Rejoin",
             StepKind::CatchUp => "Catch up",
-            StepKind::LetGo => "Untag",
+            StepKind::Untag => "Untag",
         }
     }
 
@@ -68,13 +68,13 @@ impl StepKind {
     /// progress.
     fn of(event: &Event) -> Option<Self> {
         Some(match event {
-            Event::NodeSelected(_) => StepKind::Take,
+            Event::NodeSelected(_) => StepKind::PreStopChecks,
             Event::TagRequested(e) if !e.remove => StepKind::Tag,
             Event::Tagged(_) => StepKind::Tag,
             Event::PriorityLoweringRequested(_)
             | Event::PriorityLowered(_)
             | Event::ResignationRequested(_)
-            | Event::LeadershipTransferred(_) => StepKind::HandOver,
+            | Event::LeadershipTransferred(_) => StepKind::TransferLeadership,
             Event::TaskStarted(_) | Event::TaskEnded(_) => StepKind::Task,
             Event::InstanceStopRequested(_) | Event::InstanceStopped(_) => StepKind::Stop,
             Event::TypeModificationRequested(_) | Event::TypeModified(_) => StepKind::ChangeType,
@@ -83,7 +83,7 @@ impl StepKind {
             | Event::InstanceStartFailed(_)
             | Event::InstanceRebootRequested(_)
             | Event::InstanceRebooted(_) => StepKind::Start,
-            Event::NodeRejoined(_) => StepKind::Answer,
+            Event::NodeRejoined(_) => StepKind::Rejoin,
             Event::CaughtUp(_) => StepKind::CatchUp,
             Event::TagRequested(_)
             | Event::Untagged(_)
@@ -91,7 +91,7 @@ impl StepKind {
             | Event::PriorityRestored(_)
             | Event::NodeUpdated(_)
             | Event::NodeRolledBack(_)
-            | Event::NodeFailed(_) => StepKind::LetGo,
+            | Event::NodeFailed(_) => StepKind::Untag,
             _ => return None,
         })
     }
@@ -101,14 +101,14 @@ impl StepKind {
         match extension {
             Extension::ScavengeStarted(_) | Extension::TaskStopRequested(_) => Some(StepKind::Task),
             Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::RestartNotSeen(_) => {
-                Some(StepKind::Answer)
+                Some(StepKind::Rejoin)
             }
             _ => None,
         }
     }
 
     /// Whether the event completes its step.
-    fn is_over_with(event: &Event) -> bool {
+    fn is_completed_by(event: &Event) -> bool {
         matches!(
             event,
             Event::Tagged(_)
@@ -135,9 +135,9 @@ impl StepKind {
         let next = hand.and_then(|hand| hand.return_types.get(1..)).unwrap_or_default();
         html! {
             @match self {
-                StepKind::Take => "No node is stopped until all pre-stop checks pass.",
+                StepKind::PreStopChecks => "No node is stopped until all pre-stop checks pass.",
                 StepKind::Tag => { "After " (CALL_TRIES_MAX) " attempts, " (node) " stays in service unchanged, and " (then) "." }
-                StepKind::HandOver => { "After " (RESIGNATIONS_MAX) " attempts, " (node) " remains the leader and is not stopped, and " (then) "." }
+                StepKind::TransferLeadership => { "After " (RESIGNATIONS_MAX) " attempts, " (node) " remains the leader and is not stopped, and " (then) "." }
                 StepKind::Task => { (node) " is returned to service if necessary, and " (then) "." }
                 StepKind::Stop => {
                     "If EC2 rejects the call, " (node) " stays in service unchanged, and " (then) ". If the stop takes longer than "
@@ -148,7 +148,7 @@ impl StepKind {
                     @else { "The worker retries, then falls back to " @for (n, other) in next.iter().enumerate() { @if n > 0 { ", then to " } (other) } "." }
                     " The node is not left down."
                 }
-                StepKind::Answer => {
+                StepKind::Rejoin => {
                     @if silent == Some(OnSilentNode::Reboot) { "If the node stays unresponsive, it is rebooted once. After that, an alert is sent." }
                     @else { "If the node stays unresponsive, an alert is sent." }
                 }
@@ -156,7 +156,7 @@ impl StepKind {
                     "After " (lasting(CATCH_UP_STALL)) " without progress, an alert is sent. If the node has lost its data, " (then)
                     ", and no other voter is stopped."
                 }
-                StepKind::LetGo => "The update continues, and lists the remaining cleanup when it ends.",
+                StepKind::Untag => "The update continues, and lists the remaining cleanup when it ends.",
             }
         }
     }
@@ -164,7 +164,7 @@ impl StepKind {
 
 /// A step of a node update, with its events.
 struct ReportedStep<'a> {
-    stage: StepKind,
+    kind: StepKind,
     facts: Vec<&'a Recorded>,
     is_over: bool,
 }
@@ -177,22 +177,23 @@ fn event_of(recorded: &Recorded) -> Option<&Event> {
 }
 
 /// The steps of a node update, including future ones.
-fn steps<'a>(turn: &Turn, whole: &'a History) -> Vec<ReportedStep<'a>> {
-    let (history, operation) = (whole.recorded(), &whole.update().spec().operation);
-    let facts = history.get(turn.facts.clone()).unwrap_or_default();
+fn steps<'a>(node_update: &NodeUpdate, full_history: &'a History) -> Vec<ReportedStep<'a>> {
+    let (history, operation) = (full_history.recorded(), &full_history.update().spec().operation);
+    let facts = history.get(node_update.facts.clone()).unwrap_or_default();
     let mut found: Vec<ReportedStep<'a>> =
-        StepKind::ALL.map(|stage| ReportedStep { stage, facts: vec![], is_over: false }).into();
+        StepKind::ALL.map(|kind| ReportedStep { kind, facts: vec![], is_over: false }).into();
     let mut at = 0;
     let mut leads = false;
     for recorded in facts {
         let event = event_of(recorded);
         leads |= matches!(event, Some(Event::NodeSelected(e)) if e.role == Role::Leader);
-        let stage = event.map_or_else(|| whole.extension(recorded.revision).and_then(StepKind::of_added), StepKind::of);
-        at = stage.and_then(|stage| StepKind::ALL.iter().position(|one| *one == stage)).unwrap_or(at);
-        let is_about_it = stage.is_some() || matches!(event, Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)));
+        let kind =
+            event.map_or_else(|| full_history.extension(recorded.revision).and_then(StepKind::of_added), StepKind::of);
+        at = kind.and_then(|kind| StepKind::ALL.iter().position(|one| *one == kind)).unwrap_or(at);
+        let is_about_it = kind.is_some() || matches!(event, Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)));
         if let Some(step) = found.get_mut(at).filter(|_| is_about_it) {
             step.facts.push(recorded);
-            step.is_over |= event.is_some_and(StepKind::is_over_with);
+            step.is_over |= event.is_some_and(StepKind::is_completed_by);
         }
     }
     let is_tagged = history.iter().filter_map(event_of).any(|event| matches!(event, Event::TagRequested(_)));
@@ -202,28 +203,31 @@ fn steps<'a>(turn: &Turn, whole: &'a History) -> Vec<ReportedStep<'a>> {
         step.is_over = true;
     }
     found.retain(|step| {
-        let is_expected = match step.stage {
+        let is_expected = match step.kind {
             StepKind::Tag => is_tagged,
-            StepKind::HandOver => leads,
+            StepKind::TransferLeadership => leads,
             StepKind::Task => has_a_task,
             StepKind::Stop | StepKind::Start => !has_a_task,
             StepKind::ChangeType => *operation == Operation::Resize,
-            StepKind::Take | StepKind::Answer | StepKind::CatchUp | StepKind::LetGo => true,
+            StepKind::PreStopChecks | StepKind::Rejoin | StepKind::CatchUp | StepKind::Untag => true,
         };
         // A finished node update has no future steps.
-        !step.facts.is_empty() || is_expected && !turn.is_over
+        !step.facts.is_empty() || is_expected && !node_update.is_over
     });
     found
 }
 
 /// Renders an event's stored evidence and EC2's response.
-fn beneath(event: &Event) -> Markup {
+fn evidence(event: &Event) -> Markup {
     let stored = serde_json::to_value(event).unwrap_or_default();
     let data = &stored["data"];
     let text = |value: &Value, key: &str| value.get(key).and_then(Value::as_str).map(str::to_owned);
-    let answer = data.get("ec2").map(|said| {
-        let parts =
-            [text(said, "state"), text(said, "reason"), text(said, "requestId").map(|id| format!("request {id}"))];
+    let answer = data.get("ec2").map(|quotation| {
+        let parts = [
+            text(quotation, "state"),
+            text(quotation, "reason"),
+            text(quotation, "requestId").map(|id| format!("request {id}")),
+        ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     });
     let seen = data.get("observed").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
@@ -244,53 +248,53 @@ fn beneath(event: &Event) -> Markup {
     }
 }
 
-fn fact(recorded: &Recorded, history: &History) -> Markup {
+fn event_item(recorded: &Recorded, history: &History) -> Markup {
     let line = Line::in_history(recorded, history);
     html! {
         li {
             (utc_time(line.at)) " " strong { (words(&line.type_name)) }
             @if !line.essence.is_empty() { ": " (line.essence) }
-            @if let Some(event) = event_of(recorded) { (beneath(event)) }
+            @if let Some(event) = event_of(recorded) { (evidence(event)) }
         }
     }
 }
 
 /// The duration of each step in seconds, measured from the end of the previous step.
-fn lengths(turn: &Turn, steps: &[ReportedStep<'_>]) -> Vec<f64> {
-    let begun = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
-    let mut since = turn.taken;
+fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>]) -> Vec<f64> {
+    let capitalize = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
+    let mut since = node_update.taken;
     let ends = steps.iter().enumerate().map(|(n, step)| {
-        let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(StepKind::is_over_with);
+        let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(StepKind::is_completed_by);
         let done = step.facts.iter().rev().find(is_done).map(|fact| fact.at);
-        let end = done.or_else(|| begun(n + 1)).unwrap_or(turn.until).max(since);
+        let end = done.or_else(|| capitalize(n + 1)).unwrap_or(node_update.until).max(since);
         end.duration_since(std::mem::replace(&mut since, end)).as_secs_f64()
     });
     ends.collect()
 }
 
 /// Renders the steps of a node update. `place` makes the element ids unique within the page.
-pub fn chain(turn: &Turn, place: &str, state: &State, history: &History) -> Markup {
-    let (steps, operation) = (steps(turn, history), &history.update().spec().operation);
-    let now = steps.iter().position(|step| !step.is_over).filter(|_| !turn.is_over);
-    let lasted = lengths(turn, &steps);
+pub fn step_list(node_update: &NodeUpdate, place: &str, state: &State, history: &History) -> Markup {
+    let (steps, operation) = (steps(node_update, history), &history.update().spec().operation);
+    let now = steps.iter().position(|step| !step.is_over).filter(|_| !node_update.is_over);
+    let lasted = durations(node_update, &steps);
     html! {
         ol.steps {
             @for (n, step) in steps.iter().enumerate() {
-                @let is = if turn.is_over || now.is_some_and(|now| n < now) { "past" } else if now == Some(n) { "now" } else { "ahead" };
+                @let is = if node_update.is_over || now.is_some_and(|now| n < now) { "past" } else if now == Some(n) { "now" } else { "ahead" };
                 li class=(is) {
                     details id=(format!("step-{place}-{n}")) {
                         summary {
-                            (step.stage.name(operation))
+                            (step.kind.name(operation))
                             @if let Some(lasted) = lasted.get(n).filter(|_| is != "ahead") { " " span { (short_seconds(*lasted)) } }
                         }
-                        @if !step.facts.is_empty() { ol { @for one in &step.facts { (fact(one, history)) } } }
-                        @if is != "past" { p { strong { "If it fails: " } (step.stage.if_it_fails(&turn.node, state, operation)) } }
+                        @if !step.facts.is_empty() { ol { @for one in &step.facts { (event_item(one, history)) } } }
+                        @if is != "past" { p { strong { "If it fails: " } (step.kind.if_it_fails(&node_update.node, state, operation)) } }
                     }
                 }
             }
         }
         @if let Some(step) = now.and_then(|now| steps.get(now)) {
-            p.fails { "If “" (step.stage.name(operation)) "” fails: " (step.stage.if_it_fails(&turn.node, state, operation)) }
+            p.fails { "If “" (step.kind.name(operation)) "” fails: " (step.kind.if_it_fails(&node_update.node, state, operation)) }
         }
     }
 }

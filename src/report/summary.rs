@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
 use super::nodes::{left_in, result};
-use super::text::{begun, list, moment, remedy, said, span, who};
+use super::text::{capitalize, list, moment, quotation, remedy, span, who};
 use crate::aggregate::Operation;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::words::count;
@@ -23,7 +23,7 @@ use crate::views::trouble::{Account, Trouble};
 const APPROVAL_AWAITED: &str = "approvalAwaited";
 
 /// The request time is shown if the update started more than this many seconds later.
-const SOON_SECONDS: f64 = 60.0;
+const LATE_START_SECONDS: f64 = 60.0;
 
 /// Whether the update ended with a rollback that an operator requested.
 fn is_rolled_back(progress: &Overview, state: &State) -> bool {
@@ -95,7 +95,7 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
 }
 
 /// Describes the request.
-fn wanted(progress: &Overview, state: &State) -> Markup {
+fn request_summary(progress: &Overview, state: &State) -> Markup {
     let only = state.request.as_ref().and_then(|request| request.nodes.as_ref());
     let only: Option<Vec<&str>> = only.map(|nodes| nodes.iter().map(NodeName::as_str).collect());
     html! {
@@ -103,7 +103,7 @@ fn wanted(progress: &Overview, state: &State) -> Markup {
             (Some(Operation::Restart), _) => "Restart the instances",
             (Some(Operation::Resize), Some(target)) => { "Resize to " (target) },
             (Some(Operation::Resize) | None, _) => "Unreadable request",
-            (Some(operation), _) => { (begun(&with_arguments(operation))) " on each node" },
+            (Some(operation), _) => { (capitalize(&with_arguments(operation))) " on each node" },
         }
         @for option in progress.spec.iter().flat_map(options) { ", " (option) }
         @if let Some(nodes) = only { ", limited to " (list(&nodes)) }
@@ -114,13 +114,13 @@ fn wanted(progress: &Overview, state: &State) -> Markup {
 fn results(progress: &Progress) -> String {
     let mut counted: Vec<(&str, usize)> = Vec::new();
     for node in &progress.nodes {
-        let became = result(node, progress.in_hand.as_ref() == Some(&node.name));
-        match counted.iter_mut().find(|(known, _)| *known == became) {
+        let label = result(node, progress.in_hand.as_ref() == Some(&node.name));
+        match counted.iter_mut().find(|(known, _)| *known == label) {
             Some((_, count)) => *count += 1,
-            None => counted.push((became, 1)),
+            None => counted.push((label, 1)),
         }
     }
-    let counted: Vec<String> = counted.into_iter().map(|(became, number)| format!("{number} {became}")).collect();
+    let counted: Vec<String> = counted.into_iter().map(|(label, number)| format!("{number} {label}")).collect();
     counted.join(", ")
 }
 
@@ -137,40 +137,42 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<Markup> {
+fn follow_up_actions(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<Markup> {
     let update = progress.update;
-    let mut left: Vec<Markup> =
+    let mut actions: Vec<Markup> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
         if let Some(why) = &progress.waiting {
-            left.push(html! { (begun(&why.detail)) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
+            actions.push(html! { (capitalize(&why.detail)) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
         }
-        return left;
+        return actions;
     };
     for name in &progress.not_running {
         // A terminated instance cannot be started. The remedy below covers that case.
         let is_gone =
             progress.code.as_deref().is_some_and(|code| [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&code));
         let instance = state.member(name).map(|member| &member.instance).filter(|_| !is_gone);
-        left.push(html! {
+        actions.push(html! {
             bdi { (name) } " is not running"
             @if let Some(instance) = instance { "; start it: " code { "aws ec2 start-instances --instance-ids " (instance) } }
         });
     }
-    left.extend(progress.remedy.as_ref().map(|text| remedy(text)));
-    left.extend(progress.reasons.iter().map(|reason| html! { (begun(&reason.found)) ". " (remedy(&reason.remedy)) }));
+    actions.extend(progress.remedy.as_ref().map(|text| remedy(text)));
+    actions.extend(
+        progress.reasons.iter().map(|reason| html! { (capitalize(&reason.found)) ". " (remedy(&reason.remedy)) }),
+    );
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);
         let expected = if is_done && !is_rolled_back(progress, state) { &node.to_type } else { &node.from_type };
         if node.instance_type != *expected {
-            left.push(html! {
+            actions.push(html! {
                 "Check that this is intended: " bdi { (node.name) } " is running as " (node.instance_type) " instead of " (expected)
             });
         }
-        left.extend(left_in(node, state).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
+        actions.extend(left_in(node, state).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
     }
     for instance in tagged(history) {
-        left.push(html! {
+        actions.push(html! {
             "The tag of this update may still be on the instance and would block the next update. Remove it: "
             code { "aws ec2 delete-tags --resources " (instance) " --tags Key=esdb-rollout:update" }
         });
@@ -179,18 +181,18 @@ fn left_to_do(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<M
     let is_half_done = changed > 0 && changed < progress.nodes.len();
     match end {
         End::Superseded(e) => {
-            left.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
+            actions.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
         }
         End::Cancelled(_) | End::Failed(_) if is_half_done => {
-            left.push(html! {
+            actions.push(html! {
                 "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
                 code { "esdb-rollout retry " (update) }
             });
-            left.push(html! { "Or, to roll back: " code { "esdb-rollout rollback " (update) } });
+            actions.push(html! { "Or, to roll back: " code { "esdb-rollout rollback " (update) } });
         }
         End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => {}
     }
-    left
+    actions
 }
 
 pub fn summary(
@@ -207,8 +209,8 @@ pub fn summary(
     let asked_before = progress
         .requested_at
         .zip(began)
-        .filter(|(asked, began)| began.duration_since(*asked).as_secs_f64() > SOON_SECONDS);
-    let left = left_to_do(progress, state, history);
+        .filter(|(asked, began)| began.duration_since(*asked).as_secs_f64() > LATE_START_SECONDS);
+    let actions = follow_up_actions(progress, state, history);
     // A requested approval gate is expected, so it is not styled as an alarm.
     let is_gate = state.awaited.as_ref().is_some_and(|awaited| awaited.gate != Gate::DataUnknown);
     let asks = is_gate && trouble.as_ref().is_some_and(|trouble| trouble.why.code == APPROVAL_AWAITED);
@@ -219,26 +221,26 @@ pub fn summary(
                 @if let Some(failure) = &progress.task_failure {
                     dt { "Failure" }
                     dd {
-                        strong { (begun(&failure.message)) }
+                        strong { (capitalize(&failure.message)) }
                         @if !failure.output.is_empty() { pre.output { (failure.output.join("\n")) } }
                     }
                 }
                 dt { "Request" }
-                dd { (wanted(progress, state)) }
+                dd { (request_summary(progress, state)) }
                 dt { "Requested by" }
                 dd {
                     (who(progress.by.as_deref()))
-                    @if let Some(why) = &progress.why { ": " (said(why)) } @else { ", no reason given" }
+                    @if let Some(why) = &progress.why { ": " (quotation(why)) } @else { ", no reason given" }
                     @if let Some((asked, _)) = asked_before { p.soft { "Requested on " (moment(asked)) " UTC" } }
                 }
                 dt { "Result" }
                 dd {
                     strong {
-                        @if is_rolled_back(progress, state) { "Rolled back" } @else { (begun(progress.standing())) }
+                        @if is_rolled_back(progress, state) { "Rolled back" } @else { (capitalize(progress.standing())) }
                     }
                     @if let Some(code) = &progress.code { " (" (code) ")" }
                     @if !progress.nodes.is_empty() { ": " (results(progress)) }
-                    @if let Some(not_undone) = progress.not_undone_in_words() { p { (begun(&not_undone)) } }
+                    @if let Some(not_undone) = progress.not_undone_in_words() { p { (capitalize(&not_undone)) } }
                 }
                 @if let Some(began) = began {
                     dt { "When" }
@@ -253,12 +255,12 @@ pub fn summary(
                 }
                 @if let Some(writes) = progress.writes_in_words() {
                     dt { "Write availability" }
-                    dd { (begun(&writes)) }
+                    dd { (capitalize(&writes)) }
                 }
                 dt { @if state.end.is_some() { "Follow-up" } @else { "Status" } }
                 dd {
-                    @if left.is_empty() { "None" }
-                    @else { ul { @for what in left { li { (what) } } } }
+                    @if actions.is_empty() { "None" }
+                    @else { ul { @for what in actions { li { (what) } } } }
                 }
             }
         }

@@ -8,7 +8,7 @@ use crate::views::plain;
 
 /// Removes ANSI escape sequences from HTML and replaces control characters and bidirectional overrides, except line
 /// breaks. Anyone who can append an event could otherwise reorder or hide other text.
-pub fn legible(html: &str) -> String {
+pub fn sanitize(html: &str) -> String {
     let shown = |c: char| match c {
         '\r' => None,
         '\t' => Some(' '),
@@ -41,7 +41,7 @@ pub fn words(type_name: &str) -> String {
 }
 
 /// Capitalises the first letter, unless the text starts with an identifier such as `esdb-2`.
-pub fn begun(text: &str) -> String {
+pub fn capitalize(text: &str) -> String {
     let word = text.split([' ', ',', ':', ';']).next().unwrap_or_default();
     match text.chars().next() {
         Some(first) if word.chars().all(|c| c.is_ascii_lowercase()) => {
@@ -56,7 +56,7 @@ const PROGRAMS: [&str; 2] = ["esdb-rollout ", "aws ec2 "];
 
 /// Renders a remedy, with its shell commands as code.
 pub fn remedy(text: &str) -> Markup {
-    let text = begun(text);
+    let text = capitalize(text);
     let mut rest = text.as_str();
     let mut parts = Vec::new();
     while let Some((before, command, after)) = first_command(rest) {
@@ -85,7 +85,7 @@ fn first_command(text: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Renders a user's text as a quotation, preserving line breaks.
-pub fn said(words: &str) -> Markup {
+pub fn quotation(words: &str) -> Markup {
     html! { q.said { (words) } }
 }
 
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_in_texts_are_set_apart_and_nothing_is_lost() {
+    fn commands_are_marked_up_and_other_text_is_kept() {
         let table = [
             (
                 "once the cause is gone, try again: esdb-rollout retry 1",
@@ -174,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_unseen_changes_how_the_rest_is_read() {
-        assert_eq!(legible("a\u{202e}b\u{2066}c\u{1b}[2J\u{7}\r\n\tשלום"), "a·b·c·\n שלום");
-        assert_eq!(legible("<q>\u{1b}[31mred\u{1b}[</q><q>\u{1b}]0;</q>\u{7}"), "<q>red·[</q><q>·]0;</q>·");
+    fn control_characters_cannot_reorder_or_hide_text() {
+        assert_eq!(sanitize("a\u{202e}b\u{2066}c\u{1b}[2J\u{7}\r\n\tשלום"), "a·b·c·\n שלום");
+        assert_eq!(sanitize("<q>\u{1b}[31mred\u{1b}[</q><q>\u{1b}]0;</q>\u{7}"), "<q>red·[</q><q>·]0;</q>·");
     }
 
     #[test]
-    fn a_night_has_two_days() {
+    fn a_range_across_midnight_shows_both_dates() {
         let (from, to) = ("2026-12-20T23:30:00Z".parse().unwrap(), "2026-12-21T00:10:00Z".parse().unwrap());
         let shown = |zone| {
             let html = span(from, Some(to), &zone).into_string();

@@ -38,7 +38,7 @@ const QUIET: Duration = Duration::from_secs(130);
 const AT_ONCE: Duration = Duration::from_secs(10);
 
 /// The prefix of the checkpoint streams.
-const TOLD: &str = "updateWorkerNotified-";
+const CHECKPOINT_PREFIX: &str = "updateWorkerNotified-";
 
 fn with(seed: u64, fault: Fault) -> Rig {
     let mut config = quick_world(seed);
@@ -47,7 +47,7 @@ fn with(seed: u64, fault: Fault) -> Rig {
 }
 
 /// The AWS credentials expire for a while: a node stays down, an alert is sent, and the update continues automatically.
-fn trouble(seed: u64) -> Rig {
+fn expired_credentials(seed: u64) -> Rig {
     with(seed, Fault::CredentialsExpire { for_: Duration::from_secs(300) })
 }
 
@@ -69,7 +69,7 @@ impl Mailbox {
     }
 
     /// The kinds of the distinct messages, and the number of duplicates. Takeover notifications are ignored.
-    fn told(&self) -> (Vec<&'static str>, usize) {
+    fn sent(&self) -> (Vec<&'static str>, usize) {
         let mut seen = BTreeSet::new();
         let mut messages = self.messages();
         messages.retain(|message| !message.subject.contains(" took over "));
@@ -107,16 +107,16 @@ impl Mailbox {
 }
 
 /// A receiver that accepts every message.
-struct Takes {
+struct Accepts {
     mailbox: Mailbox,
     from: WorkerName,
-    mine: Arc<Mine>,
+    crash: Arc<CrashPoint>,
 }
 
 #[async_trait]
-impl Receiver for Takes {
+impl Receiver for Accepts {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
-        self.mine.step().await;
+        self.crash.step().await;
         self.mailbox.0.lock().unwrap().push((self.from.clone(), message.clone()));
         Ok("ok".to_owned())
     }
@@ -133,13 +133,13 @@ impl Receiver for Hangs {
 }
 
 /// A receiver that fails a number of times before it accepts messages.
-struct Refuses {
+struct FailsAtFirst {
     times: AtomicUsize,
     mailbox: Mailbox,
 }
 
 #[async_trait]
-impl Receiver for Refuses {
+impl Receiver for FailsAtFirst {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         if self.times.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
             return Err(NotTaken::Later { found: "503".into(), after: None });
@@ -150,10 +150,10 @@ impl Receiver for Refuses {
 }
 
 /// A receiver that fails every alert and records the time of each attempt.
-struct Unmoved(Arc<Mutex<Vec<Instant>>>);
+struct RejectsAlerts(Arc<Mutex<Vec<Instant>>>);
 
 #[async_trait]
-impl Receiver for Unmoved {
+impl Receiver for RejectsAlerts {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         if message.moment != "needsPerson" {
             return Ok("ok".to_owned());
@@ -165,29 +165,29 @@ impl Receiver for Unmoved {
 
 /// Counts deliveries and checkpoint writes, and crashes the process before the one at index `at`. Earlier steps have
 /// taken effect, although the checkpoint may not show that.
-struct Mine {
+struct CrashPoint {
     count: AtomicUsize,
     at: Option<usize>,
-    gone: Notify,
+    crashed: Notify,
 }
 
-impl Mine {
+impl CrashPoint {
     fn new(at: Option<usize>) -> Arc<Self> {
-        Arc::new(Self { count: AtomicUsize::new(0), at, gone: Notify::new() })
+        Arc::new(Self { count: AtomicUsize::new(0), at, crashed: Notify::new() })
     }
 
     async fn step(&self) {
         if self.at == Some(self.count.fetch_add(1, Ordering::SeqCst)) {
-            self.gone.notify_one();
+            self.crashed.notify_one();
             std::future::pending::<()>().await;
         }
     }
 }
 
 #[async_trait]
-impl Tap for Mine {
+impl Tap for CrashPoint {
     async fn before(&self, kind: Kind, to: &str) -> usize {
-        if kind == Kind::Append && to.starts_with(TOLD) {
+        if kind == Kind::Append && to.starts_with(CHECKPOINT_PREFIX) {
             self.step().await;
         }
         0
@@ -236,25 +236,25 @@ impl Process {
 }
 
 /// Starts a process with a crash point.
-fn mined(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox, mine: &Arc<Mine>) -> Process {
-    Process::start(&tapped(rig, mine.clone()), name, number, |from| {
-        let (mailbox, from, mine) = (mailbox.clone(), from.clone(), mine.clone());
-        vec![addressee("a", Arc::new(Takes { mailbox, from, mine }))]
+fn with_crash_point(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox, crash: &Arc<CrashPoint>) -> Process {
+    Process::start(&tapped(rig, crash.clone()), name, number, |from| {
+        let (mailbox, from, crash) = (mailbox.clone(), from.clone(), crash.clone());
+        vec![addressee("a", Arc::new(Accepts { mailbox, from, crash }))]
     })
 }
 
-fn sound(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
-    mined(rig, name, number, mailbox, &Mine::new(None))
+fn healthy(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
+    with_crash_point(rig, name, number, mailbox, &CrashPoint::new(None))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_person_in_bed_learns_what_is_down_since_when_why_and_what_to_do() {
+async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
     let (code, for_) = ("InsufficientInstanceCapacity".to_owned(), Duration::from_secs(600));
     let rig = with(31, Fault::EveryStartFails { code, for_ });
     let mailbox = Mailbox::default();
-    let _worker = sound(&rig, "w1", 0, &mailbox);
+    let _worker = healthy(&rig, "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let needed = mailbox.until("needsPerson").await;
+    let alert = mailbox.until("needsPerson").await;
     let (history, _) = rig.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
@@ -265,11 +265,11 @@ async fn a_person_in_bed_learns_what_is_down_since_when_why_and_what_to_do() {
     assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
     assert_eq!(incidents, [None, Some(Incident::Trigger), Some(Incident::Resolve)]);
 
-    let down = &needed.down[0];
-    assert_eq!((needed.down.len(), needed.code.as_deref()), (1, Some("instanceWillNotStart")));
-    assert_eq!(needed.subject, format!("prod: {} is DOWN; the resize to m6i.xlarge needs attention", down.node));
+    let down = &alert.down[0];
+    assert_eq!((alert.down.len(), alert.code.as_deref()), (1, Some("instanceWillNotStart")));
+    assert_eq!(alert.subject, format!("prod: {} is DOWN; the resize to m6i.xlarge needs attention", down.node));
     let (instance, since) = (down.instance.as_ref().unwrap(), down.since.unwrap());
-    let told = [
+    let sent = [
         format!("{} ({instance}) has been down for ", down.node),
         format!("since {}", since.strftime("%Y-%m-%d %H:%M:%S UTC")),
         "Cause: instanceWillNotStart: ".to_owned(),
@@ -277,19 +277,19 @@ async fn a_person_in_bed_learns_what_is_down_since_when_why_and_what_to_do() {
         "What to do: ".to_owned(),
         "requested by test".to_owned(),
     ];
-    for part in &told {
-        assert!(needed.text.contains(part), "{part}\n{}", needed.text);
+    for part in &sent {
+        assert!(alert.text.contains(part), "{part}\n{}", alert.text);
     }
-    assert_eq!(needed.text.lines().last(), Some(needed.command.as_str()));
-    assert_eq!(needed.command, format!("esdb-rollout status {}", rig.update));
+    assert_eq!(alert.text.lines().last(), Some(alert.command.as_str()));
+    assert_eq!(alert.command, format!("esdb-rollout status {}", rig.update));
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_is_called_for_trouble_alone_is_called_for_a_node_that_lost_its_data() {
+async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
     let rig = with(43, Fault::ComesBackEmpty { node: 0 });
     let mailbox = Mailbox::default();
     let _worker = Process::start(&rig, "w1", 0, |from| {
-        let receiver = Takes { mailbox: mailbox.clone(), from: from.clone(), mine: Mine::new(None) };
+        let receiver = Accepts { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) };
         vec![Addressee { on: [Occasion::NeedsPerson].into(), ..addressee("phone", Arc::new(receiver)) }]
     });
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -301,14 +301,14 @@ async fn whoever_is_called_for_trouble_alone_is_called_for_a_node_that_lost_its_
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody_out_of_bed() {
+async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
     let rig = Rig::new(quick_world(44));
     let mailbox = Mailbox::default();
     let (mut first, mut second) = (rig.worker(0), rig.worker(1));
     (first.writer.worker, second.writer.worker) = ("w1".into(), "w2".into());
     for worker in [&first, &second] {
         let (mailbox, from) = (mailbox.clone(), worker.writer.worker.clone());
-        let receiver = Takes { mailbox, from, mine: Mine::new(None) };
+        let receiver = Accepts { mailbox, from, crash: CrashPoint::new(None) };
         tokio::spawn(look_out_for_aws(worker.clone(), vec![addressee("a", Arc::new(receiver))]));
     }
     tokio::time::sleep(QUIET).await;
@@ -320,10 +320,10 @@ async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody
     };
     rig.world.with(retired);
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let told = mailbox.messages();
-    assert_eq!((told.len(), told[0].incident, told[0].code.as_deref()), (1, None, Some("scheduledEvent")));
-    assert!(told[0].subject.contains("retire") && told[0].subject.contains("esdb-2"), "{}", mailbox.shown());
-    assert_eq!(told[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
+    let sent = mailbox.messages();
+    assert_eq!((sent.len(), sent[0].incident, sent[0].code.as_deref()), (1, None, Some("scheduledEvent")));
+    assert!(sent[0].subject.contains("retire") && sent[0].subject.contains("esdb-2"), "{}", mailbox.shown());
+    assert_eq!(sent[0].command, "esdb-rollout start --cluster prod --strategy Ec2InstanceRestart --nodes esdb-2");
     let known = events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await.unwrap();
     assert_eq!(known.iter().map(|event| event.node.as_str()).collect::<Vec<_>>(), ["esdb-2"]);
     // Running that command moves the node, which clears the event.
@@ -337,25 +337,25 @@ async fn what_aws_will_do_to_a_machine_is_told_once_days_before_and_calls_nobody
 
 /// The messages that arrive if a worker crashes at point `at` and another process continues. Returns `None` if the
 /// update has fewer points.
-async fn dies_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
-    let rig = trouble(32);
-    let (mailbox, mine) = (Mailbox::default(), Mine::new(Some(at)));
-    let dying = mined(&rig, "w1", 0, &mailbox, &mine);
+async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
+    let rig = expired_credentials(32);
+    let (mailbox, crash) = (Mailbox::default(), CrashPoint::new(Some(at)));
+    let dying = with_crash_point(&rig, "w1", 0, &mailbox, &crash);
     rig.append(request("m6i.xlarge").into(), 1).await;
     // Let the first worker acquire the lease.
     rig.until("WorkerAssigned", 1).await;
-    let beside = is_there.then(|| sound(&rig, next, 1, &mailbox));
+    let beside = is_there.then(|| healthy(&rig, next, 1, &mailbox));
     let whole = async {
         mailbox.until("ended").await;
         tokio::time::sleep(AT_ONCE).await;
     };
     tokio::select! {
-        () = mine.gone.notified() => {}
+        () = crash.crashed.notified() => {}
         () = whole => return None,
     }
     dying.kill().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let _next = beside.unwrap_or_else(|| sound(&rig, next, 1, &mailbox));
+    let _next = beside.unwrap_or_else(|| healthy(&rig, next, 1, &mailbox));
     rig.ended(LIMIT).await;
     // A duplicate of the last message is sent once the first worker's lease has expired.
     mailbox.until("ended").await;
@@ -364,13 +364,13 @@ async fn dies_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
 }
 
 /// Crashes a worker at each point in turn. Returns the number of points and of duplicates.
-async fn dies_at_each(next: &str, is_there: bool) -> (usize, usize) {
+async fn crash_at_each_point(next: &str, is_there: bool) -> (usize, usize) {
     let (mut at, mut repeated) = (0, 0);
-    while let Some(mailbox) = dies_at(at, next, is_there).await {
-        let (told, repeats) = mailbox.told();
+    while let Some(mailbox) = crash_at(at, next, is_there).await {
+        let (sent, repeats) = mailbox.sent();
         let which = format!("crashed at point {at}, {next} continues\n{}", mailbox.shown());
         for moment in Occasion::ALL.map(Occasion::name) {
-            assert!(told.contains(&moment), "{moment} was never sent: {which}");
+            assert!(sent.contains(&moment), "{moment} was never sent: {which}");
         }
         assert!(repeats <= 1, "{repeats} repeats: {which}");
         repeated += repeats;
@@ -380,46 +380,46 @@ async fn dies_at_each(next: &str, is_there: bool) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_dies_around_a_call_leaves_none_out_and_repeats_one_at_most() {
-    let (points, repeats) = dies_at_each("w1", false).await;
+async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate() {
+    let (points, repeats) = crash_at_each_point("w1", false).await;
     // One point is the initial checkpoint. Each of the four messages adds a claim, a delivery and a confirmation. A
     // crash before the confirmation causes a duplicate.
     assert_eq!((points, repeats), (13, 4));
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_worker_goes_on_where_one_died_around_a_call() {
+async fn another_worker_continues_after_a_crash_during_delivery() {
     // The lease moves to the second worker while EC2 rejects all calls, so the first does not send every message.
-    let (points, repeats) = dies_at_each("w2", true).await;
+    let (points, repeats) = crash_at_each_point("w2", true).await;
     assert!(points >= 4 && repeats >= 1, "{points} points, {repeats} repeats");
 }
 
 /// A planned update can wait days for its maintenance window.
 #[tokio::test(start_paused = true)]
-async fn that_it_begins_is_told_when_the_first_node_is_taken_and_not_when_it_is_planned() {
+async fn started_is_sent_when_the_first_node_is_selected() {
     let rig = Rig::new(quick_world(42));
     let mailbox = Mailbox::default();
-    let _worker = sound(&rig, "w1", 0, &mailbox);
+    let _worker = healthy(&rig, "w1", 0, &mailbox);
     let window = Window { cron: "10 0 * * *".into(), minutes: 60, time_zone: "UTC".into() };
     rig.append(UpdateRequested { window: Some(window), ..request("m6i.xlarge") }.into(), 1).await;
     rig.until("UpdatePlanned", 1).await;
-    let told = mailbox.until("started").await;
+    let sent = mailbox.until("started").await;
     let history = rig.history().await;
     let is_taken =
         |recorded: &&Recorded| matches!(&recorded.body, Body::Event(event) if event.type_name() == "NodeSelected");
     let taken = history.iter().find(is_taken).unwrap_or_else(|| panic!("{}", lines(&history))).at;
     let opens: jiff::Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
     assert!(taken >= opens, "{}", lines(&history));
-    assert!(told.at >= taken && told.at.duration_since(taken).unsigned_abs() < AT_ONCE, "{taken}\n{}", mailbox.shown());
+    assert!(sent.at >= taken && sent.at.duration_since(taken).unsigned_abs() < AT_ONCE, "{taken}\n{}", mailbox.shown());
     assert_eq!(mailbox.moments(), ["started"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_several_workers_the_holder_tells() {
-    let rig = trouble(33);
+async fn only_the_lease_holder_sends() {
+    let rig = expired_credentials(33);
     let mailbox = Mailbox::default();
     let _workers: Vec<Process> =
-        ["w1", "w2", "w3"].iter().zip(0..).map(|(name, number)| sound(&rig, name, number, &mailbox)).collect();
+        ["w1", "w2", "w3"].iter().zip(0..).map(|(name, number)| healthy(&rig, name, number, &mailbox)).collect();
     tokio::time::sleep(Duration::from_secs(30)).await;
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.ended(LIMIT).await;
@@ -431,24 +431,24 @@ async fn of_several_workers_the_holder_tells() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receiver_that_hangs_or_refuses_holds_up_neither_another_nor_the_update() {
-    let (quick, slow) = (trouble(34), trouble(34));
+async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
+    let (quick, slow) = (expired_credentials(34), expired_credentials(34));
     let undisturbed = quick.run(request("m6i.xlarge"), LIMIT).await.0;
     let (mailbox, late) = (Mailbox::default(), Mailbox::default());
     let _worker = Process::start(&slow, "w1", 0, |from| {
-        let takes = Takes { mailbox: mailbox.clone(), from: from.clone(), mine: Mine::new(None) };
-        let refuses = Refuses { times: AtomicUsize::new(4), mailbox: late.clone() };
+        let accepts = Accepts { mailbox: mailbox.clone(), from: from.clone(), crash: CrashPoint::new(None) };
+        let refuses = FailsAtFirst { times: AtomicUsize::new(4), mailbox: late.clone() };
         vec![
             addressee("hangs", Arc::new(Hangs)),
             addressee("refuses", Arc::new(refuses)),
-            addressee("takes", Arc::new(takes)),
+            addressee("takes", Arc::new(accepts)),
         ]
     });
     slow.append(request("m6i.xlarge").into(), 1).await;
     let (history, _) = slow.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn", "ended"], "{}", mailbox.shown());
-    assert_eq!(late.told(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", late.shown());
+    assert_eq!(late.sent(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", late.shown());
     let last = |history: &[esdb_rollout::update::state::Recorded]| {
         history.last().unwrap().at.duration_since(history[0].at).as_secs_f64()
     };
@@ -457,10 +457,10 @@ async fn a_receiver_that_hangs_or_refuses_holds_up_neither_another_nor_the_updat
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_person_is_called_every_five_minutes_for_as_long_as_the_call_is_not_taken() {
+async fn an_undelivered_alert_is_retried_every_five_minutes() {
     let rig = with(41, Fault::CredentialsExpire { for_: Duration::from_secs(4 * 3600) });
     let calls = Arc::new(Mutex::new(Vec::new()));
-    let _worker = Process::start(&rig, "w1", 0, |_| vec![addressee("unmoved", Arc::new(Unmoved(calls.clone())))]);
+    let _worker = Process::start(&rig, "w1", 0, |_| vec![addressee("unmoved", Arc::new(RejectsAlerts(calls.clone())))]);
     rig.append(request("m6i.xlarge").into(), 1).await;
     tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
     let calls = calls.lock().unwrap().clone();
@@ -471,43 +471,43 @@ async fn a_person_is_called_every_five_minutes_for_as_long_as_the_call_is_not_ta
 
 /// The worst case: the event store runs on the cluster that is being updated.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_down_while_the_store_is_away_is_told_of_from_memory() {
+async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     let world = Rig::new(quick_world(35));
     let away = Arc::new(Away::default());
     let rig = tapped(&world, away.clone());
     let mailbox = Mailbox::default();
-    let _workers = (sound(&rig, "w1", 0, &mailbox), sound(&rig, "w2", 1, &mailbox));
+    let _workers = (healthy(&rig, "w1", 0, &mailbox), healthy(&rig, "w2", 1, &mailbox));
     world.append(request("m6i.xlarge").into(), 1).await;
     world.until("InstanceStopRequested", 1).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
     away.0.store(true, Ordering::SeqCst);
     let began = world.clock.now();
-    let needed = mailbox.until("needsPerson").await;
+    let alert = mailbox.until("needsPerson").await;
     let after = world.clock.now().since(began);
-    assert!(after < Duration::from_secs(90), "{after:?}\n{}", needed.text);
-    assert_eq!((needed.code.as_deref(), needed.incident), (Some("storeAway"), Some(Incident::Trigger)));
-    assert!(needed.command.starts_with("aws ec2 start-instances --instance-ids i-"), "{}", needed.text);
+    assert!(after < Duration::from_secs(90), "{after:?}\n{}", alert.text);
+    assert_eq!((alert.code.as_deref(), alert.incident), (Some("storeAway"), Some(Incident::Trigger)));
+    assert!(alert.command.starts_with("aws ec2 start-instances --instance-ids i-"), "{}", alert.text);
     // The workers cannot coordinate, so each sends the alert once.
     tokio::time::sleep(2 * QUIET).await;
-    let told = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();
-    assert_eq!((told("needsPerson"), mailbox.senders().len()), (2, 2), "{}", mailbox.shown());
+    let sent = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();
+    assert_eq!((sent("needsPerson"), mailbox.senders().len()), (2, 2), "{}", mailbox.shown());
     away.0.store(false, Ordering::SeqCst);
     world.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
-    assert!(told("needsPerson") == 2 && told("ended") == 1, "{}", mailbox.shown());
+    assert!(sent("needsPerson") == 2 && sent("ended") == 1, "{}", mailbox.shown());
     let resolved = mailbox.messages().iter().any(|message| message.incident == Some(Incident::Resolve));
     assert!(resolved && mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
 }
 
 /// An operator who has acknowledged the first incident is still alerted for the second.
 #[tokio::test(start_paused = true)]
-async fn a_worse_trouble_has_an_incident_of_its_own() {
-    let world = trouble(39);
+async fn a_second_problem_opens_its_own_incident() {
+    let world = expired_credentials(39);
     let away = Arc::new(Away::default());
     let rig = tapped(&world, away.clone());
     let mailbox = Mailbox::default();
-    let _worker = sound(&rig, "w1", 0, &mailbox);
+    let _worker = healthy(&rig, "w1", 0, &mailbox);
     world.append(request("m6i.xlarge").into(), 1).await;
     mailbox.until("needsPerson").await;
     away.0.store(true, Ordering::SeqCst);
@@ -522,7 +522,7 @@ async fn a_worse_trouble_has_an_incident_of_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_worker_that_runs_sends_a_test() {
+async fn every_running_worker_sends_a_test_message() {
     let rig = Rig::new(quick_world(41));
     let ask = async |number: u128| {
         let writer = rig.worker(number).writer;
@@ -533,7 +533,7 @@ async fn every_worker_that_runs_sends_a_test() {
     let ((workers, outcomes), took) = ask(90).await;
     assert!(workers.is_empty() && outcomes.is_empty() && took < Duration::from_secs(15), "{workers:?}, {took:?}");
     let mailbox = Mailbox::default();
-    let _workers = (sound(&rig, "w1", 0, &mailbox), sound(&rig, "w2", 1, &mailbox));
+    let _workers = (healthy(&rig, "w1", 0, &mailbox), healthy(&rig, "w2", 1, &mailbox));
     tokio::time::sleep(AT_ONCE).await;
     assert_eq!(mailbox.moments(), [""; 0], "workers ignore a test that is over");
     let ((workers, outcomes), took) = ask(91).await;
@@ -551,10 +551,10 @@ async fn every_worker_that_runs_sends_a_test() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another() {
+async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
     let rig = Rig::new(quick_world(36));
     let mailbox = Mailbox::default();
-    let dies = sound(&rig, "w1", 0, &mailbox);
+    let dies = healthy(&rig, "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until("InstanceStopRequested", 1).await;
     mailbox.until("started").await;
@@ -562,19 +562,19 @@ async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another(
     // This worker runs only a notifier, so it cannot take the update over.
     let mut writer = rig.worker(1).writer;
     writer.worker = WorkerName::from("w2");
-    let takes = Takes { mailbox: mailbox.clone(), from: writer.worker.clone(), mine: Mine::new(None) };
+    let accepts = Accepts { mailbox: mailbox.clone(), from: writer.worker.clone(), crash: CrashPoint::new(None) };
     let (_end, ending) = watch::channel(false);
-    let tells = tokio::spawn(notifier(&rig, &writer, vec![addressee("a", Arc::new(takes))]).run(ending));
-    let needed = mailbox.until("needsPerson").await;
-    assert_eq!(needed.code.as_deref(), Some("noWorker"), "{}", needed.text);
-    assert!(needed.text.contains("worker w1") && needed.down.len() == 1, "{}", needed.text);
-    tells.abort();
+    let notifying = tokio::spawn(notifier(&rig, &writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
+    let alert = mailbox.until("needsPerson").await;
+    assert_eq!(alert.code.as_deref(), Some("noWorker"), "{}", alert.text);
+    assert!(alert.text.contains("worker w1") && alert.down.len() == 1, "{}", alert.text);
+    notifying.abort();
     // This worker takes the update over.
-    let _other = sound(&rig, "w3", 2, &mailbox);
+    let _other = healthy(&rig, "w3", 2, &mailbox);
     rig.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
-    assert_eq!(mailbox.told(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", mailbox.shown());
+    assert_eq!(mailbox.sent(), (vec!["started", "needsPerson", "goesOn", "ended"], 0), "{}", mailbox.shown());
     let took_over = |message: &&Message| {
         message.subject == "prod: worker w3 took over the resize to m6i.xlarge from unresponsive worker w1"
     };
@@ -582,17 +582,17 @@ async fn a_worker_that_fell_silent_with_an_update_in_hand_is_told_of_by_another(
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_before_anybody_was_to_be_told_is_told_to_nobody() {
+async fn a_new_channel_is_not_notified_of_past_updates() {
     let rig = Rig::new(quick_world(37));
     rig.run(request("m6i.xlarge"), LIMIT).await;
     let mailbox = Mailbox::default();
-    let _worker = sound(&rig, "w1", 1, &mailbox);
+    let _worker = healthy(&rig, "w1", 1, &mailbox);
     tokio::time::sleep(QUIET).await;
     assert_eq!(mailbox.moments(), [""; 0]);
 }
 
 #[test]
-fn the_examples_of_the_documentation_are_configurations() {
+fn the_documented_configurations_are_valid() {
     let page = include_str!("../../docs/notify.md");
     let blocks: Vec<&str> = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(blocks.len() > 3);
@@ -616,15 +616,15 @@ impl Tap for Counted {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_nothing_happens_one_small_read_a_minute_is_made() {
+async fn an_idle_notifier_reads_once_a_minute() {
     let rig = Rig::new(quick_world(38));
     rig.run(request("m6i.xlarge"), LIMIT).await;
     let counted = Arc::new(Counted::default());
     let (mailbox, writer) = (Mailbox::default(), rig.worker(1).writer);
-    let takes = Takes { mailbox, from: writer.worker.clone(), mine: Mine::new(None) };
-    let tells = notifier(&tapped(&rig, counted.clone()), &writer, vec![addressee("a", Arc::new(takes))]);
+    let accepts = Accepts { mailbox, from: writer.worker.clone(), crash: CrashPoint::new(None) };
+    let notifying = notifier(&tapped(&rig, counted.clone()), &writer, vec![addressee("a", Arc::new(accepts))]);
     let (_end, ending) = watch::channel(false);
-    tokio::spawn(tells.run(ending));
+    tokio::spawn(notifying.run(ending));
     tokio::time::sleep(Duration::from_secs(60)).await;
     let before = counted.0.load(Ordering::SeqCst);
     tokio::time::sleep(Duration::from_secs(600)).await;

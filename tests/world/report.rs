@@ -116,9 +116,9 @@ fn between<'a>(html: &'a str, from: &str, to: &str) -> &'a str {
 }
 
 #[test]
-fn what_reports_say_is_as_kept() {
-    let mut said = String::new();
-    let under_way = recorded("completed")[..21].to_vec();
+fn reports_match_the_golden_file() {
+    let mut actual = String::new();
+    let in_progress = recorded("completed")[..21].to_vec();
     let histories = [
         "completed",
         "rolled-back-on-request",
@@ -130,27 +130,27 @@ fn what_reports_say_is_as_kept() {
         "rejected",
         "steered",
     ];
-    let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", under_way)]);
+    let histories = histories.map(|name| (name, recorded(name))).into_iter().chain([("under way", in_progress)]);
     for (name, events) in histories {
         let html = report(&events);
         // The checks are almost the same in every report, and another test covers the events.
         let end = if html.contains("<h2 id=\"checks\">") { "<h2 id=\"checks\">" } else { "<h2 id=\"events\">" };
-        said.push_str(&format!("==== {name}\n{}\n", read(between(&html, "</header>", end))));
+        actual.push_str(&format!("==== {name}\n{}\n", read(between(&html, "</header>", end))));
     }
     let path = file("golden/reports.txt");
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_GOLDEN").is_some() {
-        std::fs::write(&path, &said).unwrap();
+        std::fs::write(&path, &actual).unwrap();
     }
-    let kept = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let differs = kept.lines().zip(said.lines()).find(|(kept, said)| kept != said);
+    let golden = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    let differs = golden.lines().zip(actual.lines()).find(|(golden, actual)| golden != actual);
     assert!(
-        kept == said,
+        golden == actual,
         "the reports differ from the golden file: {differs:?}; to accept the change: ESDB_ROLLOUT_REFRESH_GOLDEN=1"
     );
 }
 
 #[test]
-fn every_event_is_in_it() {
+fn the_report_lists_every_event() {
     for name in ["completed", "rebooted", "held-and-retried", "rejected"] {
         let events = recorded(name);
         let html = report(&events);
@@ -233,15 +233,15 @@ fn with_words(value: &Value, words: &str) -> Value {
 }
 
 #[test]
-fn what_others_wrote_stays_text() {
+fn stream_content_is_escaped() {
     let hostile = "</td><script>alert('a')</script>\"&amp;<b onclick=\"x\">\u{202e}-->";
     for name in ["held-and-retried", "changed-by-others", "paused-and-cancelled", "rejected", "data-lost"] {
-        let told = |words: &str| {
+        let render = |words: &str| {
             let mut events = recorded(name);
             events[0]["data"]["why"] = json!("x");
             report(&events.iter().map(|event| json!({ "type": event["type"], "metadata": event["metadata"], "data": with_words(&event["data"], words) })).collect::<Vec<_>>())
         };
-        let (harmless, attacked) = (told("x"), told(hostile));
+        let (harmless, attacked) = (render("x"), render(hostile));
         assert_eq!(tags(&attacked), tags(&harmless), "{name}");
         let shown = read(&attacked);
         assert!(shown.contains(&hostile.replace('\u{202e}', "·")), "{name}: {shown}");
@@ -250,14 +250,14 @@ fn what_others_wrote_stays_text() {
 }
 
 #[test]
-fn nothing_but_its_own_style_is_obeyed_and_nothing_is_loaded() {
+fn the_report_allows_only_its_own_style_and_loads_nothing() {
     let html = report(&recorded("completed"));
     let style = between(&html, "<style>", "</style>");
     let policy = between(&html, "http-equiv=\"Content-Security-Policy\" content=\"", "\"");
     let hash = STANDARD.encode(Sha256::digest(style));
     assert_eq!(policy, format!("default-src 'none'; style-src 'sha256-{hash}'; base-uri 'none'; form-action 'none'"));
-    for way_out in ["<script", "<link", "<img", " src=", " href=", " style=", "url(", "@import"] {
-        assert!(!html.contains(way_out), "{way_out}");
+    for forbidden in ["<script", "<link", "<img", " src=", " href=", " style=", "url(", "@import"] {
+        assert!(!html.contains(forbidden), "{forbidden}");
     }
     // Every colour variable must come from the page's style sheet, which also has a dark theme.
     let named = |before: &'static str| {

@@ -57,12 +57,12 @@ impl InputNode {
             Status::Pending | Status::InProgress | Status::Failed => false,
         };
         // The timeout restarts for a failed or pending node, and continues for one that was in progress.
-        let under_way = self.node_update_status == Status::InProgress;
+        let in_progress = self.node_update_status == Status::InProgress;
         ResumedNode {
             node: self.node_name,
             done,
             original_priority: self.original_node_priority,
-            spent_seconds: self.update_iterations.filter(|_| under_way).map(|n| n as f64 * ITERATION_SECONDS),
+            spent_seconds: self.update_iterations.filter(|_| in_progress).map(|n| n as f64 * ITERATION_SECONDS),
         }
     }
 }
@@ -293,9 +293,9 @@ fn nodes(state: &State, history: &[Recorded], now: jiff::Timestamp) -> Vec<NodeU
 }
 
 fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
-    let hand = state.in_hand.as_ref().filter(|hand| hand.node == member.node);
-    let (detail, status) = match (hand, state.results.get(&member.node).map(|o| o.result)) {
-        (Some(hand), _) => (reached(hand), Status::InProgress),
+    let current = state.in_hand.as_ref().filter(|current| current.node == member.node);
+    let (detail, status) = match (current, state.results.get(&member.node).map(|o| o.result)) {
+        (Some(current), _) => (reached(current), Status::InProgress),
         (None, Some(NodeResult::Updated)) => (StatusDetail::Success, Status::Success),
         (None, Some(NodeResult::Skipped)) => (StatusDetail::Skipped, Status::Success),
         (None, Some(NodeResult::RolledBack | NodeResult::Failed)) => (StatusDetail::Failed, Status::Failed),
@@ -303,9 +303,9 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
     };
     let resumed = state.request.as_ref().and_then(|r| r.resumed(&member.node));
     let spent = resumed.and_then(|r| r.spent_seconds).unwrap_or(0.0);
-    let lowered = hand.and_then(|h| h.lowered);
+    let lowered = current.and_then(|h| h.lowered);
     let original = lowered.map(|l| l.original).or(resumed.and_then(|r| r.original_priority)).unwrap_or(member.priority);
-    let is_lowered = hand.is_some_and(|hand| hand.step != Step::LoweringPriority);
+    let is_lowered = current.is_some_and(|current| current.step != Step::LoweringPriority);
     NodeUpdate {
         node_name: member.node.clone(),
         node_update_status_detail: detail,
@@ -321,7 +321,7 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
 }
 
 /// The last of the article's steps that the current node has reached, ignoring steps that it has to repeat.
-fn reached(hand: &InHand) -> StatusDetail {
+fn reached(current: &InHand) -> StatusDetail {
     let milestones = [
         (Step::CaughtUp, StatusDetail::CaughtUp),
         (Step::Started, StatusDetail::InstanceStarted),
@@ -330,7 +330,7 @@ fn reached(hand: &InHand) -> StatusDetail {
         (Step::Transferred, StatusDetail::Resigned),
         (Step::PriorityLowered, StatusDetail::PriorityLowered),
     ];
-    let reached = milestones.into_iter().find(|(step, _)| *step <= hand.step && hand.marks.contains_key(step));
+    let reached = milestones.into_iter().find(|(step, _)| *step <= current.step && current.marks.contains_key(step));
     reached.map_or(StatusDetail::NodeSelected, |(_, detail)| detail)
 }
 
@@ -338,13 +338,13 @@ fn reached(hand: &InHand) -> StatusDetail {
 mod tests {
     use serde_json::json;
 
-    use super::super::stories::Story;
+    use super::super::stories::HistoryBuilder;
     use super::*;
     use crate::update::event::{NodeFailed, RollbackRequested};
     use crate::update::state::fold;
 
-    fn of(story: &Story) -> Value {
-        serde_json::to_value(StatusDocument::of(&fold(&story.history), &story.history, story.now())).unwrap()
+    fn of(builder: &HistoryBuilder) -> Value {
+        serde_json::to_value(StatusDocument::of(&fold(&builder.history), &builder.history, builder.now())).unwrap()
     }
 
     #[test]
@@ -365,17 +365,17 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_strategy_names_those_there_are() {
+    fn an_unknown_strategy_lists_the_valid_ones() {
         let error = serde_json::from_value::<Input>(json!({ "UpdateStrategy": "Reboot" })).unwrap_err().to_string();
         assert!(error.contains("Ec2InstanceRestart"), "{error}");
     }
 
     #[test]
     fn a_status_document_field_for_field() {
-        let mut story = Story::planned();
-        story.skip("esdb-4", Role::ReadOnlyReplica);
-        story.select("esdb-2", Role::Follower).change("esdb-2");
-        story.select("esdb-1", Role::Leader).lower("esdb-1").pass(3);
+        let mut builder = HistoryBuilder::planned();
+        builder.skip("esdb-4", Role::ReadOnlyReplica);
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
+        builder.select("esdb-1", Role::Leader).lower("esdb-1").advance(3);
         let node = |name: &str,
                     detail: &str,
                     status: &str,
@@ -391,7 +391,7 @@ mod tests {
             })
         };
         assert_eq!(
-            of(&story),
+            of(&builder),
             json!({
                 "EventStoreNodeUpdates": [
                     node("esdb-4", "Skipped", "Success", "ReadOnlyReplica", "10.0.1.14", "i-04", (0, 0), 0),
@@ -408,24 +408,24 @@ mod tests {
     }
 
     #[test]
-    fn steps_as_reached() {
-        let detail = |story: &Story| {
-            of(story)["EventStoreNodeUpdates"][0]["NodeUpdateStatusDetail"].as_str().unwrap().to_owned()
+    fn the_status_detail_is_the_last_completed_step() {
+        let detail = |builder: &HistoryBuilder| {
+            of(builder)["EventStoreNodeUpdates"][0]["NodeUpdateStatusDetail"].as_str().unwrap().to_owned()
         };
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).stop("esdb-2");
-        assert_eq!(detail(&story), "NodeSelected", "a follower that is being stopped has not resigned");
-        let mut story = Story::planned();
-        story.select("esdb-1", Role::Leader).resign("esdb-1").stop("esdb-1");
-        assert_eq!(detail(&story), "Resigned");
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).modify("esdb-2");
-        assert_eq!(detail(&story), "TypeModified");
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).rejoin("esdb-2");
-        assert_eq!(detail(&story), "InstanceStarted");
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).say(NodeFailed {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2");
+        assert_eq!(detail(&builder), "NodeSelected", "a follower that is being stopped has not resigned");
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-1", Role::Leader).resign("esdb-1").stop("esdb-1");
+        assert_eq!(detail(&builder), "Resigned");
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).modify("esdb-2");
+        assert_eq!(detail(&builder), "TypeModified");
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).rejoin("esdb-2");
+        assert_eq!(detail(&builder), "InstanceStarted");
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).push(NodeFailed {
             node: "esdb-2".into(),
             attempt: 1,
             code: "x".into(),
@@ -433,16 +433,16 @@ mod tests {
             left_in: "z".into(),
             observed: vec![],
         });
-        assert_eq!(detail(&story), "Failed");
+        assert_eq!(detail(&builder), "Failed");
     }
 
     #[test]
-    fn a_node_that_is_brought_back_is_in_progress_and_its_time_is_that_of_this_turn() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).change("esdb-2");
-        story.pass(1000).say(RollbackRequested::default());
-        story.select("esdb-2", Role::Follower).stop("esdb-2").pass(11);
-        let node = &of(&story)["EventStoreNodeUpdates"][0];
+    fn a_node_that_is_being_rolled_back_is_in_progress_with_a_new_timer() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
+        builder.advance(1000).push(RollbackRequested::default());
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(11);
+        let node = &of(&builder)["EventStoreNodeUpdates"][0];
         assert_eq!(
             (&node["NodeUpdateStatus"], &node["NodeUpdateStatusDetail"], &node["UpdateIterations"]),
             (&json!("InProgress"), &json!("NodeSelected"), &json!(2))
@@ -451,22 +451,22 @@ mod tests {
 
     #[test]
     fn a_resumed_update_keeps_the_original_priority_and_the_time_spent() {
-        let mut story = Story::planned();
+        let mut builder = HistoryBuilder::planned();
         let resumes = json!({
             "cluster": "prod", "targetInstanceType": "m6i.xlarge",
             "resumes": [{ "node": "esdb-2", "originalPriority": 7, "spentSeconds": 50.0 }]
         });
         let request: crate::update::event::UpdateRequested = serde_json::from_value(resumes).unwrap();
-        story.history[0].body = crate::update::state::Body::Event(Box::new(request.into()));
-        story.select("esdb-2", Role::Follower).pass(10);
-        let node = &of(&story)["EventStoreNodeUpdates"][0];
+        builder.history[0].body = crate::update::state::Body::Event(Box::new(request.into()));
+        builder.select("esdb-2", Role::Follower).advance(10);
+        let node = &of(&builder)["EventStoreNodeUpdates"][0];
         assert_eq!((&node["OriginalNodePriority"], &node["UpdateIterations"]), (&json!(7), &json!(12)));
     }
 
     #[test]
     fn the_whole_update() {
-        assert_eq!(of(&Story::requested())["ClusterUpdateStatus"], "Pending");
-        assert_eq!(of(&Story::completed())["ClusterUpdateStatus"], "Success");
-        assert_eq!(of(&Story::requested())["EventStoreNodeUpdates"], json!([]));
+        assert_eq!(of(&HistoryBuilder::requested())["ClusterUpdateStatus"], "Pending");
+        assert_eq!(of(&HistoryBuilder::completed())["ClusterUpdateStatus"], "Success");
+        assert_eq!(of(&HistoryBuilder::requested())["EventStoreNodeUpdates"], json!([]));
     }
 }

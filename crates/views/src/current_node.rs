@@ -64,22 +64,22 @@ pub(crate) fn is_in_task(hand: &InHand) -> bool {
 }
 
 /// Whether a delay or park with this code means that the current node is down.
-pub(crate) fn says_down(code: &str) -> bool {
+pub(crate) fn means_down(code: &str) -> bool {
     [NODE_SILENT, INSTANCE_STOPPED].contains(&code)
 }
 
 /// When the worker recorded that the current node is down, unless it has since recorded a response from the node.
 pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestamp> {
-    let delayed = state.delayed.as_ref().is_some_and(|delay| says_down(&delay.reason));
-    if !delayed && !state.parked.as_ref().is_some_and(|parked| says_down(&parked.code)) {
+    let delayed = state.delayed.as_ref().is_some_and(|delay| means_down(&delay.reason));
+    if !delayed && !state.parked.as_ref().is_some_and(|parked| means_down(&parked.code)) {
         return None;
     }
     let mut since = None;
     for recorded in history.recorded().iter().rev() {
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         match (event, history.extension(recorded.revision)) {
-            (Some(Event::StepDelayed(delay)), _) if says_down(&delay.reason) => since = Some(recorded.at),
-            (Some(Event::UpdateParked(parked)), _) if says_down(&parked.code) => since = Some(recorded.at),
+            (Some(Event::StepDelayed(delay)), _) if means_down(&delay.reason) => since = Some(recorded.at),
+            (Some(Event::UpdateParked(parked)), _) if means_down(&parked.code) => since = Some(recorded.at),
             (Some(Event::StepDelayed(_)), _) if since.is_some() => break,
             (Some(event), _) if event.node_in_turn().is_some() => break,
             (_, Some(Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::ScavengeStarted(_))) => {
@@ -95,9 +95,10 @@ pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestam
 /// When a node's last update took it out of service: its first stop, or else the last start of its task.
 pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
     let is_selected = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
-    let turn = || events(history).rev().take_while(|(_, event)| !is_selected(event));
-    let stop = turn().filter(|(_, event)| matches!(event, Event::InstanceStopRequested(e) if e.node == *node)).last();
-    let task = || turn().find(|(_, event)| matches!(event, Event::TaskStarted(e) if e.node == *node));
+    let node_events = || events(history).rev().take_while(|(_, event)| !is_selected(event));
+    let stop =
+        node_events().filter(|(_, event)| matches!(event, Event::InstanceStopRequested(e) if e.node == *node)).last();
+    let task = || node_events().find(|(_, event)| matches!(event, Event::TaskStarted(e) if e.node == *node));
     stop.or_else(task).map(|(recorded, _)| recorded.at)
 }
 

@@ -15,7 +15,7 @@ use crate::update::state::{Holder, round_ms};
 const CONFIRMED_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_secs(2));
 
 /// A restarted worker takes over its own update within this time, if it does so at all.
-const TAKEN_AGAIN_WITHIN: Duration = Duration::from_secs(60);
+const SELF_TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The latest heartbeat in a worker's stream.
 #[derive(Clone, Debug)]
@@ -47,10 +47,10 @@ pub struct Hearing {
     /// The wall-clock age of the heartbeat that the first poll found.
     before: Duration,
     /// How long the process had been unresponsive at a given moment, as reported by a live later incarnation.
-    told: Option<(Duration, Moment)>,
+    reported_silence: Option<(Duration, Moment)>,
     restarts: Option<Restarts>,
     /// Whether all other writers to the event store stopped at the same time.
-    with_all_others: bool,
+    all_writers_stopped: bool,
 }
 
 impl Hearing {
@@ -61,8 +61,8 @@ impl Hearing {
 
     /// Starts monitoring one incarnation of a worker.
     pub fn of_process(worker: WorkerName, incarnation: Incarnation, now: Moment) -> Self {
-        let (last, before, told, restarts) = (None, Duration::ZERO, None, None);
-        Self { worker, incarnation, last, since: now, before, told, restarts, with_all_others: false }
+        let (last, before, reported_silence, restarts) = (None, Duration::ZERO, None, None);
+        Self { worker, incarnation, last, since: now, before, reported_silence, restarts, all_writers_stopped: false }
     }
 
     /// The monitored worker.
@@ -81,7 +81,7 @@ impl Hearing {
         self.restarts = beat.as_ref().filter(|_| age < LEASE).and_then(|beat| Restarts::of(&beat.elders));
         match beat {
             Some(beat) if beat.incarnation == self.incarnation => {
-                self.told = None;
+                self.reported_silence = None;
                 if self.last < Some(beat.revision) {
                     (self.last, self.since) = (Some(beat.revision), now);
                     self.before = if first { age } else { Duration::ZERO };
@@ -90,11 +90,11 @@ impl Hearing {
             // The worker was restarted, and the new process is expected to take over the lease.
             Some(beat) if age < LEASE => {
                 let silent = beat.elders.silent_for(self.incarnation).unwrap_or_else(|| now.since(self.since));
-                self.told = Some((silent + age, now));
+                self.reported_silence = Some((silent + age, now));
             }
             // The lease holder is gone, and no other process with its name is alive.
             Some(_) | None => {
-                self.told = None;
+                self.reported_silence = None;
                 if first {
                     self.before = age.max(LEASE);
                 }
@@ -104,40 +104,40 @@ impl Hearing {
 
     /// Records whether all other writers stopped at the same time, which means that the event store rejects writes.
     pub fn fell_silent_with_all_others(&mut self, did: bool) {
-        self.with_all_others = did;
+        self.all_writers_stopped = did;
     }
 
     /// Records a failed poll. This resets the timer, because no heartbeat is visible while the event store is
     /// unavailable.
     pub fn read_failed(&mut self, now: Moment) {
-        (self.since, self.before, self.told) = (now, Duration::ZERO, None);
+        (self.since, self.before, self.reported_silence) = (now, Duration::ZERO, None);
     }
 
     /// The seconds since the last heartbeat, or `None` if the worker may still be alive.
     pub fn silent(&self, now: Moment) -> Option<f64> {
-        let (silent, is_sure) = match self.told {
+        let (silent, is_confirmed) = match self.reported_silence {
             Some((silent, at)) => {
                 let silent = silent + now.since(at);
-                (silent, silent >= TAKEN_AGAIN_WITHIN)
+                (silent, silent >= SELF_TAKEOVER_TIMEOUT)
             }
             None => {
-                let listened = now.since(self.since);
-                let silent = self.before + listened;
-                (silent, silent >= LEASE && listened >= CONFIRMED_AFTER)
+                let monitored = now.since(self.since);
+                let silent = self.before + monitored;
+                (silent, silent >= LEASE && monitored >= CONFIRMED_AFTER)
             }
         };
-        is_sure.then(|| round_ms(silent.as_secs_f64()))
+        is_confirmed.then(|| round_ms(silent.as_secs_f64()))
     }
 
     /// Whether the last heartbeat looks expired, but the worker has not been monitored long enough to confirm that.
     pub fn in_doubt(&self, now: Moment) -> bool {
-        self.told.is_none() && self.before >= LEASE && self.silent(now).is_none()
+        self.reported_silence.is_none() && self.before >= LEASE && self.silent(now).is_none()
     }
 
     /// The monitor's findings at `now`.
     pub fn heard(&self, now: Moment) -> Heard {
         let silent = self.silent(now);
-        if self.with_all_others {
+        if self.all_writers_stopped {
             return Heard { store_away: silent, ..Heard::default() };
         }
         Heard { silent, restarts: self.restarts, ..Heard::default() }
@@ -150,66 +150,66 @@ mod tests {
 
     use super::*;
 
-    const ITS: Incarnation = Incarnation(Uuid::from_u128(1));
+    const HOLDER: Incarnation = Incarnation(Uuid::from_u128(1));
 
     fn at(seconds: u64) -> Moment {
         Moment(Duration::from_secs(seconds))
     }
 
     fn hearing() -> Hearing {
-        Hearing::of_process("w1".into(), ITS, at(0))
+        Hearing::of_process("w1".into(), HOLDER, at(0))
     }
 
-    fn its(revision: u64) -> Option<LastBeat> {
-        Some(LastBeat::new(ITS, Revision(revision), Elders::default()))
+    fn holder_beat(revision: u64) -> Option<LastBeat> {
+        Some(LastBeat::new(HOLDER, Revision(revision), Elders::default()))
     }
 
     /// A heartbeat of process `number`. `silent` lists its previous incarnations and their seconds without a heartbeat.
-    fn of_another(number: u128, silent: &[(u128, u64)]) -> Option<LastBeat> {
+    fn successor_beat(number: u128, silent: &[(u128, u64)]) -> Option<LastBeat> {
         let elders = silent.iter().map(|(who, s)| (Incarnation(Uuid::from_u128(*who)), Duration::from_secs(*s)));
         Some(LastBeat::new(Incarnation(Uuid::from_u128(number)), Revision(99), Elders::carried(elders)))
     }
 
     #[test]
-    fn a_worker_that_beats_is_heard_whatever_the_calendars_say() {
+    fn a_worker_that_sends_heartbeats_is_alive_despite_clock_skew() {
         let mut hearing = hearing();
         for second in 0..60 {
-            hearing.read(its(second / 5), Duration::from_secs(3600), at(second));
+            hearing.read(holder_beat(second / 5), Duration::from_secs(3600), at(second));
             assert_eq!(hearing.silent(at(second)), None, "after {second} s");
         }
         assert!(hearing.silent(at(60 + LEASE.as_secs())).is_some());
     }
 
     #[test]
-    fn one_that_has_long_been_silent_is_told_once_that_is_confirmed() {
+    fn an_old_heartbeat_is_reported_only_after_confirmation() {
         let old = Duration::from_secs(300);
         let mut hearing = hearing();
-        hearing.read(its(3), old, at(0));
+        hearing.read(holder_beat(3), old, at(0));
         assert!(hearing.in_doubt(at(6)) && hearing.silent(at(6)).is_none());
-        hearing.read(its(3), old, at(7));
+        hearing.read(holder_beat(3), old, at(7));
         assert_eq!((hearing.in_doubt(at(7)), hearing.silent(at(7))), (false, Some(307.0)));
-        hearing.read(its(4), Duration::ZERO, at(8));
+        hearing.read(holder_beat(4), Duration::ZERO, at(8));
         assert_eq!((hearing.in_doubt(at(30)), hearing.silent(at(27))), (false, None));
     }
 
     #[test]
-    fn one_that_was_started_again_is_given_time_to_take_its_update_over() {
+    fn a_restarted_worker_gets_time_to_take_over_its_update() {
         let mut hearing = hearing();
-        hearing.read(of_another(2, &[(1, 25)]), Duration::from_secs(2), at(0));
+        hearing.read(successor_beat(2, &[(1, 25)]), Duration::from_secs(2), at(0));
         assert_eq!((hearing.silent(at(0)), hearing.in_doubt(at(0))), (None, false));
-        hearing.read(of_another(2, &[(1, 70)]), Duration::from_secs(2), at(45));
+        hearing.read(successor_beat(2, &[(1, 70)]), Duration::from_secs(2), at(45));
         assert_eq!(hearing.silent(at(45)), Some(72.0), "the new process has not taken the update over");
         // If the new process has exited too, no worker is left.
-        hearing.read(of_another(2, &[(1, 70)]), Duration::from_secs(90), at(135));
+        hearing.read(successor_beat(2, &[(1, 70)]), Duration::from_secs(90), at(135));
         assert!(hearing.silent(at(135)).is_some());
     }
 
     #[test]
-    fn one_that_ends_again_and_again_is_told_from_one_that_was_started_anew() {
+    fn a_crash_loop_is_distinguished_from_ordinary_restarts() {
         let ends_every = |seconds: u64, times: u128| {
             let mut hearing = hearing();
             let elders: Vec<(u128, u64)> = (1..=times).map(|n| (n, 5 + seconds * (n as u64 - 1))).collect();
-            hearing.read(of_another(times + 1, &elders), Duration::from_secs(1), at(0));
+            hearing.read(successor_beat(times + 1, &elders), Duration::from_secs(1), at(0));
             hearing.heard(at(0)).restarts
         };
         let restarts = ends_every(11, 20).expect("the worker exits every 11 s");
@@ -219,12 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn while_the_store_is_away_nobody_is_silent() {
+    fn a_store_outage_resets_the_timer() {
         let mut hearing = hearing();
-        hearing.read(its(3), Duration::from_secs(300), at(0));
+        hearing.read(holder_beat(3), Duration::from_secs(300), at(0));
         hearing.read_failed(at(30));
         assert_eq!(hearing.silent(at(49)), None);
-        hearing.read(its(3), Duration::from_secs(330), at(49));
+        hearing.read(holder_beat(3), Duration::from_secs(330), at(49));
         assert_eq!(hearing.silent(at(50)), Some(20.0));
     }
 }

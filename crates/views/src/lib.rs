@@ -64,10 +64,10 @@ fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
         if let (Event::NodeSelected(_), Some(node)) = (event, node) {
             spans.insert(node.clone(), Span { from: recorded.at, to: None });
         }
-        let lets_go = matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_));
+        let finishes_node = matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_));
         // The end of the update closes every span.
         for (name, span) in &mut spans {
-            if event.ends_the_update() || lets_go && node == Some(name) {
+            if event.ends_the_update() || finishes_node && node == Some(name) {
                 span.to.get_or_insert(recorded.at);
             }
         }
@@ -93,7 +93,7 @@ fn names(nodes: &[NodeName]) -> String {
 }
 
 /// Returns `code: message` if the evidence contains EC2's error message for `code`, and otherwise the code alone.
-fn in_ec2s_words<'a>(code: &'a str, observed: &'a [Evidence]) -> &'a str {
+fn with_ec2_message<'a>(code: &'a str, observed: &'a [Evidence]) -> &'a str {
     let says = |e: &&Evidence| e.by == "ec2" && e.what.strip_prefix(code).is_some_and(|rest| rest.starts_with(": "));
     observed.iter().find(says).map_or(code, |e| e.what.as_str())
 }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_for_people() {
+    fn durations_are_formatted_compactly() {
         for (seconds, text) in [(0.4, "0s"), (59.6, "1m00s"), (187.0, "3m07s"), (7500.0, "2h05m"), (-3.0, "0s")] {
             assert_eq!(short_seconds(seconds), text);
         }

@@ -46,8 +46,8 @@ impl Rollback {
         }
         let back = state.results.values().filter(|r| r.result == NodeResult::RolledBack).map(|r| &r.node);
         let back: BTreeSet<&NodeName> = back.collect();
-        let hand = state.in_hand.iter().map(|hand| &hand.node);
-        let all: BTreeSet<&NodeName> = back.iter().copied().chain(state.to_roll_back()).chain(hand).collect();
+        let current = state.in_hand.iter().map(|current| &current.node);
+        let all: BTreeSet<&NodeName> = back.iter().copied().chain(state.to_roll_back()).chain(current).collect();
         let to = all.iter().filter_map(|node| state.member(node)).map(|member| member.old_type.clone());
         Some(Self { to: to.collect(), done: back.len(), of: all.len() })
     }
@@ -92,7 +92,7 @@ pub struct Overview {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<f64>,
     #[serde(skip)]
-    all_run: bool,
+    all_running: bool,
     #[serde(skip)]
     possibly_changed: Vec<NodeName>,
 }
@@ -108,13 +108,13 @@ impl Serialize for Overview {
 }
 
 /// The minimum time left for the current node, as a fraction of the average. It applies when the node is overdue.
-const OVERDUE: f64 = 0.1;
+const MIN_REMAINING_SHARE: f64 = 0.1;
 
 /// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes or,
 /// before there are any, the plan's `estimate`.
 fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
-    let is_held = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
-    if progress.verdict != "running" || is_held || state.goes_back() {
+    let is_blocked = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
+    if progress.verdict != "running" || is_blocked || state.goes_back() {
         return None;
     }
     let done = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
@@ -123,11 +123,11 @@ fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Op
         0 => estimate?,
         some => done.iter().sum::<f64>() / some as f64,
     };
-    let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
+    let delay = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
     let pending = progress.nodes.iter().filter(|node| node.result == NodeResult::Pending);
     let left = pending.map(|node| match &progress.in_hand {
-        Some(hand) if *hand == node.name => (each - node.seconds.total).max(each * OVERDUE),
-        Some(_) | None => each + rest,
+        Some(current) if *current == node.name => (each - node.seconds.total).max(each * MIN_REMAINING_SHARE),
+        Some(_) | None => each + delay,
     });
     let left: f64 = left.sum();
     let step = if left < 120.0 { 10.0 } else { 60.0 };
@@ -160,7 +160,7 @@ impl Overview {
             writes_warning: None,
             unmeasured_seconds: None,
             seconds_left: seconds_left(&progress, state, estimate),
-            all_run: progress.not_running.is_empty(),
+            all_running: progress.not_running.is_empty(),
             possibly_changed: Vec::new(),
             spec,
             progress,
@@ -249,20 +249,20 @@ impl Overview {
         let Some(Rollback { to, done, of }) = &self.rollback else {
             let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
             let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
-            let stands = self.stands(self.operation().is_none_or(Operation::is_reversible));
-            return self.headed(self.operation(), stands + &left);
+            let status = self.status_text(self.operation().is_none_or(Operation::is_reversible));
+            return self.headline_with(self.operation(), status + &left);
         };
-        let (stands, took) = (self.standing(), short_seconds(self.seconds));
+        let (status, took) = (self.standing(), short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
         let to = if to.is_empty() { String::new() } else { format!(" to {}", to.join(" and ")) };
-        let run = if self.all_run { ", all nodes running" } else { "" };
+        let run = if self.all_running { ", all nodes running" } else { "" };
         let how = match self.verdict {
-            "running" => format!("{stands}{to}: {done} of {of} done after {took}"),
-            "parked" => format!("{stands} after {took} while rolling back{to}: {done} of {of} done"),
-            "failed" => format!("{stands} after {took} and rolled back{to}{run}"),
-            _ => format!("{stands}{to} after {took}{run}"),
+            "running" => format!("{status}{to}: {done} of {of} done after {took}"),
+            "parked" => format!("{status} after {took} while rolling back{to}: {done} of {of} done"),
+            "failed" => format!("{status} after {took} and rolled back{to}{run}"),
+            _ => format!("{status}{to} after {took}{run}"),
         };
-        self.headed(self.operation(), how)
+        self.headline_with(self.operation(), how)
     }
 }
 
@@ -296,73 +296,73 @@ impl fmt::Display for Overview {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::{self, Story, phases};
+    use super::super::stories::{self, HistoryBuilder, phases};
     use super::*;
     use crate::update::event::*;
     use crate::update::state::{Body, fold};
 
-    fn of(story: &Story) -> Progress {
-        Progress::of(stories::UPDATE, &fold(&story.history), &story.history, story.now())
+    fn of(builder: &HistoryBuilder) -> Progress {
+        Progress::of(stories::UPDATE, &fold(&builder.history), &builder.history, builder.now())
     }
 
     #[test]
-    fn it_says_for_how_long_it_still_goes_on_once_a_node_is_done_and_nothing_holds_it_up() {
-        let overview = |story: &Story| Overview::new(of(story), &fold(&story.history));
-        let mut story = Story::planned();
-        assert_eq!(overview(&story).seconds_left, None);
+    fn time_left_is_estimated_from_finished_nodes_unless_the_update_is_blocked() {
+        let overview = |builder: &HistoryBuilder| Overview::new(of(builder), &fold(&builder.history));
+        let mut builder = HistoryBuilder::planned();
+        assert_eq!(overview(&builder).seconds_left, None);
         for node in ["esdb-2", "esdb-3"] {
-            story.select(node, Role::Follower).change(node);
+            builder.select(node, Role::Follower).change(node);
         }
-        let (headline, left) = (overview(&story).headline(), overview(&story).seconds_left);
+        let (headline, left) = (overview(&builder).headline(), overview(&builder).seconds_left);
         assert!(headline.ends_with("2 of 4 nodes updated, about 3 min left"), "{headline}");
         assert_eq!(left, Some(180.0));
         // The third node takes longer than the first two.
-        story.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").pass(200);
-        assert_eq!(overview(&story).seconds_left, Some(100.0));
-        story.say(UpdatePaused { by: None, why: None });
-        assert_eq!(overview(&story).seconds_left, None);
+        builder.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").advance(200);
+        assert_eq!(overview(&builder).seconds_left, Some(100.0));
+        builder.push(UpdatePaused { by: None, why: None });
+        assert_eq!(overview(&builder).seconds_left, None);
     }
 
     #[test]
-    fn the_last_line_tells_what_became_of_writes() {
+    fn the_last_line_shows_write_availability() {
         let probed = |gap: f64, limit_seconds| {
             let mut writes = ProbedWrites::default();
             (writes.acknowledged, writes.longest_gap_seconds) = (100, gap);
             WritesProbed { by: "web-1".into(), writes, limit_seconds }
         };
-        let last = |story: &Story| {
-            let overview = Overview::new(of(story), &fold(&story.history)).with_writes(&story.history);
+        let last = |builder: &HistoryBuilder| {
+            let overview = Overview::new(of(builder), &fold(&builder.history)).with_writes(&builder.history);
             overview.to_string().lines().last().unwrap().to_owned()
         };
-        let mut story = Story::planned();
-        assert!(!last(&story).contains("write"));
-        story.say(probed(1.2, None)).say(probed(0.3, None));
-        assert!(last(&story).contains("1.2 s") && !last(&story).contains("WARNING"), "{}", last(&story));
-        story.say(probed(7.0, Some(5.0))).say(probed(0.3, Some(5.0)));
-        assert_eq!(last(&story), format!("WARNING: {}", probed(7.0, Some(5.0)).too_much().unwrap()));
+        let mut builder = HistoryBuilder::planned();
+        assert!(!last(&builder).contains("write"));
+        builder.push(probed(1.2, None)).push(probed(0.3, None));
+        assert!(last(&builder).contains("1.2 s") && !last(&builder).contains("WARNING"), "{}", last(&builder));
+        builder.push(probed(7.0, Some(5.0))).push(probed(0.3, Some(5.0)));
+        assert_eq!(last(&builder), format!("WARNING: {}", probed(7.0, Some(5.0)).too_much().unwrap()));
     }
 
     #[test]
-    fn before_a_node_is_done_past_updates_say_how_long_it_takes() {
-        let mut story = Story::planned();
-        let Body::Event(event) = &mut story.history.last_mut().unwrap().body else { panic!("a plan") };
+    fn time_left_is_estimated_from_past_updates_at_first() {
+        let mut builder = HistoryBuilder::planned();
+        let Body::Event(event) = &mut builder.history.last_mut().unwrap().body else { panic!("a plan") };
         let Event::UpdatePlanned(plan) = &mut **event else { panic!("a plan") };
         let found = "one node short for 4.0 minutes in all, 1.0 at the longest, as in 8 changes before".into();
         plan.checks.push(PlannedCheck { code: "exposure".into(), found, ..PlannedCheck::default() });
-        story.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").pass(20);
-        let now = Overview::new(of(&story), &fold(&story.history));
+        builder.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").advance(20);
+        let now = Overview::new(of(&builder), &fold(&builder.history));
         assert!(now.headline().ends_with("0 of 4 nodes updated, about 4 min left"), "{}", now.headline());
     }
 
     #[test]
-    fn a_rollback_is_called_one_while_it_runs_and_after_it() {
-        let overview = |story: &Story| Overview::new(of(story), &fold(&story.history));
-        let mut story = Story::planned();
+    fn the_headline_shows_a_running_and_a_finished_rollback() {
+        let overview = |builder: &HistoryBuilder| Overview::new(of(builder), &fold(&builder.history));
+        let mut builder = HistoryBuilder::planned();
         for node in ["esdb-2", "esdb-3"] {
-            story.select(node, Role::Follower).change(node);
+            builder.select(node, Role::Follower).change(node);
         }
-        story.say(RollbackRequested::default());
-        let begun = overview(&story);
+        builder.push(RollbackRequested::default());
+        let begun = overview(&builder);
         let expected = "Resize of prod to m6i.xlarge: rolling back to m6i.large: 0 of 2 done after ";
         assert!(begun.headline().starts_with(expected), "{begun}");
         let json = serde_json::to_value(&begun).unwrap();
@@ -376,15 +376,15 @@ mod tests {
             remedy: String::new(),
             observed: vec![],
         };
-        story.select("esdb-2", Role::Follower).stop("esdb-2");
-        assert!(overview(&story).headline().contains("0 of 2 done"), "{}", overview(&story));
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).say(RollbackRequested::default()).say(back("esdb-2"));
+        builder.select("esdb-2", Role::Follower).stop("esdb-2");
+        assert!(overview(&builder).headline().contains("0 of 2 done"), "{}", overview(&builder));
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).push(RollbackRequested::default()).push(back("esdb-2"));
         let (by, why) = (None, None);
-        story.say(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] });
-        let ended = overview(&story);
-        let told = "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, all nodes running\n";
-        assert!(ended.to_string().contains(told), "{ended}");
+        builder.push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] });
+        let ended = overview(&builder);
+        let expected_line = "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, all nodes running\n";
+        assert!(ended.to_string().contains(expected_line), "{ended}");
         assert_eq!((ended.standing(), ended.verdict), ("rolled back", "cancelled"));
     }
 }

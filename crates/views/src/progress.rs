@@ -7,10 +7,11 @@ use serde::Serialize;
 
 use super::current_node::{Condition, is_in_task};
 use super::operation::{preposition, with_arguments};
-use super::trouble::called_for;
-use super::why::{START_ANOTHER, Why, why_in};
+use super::trouble::ongoing_park_reason;
+use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
 use super::{
-    Span, columns, events, in_ec2s_words, is_reversible, members, names, plain, seconds_between, short_seconds, spans,
+    Span, columns, events, is_reversible, members, names, plain, seconds_between, short_seconds, spans,
+    with_ec2_message,
 };
 use crate::aggregate::{Entry, History, Operation, Outcome, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
@@ -184,8 +185,8 @@ impl Progress {
     /// Like [`Progress::of`], but also uses the operation and the added events.
     pub(super) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
         let mut progress = Self::build(update, state, history, &spans(history.recorded()), now);
-        progress.waiting = called_for(state, history).or(progress.waiting);
-        let Some((code, message)) = why_not_started(history.recorded()) else { return progress };
+        progress.waiting = ongoing_park_reason(state, history).or(progress.waiting);
+        let Some((code, message)) = last_start_error(history.recorded()) else { return progress };
         if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
             *remedy = format!("EC2 error: \"{message}\"; {remedy}");
         }
@@ -270,24 +271,24 @@ impl Progress {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
-        self.headed(None, self.stands(true))
+        self.headline_with(None, self.status_text(true))
     }
 
     /// The verdict, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
-    pub(super) fn stands(&self, reversible: bool) -> String {
+    pub(super) fn status_text(&self, reversible: bool) -> String {
         let mut text = self.standing().to_owned();
-        if self.has_begun() {
+        if self.has_started() {
             text.push_str(&format!(" after {}", short_seconds(self.seconds)));
         }
         if !self.nodes.is_empty() {
-            text.push_str(&format!(", {}", self.done(reversible)));
+            text.push_str(&format!(", {}", self.node_counts(reversible)));
         }
         text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} running as {t}")));
         text
     }
 
     /// Builds a headline from the operation, the cluster and `status`. `operation` defaults to the request's strategy.
-    pub(super) fn headed(&self, operation: Option<&Operation>, stands: String) -> String {
+    pub(super) fn headline_with(&self, operation: Option<&Operation>, status: String) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
         let requested = self.strategy.map(|strategy| Spec::from(strategy).operation);
         let subject = match (operation.or(requested.as_ref()), &self.target_instance_type) {
@@ -295,7 +296,7 @@ impl Progress {
             (Some(operation), _) => format!("{} {} {cluster}", with_arguments(operation), preposition(operation)),
             (None, _) => format!("unreadable request for {cluster}"),
         };
-        let mut text = format!("{subject}: {stands}");
+        let mut text = format!("{subject}: {status}");
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
@@ -308,17 +309,17 @@ impl Progress {
         plain(&text)
     }
 
-    fn has_begun(&self) -> bool {
+    fn has_started(&self) -> bool {
         self.verdict != "running" || self.worker.is_some()
     }
 
     /// The verdict for display. An update that no worker has picked up is `not started` rather than `running`.
     pub fn standing(&self) -> &'static str {
-        if self.has_begun() { self.verdict } else { "not started" }
+        if self.has_started() { self.verdict } else { "not started" }
     }
 
     /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
-    fn done(&self, reversible: bool) -> String {
+    fn node_counts(&self, reversible: bool) -> String {
         let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
         let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
         let others = [
@@ -341,12 +342,12 @@ impl Progress {
 
     /// The most urgent problem, for a list of updates: an unresponsive worker, or nodes that are not running.
     pub fn trouble(&self) -> Option<String> {
-        self.silence().or_else(|| self.loudly_down().then(|| format!("NOT RUNNING: {}", self.down_names())))
+        self.silence().or_else(|| self.warns_of_down_nodes().then(|| format!("NOT RUNNING: {}", self.down_names())))
     }
 
     /// Whether to warn about nodes that are not running. The current node is expected to be down during normal
     /// progress.
-    fn loudly_down(&self) -> bool {
+    fn warns_of_down_nodes(&self) -> bool {
         !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict == "parked" || self.stuck)
     }
 
@@ -363,15 +364,15 @@ impl Progress {
             down => format!("; NOT RUNNING as last recorded: {}", names(down)),
         };
         let silent = short_seconds(silent);
-        Some(plain(&format!("worker {worker} has sent no heartbeat for {silent}{down}; {START_ANOTHER}")))
+        Some(plain(&format!("worker {worker} has sent no heartbeat for {silent}{down}; {RESTART_WORKER_REMEDY}")))
     }
 }
 
 impl NodeProgress {
     /// The phase for display. It avoids `pending`, which EC2 uses for an instance that is starting.
     fn standing(&self) -> &str {
-        let is_untaken = self.result == NodeResult::Pending && self.phase == self.result.to_string();
-        if is_untaken { "not started" } else { &self.phase }
+        let is_unselected = self.result == NodeResult::Pending && self.phase == self.result.to_string();
+        if is_unselected { "not started" } else { &self.phase }
     }
 
     /// A one-line summary of the node, for a live display.
@@ -386,12 +387,12 @@ impl NodeProgress {
 }
 
 /// The error code and EC2's message for the last failed start. The folded state keeps only the code.
-fn why_not_started(history: &[Recorded]) -> Option<(&str, &str)> {
+fn last_start_error(history: &[Recorded]) -> Option<(&str, &str)> {
     let last = events(history).rev().find_map(|(_, event)| {
         let Event::InstanceStartFailed(e) = event else { return None };
-        Some((e.code.as_str(), in_ec2s_words(&e.code, &e.observed)))
+        Some((e.code.as_str(), with_ec2_message(&e.code, &e.observed)))
     });
-    last.and_then(|(code, said)| Some((code, said.strip_prefix(code)?.strip_prefix(": ")?)))
+    last.and_then(|(code, evidence)| Some((code, evidence.strip_prefix(code)?.strip_prefix(": ")?)))
 }
 
 fn types(from: &InstanceType, to: &InstanceType) -> String {
@@ -407,18 +408,20 @@ fn down(state: &State, history: &History) -> Option<NodeName> {
 }
 
 /// The phase of the current node.
-fn doing(hand: &InHand, state: &State, history: &History) -> String {
+fn doing(current: &InHand, state: &State, history: &History) -> String {
     let task = history.update().spec().operation.task_name();
     let phase = match Condition::of(state, history) {
         Some(Condition::Unreachable) => "unreachable",
         Some(Condition::AwaitsRestart) => "awaiting restart",
-        Some(Condition::InTask) if !hand.has_a_task() => "rejoining",
-        Some(Condition::InTask) => task.unwrap_or(hand.doing()),
-        Some(Condition::Down) if is_in_task(hand) && history.update().spec().operation == Operation::Reboot => {
+        Some(Condition::InTask) if !current.has_a_task() => "rejoining",
+        Some(Condition::InTask) => task.unwrap_or(current.doing()),
+        Some(Condition::Down) if is_in_task(current) && history.update().spec().operation == Operation::Reboot => {
             "rebooting"
         }
-        Some(Condition::Down) if is_in_task(hand) || !(Step::Stopping..Step::Rejoined).contains(&hand.step) => "down",
-        _ => hand.doing(),
+        Some(Condition::Down) if is_in_task(current) || !(Step::Stopping..Step::Rejoined).contains(&current.step) => {
+            "down"
+        }
+        _ => current.doing(),
     };
     phase.to_owned()
 }
@@ -431,16 +434,16 @@ fn node(
     now: jiff::Timestamp,
 ) -> NodeProgress {
     let name = &member.node;
-    let hand = state.in_hand.as_ref().filter(|h| &h.node == name);
+    let current = state.in_hand.as_ref().filter(|h| &h.node == name);
     // A node that is selected again for a rollback is no longer done, whatever its earlier result.
-    let outcome = state.results.get(name).filter(|_| hand.is_none());
+    let outcome = state.results.get(name).filter(|_| current.is_none());
     let result = outcome.map_or(NodeResult::Pending, |o| o.result);
     let update = history.update();
-    let is_given_up = result == NodeResult::RolledBack && !is_reversible(state);
+    let is_abandoned = result == NodeResult::RolledBack && !is_reversible(state);
     let unfinished = update.last_run(name).map(|run| run.outcome).filter(|_| result == NodeResult::Pending);
-    let phase = match hand {
-        Some(hand) => doing(hand, state, history),
-        None if is_given_up => NOT_COMPLETED.to_owned(),
+    let phase = match current {
+        Some(current) => doing(current, state, history),
+        None if is_abandoned => NOT_COMPLETED.to_owned(),
         None if unfinished == Some(Outcome::Unknown) => TASK_UNKNOWN.to_owned(),
         None if unfinished == Some(Outcome::Suspended) => TASK_STOPPED.to_owned(),
         None if result == NodeResult::Pending && update.before_node_is_undone(name) => HOOKS_UNDONE.to_owned(),
@@ -449,8 +452,8 @@ fn node(
     };
     // A failure records no durations, so any recorded ones belong to an earlier update of the node.
     let recorded = state.phases.get(name).filter(|_| result != NodeResult::Failed);
-    let seconds = match (hand, recorded) {
-        (Some(hand), _) => phases_so_far(hand, now),
+    let seconds = match (current, recorded) {
+        (Some(current), _) => phases_so_far(current, now),
         (None, Some(recorded)) => recorded.clone(),
         (None, None) => {
             let total = spans.get(name).map_or(0.0, |s| s.seconds(now));
@@ -468,16 +471,16 @@ fn node(
         address: member.address.clone(),
         phase,
         result,
-        left_in: outcome.filter(|_| !is_given_up).and_then(|_| state.left_in(name)),
+        left_in: outcome.filter(|_| !is_abandoned).and_then(|_| state.left_in(name)),
         seconds,
     }
 }
 
 /// Seconds per phase of the current node: the finished phases, and the current phase up to `now`.
-fn phases_so_far(hand: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
+fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     let mut phases = PhaseSeconds::default();
-    let Some(selected) = hand.marks.get(&Step::Selected).copied() else { return phases };
-    phases.total = seconds_between(selected, hand.marks.get(&Step::CaughtUp).copied().unwrap_or(now));
+    let Some(selected) = current.marks.get(&Step::Selected).copied() else { return phases };
+    phases.total = seconds_between(selected, current.marks.get(&Step::CaughtUp).copied().unwrap_or(now));
     let ends = [
         (Step::Stopping, &mut phases.prepare),
         (Step::Stopped, &mut phases.stop),
@@ -489,14 +492,14 @@ fn phases_so_far(hand: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     let mut since = selected;
     for (end, seconds) in ends {
         // A task replaces the stop, and its time is counted as `start`.
-        let task = hand.marks.get(&Step::Rebooting).filter(|_| !hand.marks.contains_key(&Step::Stopping));
-        match task.filter(|_| end < Step::Started).or(hand.marks.get(&end)) {
+        let task = current.marks.get(&Step::Rebooting).filter(|_| !current.marks.contains_key(&Step::Stopping));
+        match task.filter(|_| end < Step::Started).or(current.marks.get(&end)) {
             Some(at) => {
                 *seconds = seconds_between(since, *at);
                 since = *at;
             }
             // A restart skips the type change.
-            None if end == Step::Modified && hand.step >= Step::Starting => {}
+            None if end == Step::Modified && current.step >= Step::Starting => {}
             None => {
                 *seconds = seconds_between(since, now);
                 break;
@@ -555,7 +558,7 @@ impl Progress {
             writeln!(f, "failed: {}: {}", plain(code), plain(self.remedy.as_deref().unwrap_or_default()))?;
         }
         // The heartbeat warning above already lists these nodes.
-        if self.worker_silent_seconds.is_none() && self.loudly_down() {
+        if self.worker_silent_seconds.is_none() && self.warns_of_down_nodes() {
             writeln!(f, "NOT RUNNING: {}", self.down_names())?;
         }
         Ok(())
@@ -564,18 +567,18 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::{self, Story, phases};
+    use super::super::stories::{self, HistoryBuilder, phases};
     use super::*;
     use crate::update::event::*;
     use crate::update::state::{NODE_NOT_REACHED, fold};
 
-    fn of(story: &Story) -> Progress {
-        Progress::of(stories::UPDATE, &fold(&story.history), &story.history, story.now())
+    fn of(builder: &HistoryBuilder) -> Progress {
+        Progress::of(stories::UPDATE, &fold(&builder.history), &builder.history, builder.now())
     }
 
     #[test]
     fn a_completed_update() {
-        let progress = of(&Story::completed());
+        let progress = of(&HistoryBuilder::completed());
         assert_eq!(progress.verdict, "completed");
         assert_eq!((progress.seconds, progress.elections), (190.0, 1));
         assert_eq!(
@@ -596,11 +599,11 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
     }
 
     #[test]
-    fn a_node_that_is_done_with_another_type_than_the_planned_one_is_told_of() {
-        let story = Story::completed();
-        let mut state = fold(&story.history);
+    fn a_node_on_a_fallback_type_is_reported() {
+        let builder = HistoryBuilder::completed();
+        let mut state = fold(&builder.history);
         state.types.insert("esdb-1".into(), "m6a.xlarge".into());
-        let progress = Progress::of(stories::UPDATE, &state, &story.history, story.now());
+        let progress = Progress::of(stories::UPDATE, &state, &builder.history, builder.now());
         assert!(
             progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 running as m6a.xlarge"),
             "{progress}"
@@ -611,13 +614,13 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
     }
 
     #[test]
-    fn the_node_in_hand_shows_its_step_and_the_phase_it_is_in() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).rejoin("esdb-2").pass(4);
-        let progress = of(&story);
+    fn the_current_node_shows_its_step_and_phase() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).rejoin("esdb-2").advance(4);
+        let progress = of(&builder);
         assert_eq!(progress.in_hand, Some("esdb-2".into()));
         assert!(progress.not_running.is_empty(), "its process answers");
-        let mut stopped = Story::planned();
+        let mut stopped = HistoryBuilder::planned();
         stopped.select("esdb-2", Role::Follower).stop("esdb-2");
         assert_eq!(of(&stopped).not_running, [NodeName::from("esdb-2")]);
         let node = &progress.nodes[0];
@@ -634,10 +637,10 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
     }
 
     #[test]
-    fn a_silent_worker_is_told_with_what_it_left_down() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).stop("esdb-2").pass(40);
-        let mut progress = of(&story);
+    fn an_unresponsive_worker_is_reported_with_the_node_it_left_down() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
+        let mut progress = of(&builder);
         assert_eq!((progress.silence(), progress.trouble()), (None, None), "it is about to be started");
         progress.worker_silent_seconds = Some(31.0);
         let shown = progress.to_string();
@@ -649,30 +652,30 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
     }
 
     #[test]
-    fn what_nobody_has_taken_has_not_begun_and_a_cancellation_shows() {
-        let mut story = Story::requested();
-        story.pass(12);
-        assert_eq!(of(&story).headline(), "Resize of prod to m6i.xlarge: not started");
-        let mut story = Story::planned();
-        story.pass(5).say(CancelRequested::default());
-        let progress = of(&story);
+    fn the_headline_shows_not_started_and_cancelling() {
+        let mut builder = HistoryBuilder::requested();
+        builder.advance(12);
+        assert_eq!(of(&builder).headline(), "Resize of prod to m6i.xlarge: not started");
+        let mut builder = HistoryBuilder::planned();
+        builder.advance(5).push(CancelRequested::default());
+        let progress = of(&builder);
         assert!(progress.cancelling);
         assert!(progress.headline().ends_with(", 0 of 4 nodes updated, cancelling"), "{}", progress.headline());
-        assert!(!of(&Story::completed()).cancelling);
+        assert!(!of(&HistoryBuilder::completed()).cancelling);
     }
 
     #[test]
-    fn a_step_that_has_just_begun_counts_in_its_own_phase() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).stop("esdb-2").pass(7);
-        let node = of(&story).nodes[0].clone();
+    fn a_running_step_counts_towards_its_own_phase() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(7);
+        let node = of(&builder).nodes[0].clone();
         assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
     }
 
     #[test]
-    fn a_failed_node_shows_what_it_was_left_in_and_how_long_it_took() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).pass(30).say(NodeFailed {
+    fn a_failed_node_shows_its_condition_and_duration() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).advance(30).push(NodeFailed {
             node: "esdb-2".into(),
             attempt: 1,
             code: "nodeTimeout".into(),
@@ -680,7 +683,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
             left_in: "running as m6i.large".into(),
             observed: vec![],
         });
-        story.pass(10).say(UpdateFailed {
+        builder.advance(10).push(UpdateFailed {
             code: "nodeTimeout".into(),
             remedy: "look at the node".into(),
             seconds: 41.0,
@@ -688,7 +691,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
             elections: 0,
             not_running: vec!["esdb-2".into()],
         });
-        let progress = of(&story);
+        let progress = of(&builder);
         assert_eq!((progress.verdict, progress.nodes[0].seconds.total), ("failed", 30.0));
         let shown = progress.to_string();
         for line in ["failed: running as m6i.large", "failed: nodeTimeout: look at the node", "NOT RUNNING: esdb-2"] {
@@ -697,46 +700,46 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
     }
 
     #[test]
-    fn a_node_that_is_brought_back_is_in_hand_and_not_done() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).change("esdb-2");
-        story.pass(100).say(RollbackRequested::default());
-        story.select("esdb-2", Role::Follower).stop("esdb-2").pass(7);
-        let progress = of(&story);
+    fn a_node_that_is_being_rolled_back_is_not_done() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
+        builder.advance(100).push(RollbackRequested::default());
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(7);
+        let progress = of(&builder);
         let node = &progress.nodes[0];
         assert_eq!((node.phase.as_str(), node.result, node.left_in.as_ref()), ("stopping", NodeResult::Pending, None));
         assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
         assert!(progress.headline().ends_with("0 of 4 nodes updated"), "{}", progress.headline());
         assert!(!progress.to_string().contains("NOT RUNNING"), "{progress}");
-        story.say(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
-        assert!(of(&story).to_string().contains("NOT RUNNING: esdb-2\n"), "{}", of(&story));
+        builder.push(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
+        assert!(of(&builder).to_string().contains("NOT RUNNING: esdb-2\n"), "{}", of(&builder));
     }
 
     #[test]
-    fn a_node_that_serves_and_is_not_reached_is_not_said_to_be_down() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).stop("esdb-2").pass(300);
+    fn an_unreachable_node_is_not_reported_as_down() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(300);
         let parked = |code: &str| UpdateParked { code: code.into(), found: "x".into(), remedy: "y".into() };
-        story.say(parked(NODE_NOT_REACHED));
-        assert_eq!((of(&story).verdict, of(&story).trouble()), ("parked", None));
-        story.say(parked("nodeSilent"));
-        assert_eq!(of(&story).trouble(), Some("NOT RUNNING: esdb-2".into()));
+        builder.push(parked(NODE_NOT_REACHED));
+        assert_eq!((of(&builder).verdict, of(&builder).trouble()), ("parked", None));
+        builder.push(parked("nodeSilent"));
+        assert_eq!(of(&builder).trouble(), Some("NOT RUNNING: esdb-2".into()));
     }
 
     #[test]
-    fn a_cancellation_ends_the_time_of_the_node_in_hand() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).pass(7).say(CancelRequested::default());
+    fn a_cancellation_stops_the_timer_of_the_current_node() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).advance(7).push(CancelRequested::default());
         let (by, why) = (None, None);
-        story
-            .say(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] })
-            .pass(500);
-        assert_eq!(of(&story).nodes[0].seconds.total, 7.0);
+        builder
+            .push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] })
+            .advance(500);
+        assert_eq!(of(&builder).nodes[0].seconds.total, 7.0);
     }
 
     #[test]
-    fn live_waivers_are_shouted_and_expired_ones_are_not() {
-        let mut story = Story::requested();
+    fn only_unexpired_waivers_are_shown() {
+        let mut builder = HistoryBuilder::requested();
         let waived = |until: Option<&str>| CheckWaived {
             answers: crate::domain::ids::Revision(0),
             check: Some("stopProtection".into()),
@@ -745,32 +748,32 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
             by: Some("ada".into()),
             why: Some("lifted at noon".into()),
         };
-        story.say(waived(None)).say(waived(Some("2025-12-31T00:00:00Z")));
-        let shown = of(&story).to_string();
+        builder.push(waived(None)).push(waived(Some("2025-12-31T00:00:00Z")));
+        let shown = of(&builder).to_string();
         assert_eq!(shown.matches("WAIVED: ").count(), 1, "{shown}");
         assert!(shown.contains("WAIVED: stopProtection on esdb-2 by ada: lifted at noon\n"), "{shown}");
     }
 
     #[test]
-    fn a_rejected_request_says_why() {
-        let mut story = Story::requested();
+    fn a_rejected_request_shows_its_reasons() {
+        let mut builder = HistoryBuilder::requested();
         let reason = Reason {
             code: "typeNotAllowed".into(),
             found: "m6i.xlarge".into(),
             wanted: "r6i.*".into(),
             remedy: "ask".into(),
         };
-        story.say(UpdateRejected { reasons: vec![reason] });
-        let progress = of(&story);
+        builder.push(UpdateRejected { reasons: vec![reason] });
+        let progress = of(&builder);
         assert_eq!(progress.verdict, "rejected");
         assert!(progress.to_string().contains("rejected: typeNotAllowed: m6i.xlarge; expected r6i.*; ask"));
     }
 
     #[test]
-    fn the_json_object_has_the_names_of_the_contract() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower);
-        let json = serde_json::to_value(of(&story)).unwrap();
+    fn the_json_object_has_the_documented_field_names() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower);
+        let json = serde_json::to_value(of(&builder)).unwrap();
         for key in ["verdict", "update", "cluster", "nodes", "notRunning", "seconds"] {
             assert!(json.get(key).is_some(), "{key}");
         }

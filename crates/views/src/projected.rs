@@ -7,7 +7,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::Span;
-use super::current_node::{is_in_task, says_down};
+use super::current_node::{is_in_task, means_down};
 use super::progress::Progress;
 use crate::aggregate::Spec;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
@@ -72,8 +72,8 @@ impl Projected {
         let (paused, rollback): (Option<UpdatePaused>, Option<RollbackRequested>) =
             (get(stored, "paused")?, get(stored, "rollback")?);
         // Older projections did not clear a pause when a rollback was requested after it.
-        let held_by_mistake = paused.is_some() && rollback.is_some() && stored["pausedAt"].is_null();
-        if get(stored, "format") != Some(FORMAT) || !stored["odd"].is_null() || held_by_mistake {
+        let has_stale_pause = paused.is_some() && rollback.is_some() && stored["pausedAt"].is_null();
+        if get(stored, "format") != Some(FORMAT) || !stored["odd"].is_null() || has_stale_pause {
             return None;
         }
         let holder = |w: WorkerAssigned| Holder {
@@ -121,7 +121,7 @@ impl Projected {
             end: part(stored, "end", end)?,
             ..State::default()
         };
-        state.in_hand = part(stored, "inHand", |hand| in_hand(&state, hand))?;
+        state.in_hand = part(stored, "inHand", |current| in_hand(&state, current))?;
         if state.parked.is_none() && state.was_parked_for_its_node() {
             // The reason why it was parked is only in the events.
             return None;
@@ -166,13 +166,13 @@ impl Projected {
 
 /// Whether the current node is down for a reason other than an instance stop. Only the events show since when.
 fn is_down_since_unknown(state: &State) -> bool {
-    let Some(hand) = &state.in_hand else { return false };
+    let Some(current) = &state.in_hand else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));
-    let is_recorded_down = codes.any(|code| says_down(code));
-    if is_in_task(hand) {
-        is_recorded_down || !(hand.has_a_task() || hand.ran_on())
+    let is_recorded_down = codes.any(|code| means_down(code));
+    if is_in_task(current) {
+        is_recorded_down || !(current.has_a_task() || current.ran_on())
     } else {
-        is_recorded_down && hand.step == Step::Rejoined
+        is_recorded_down && current.step == Step::Rejoined
     }
 }
 

@@ -13,7 +13,7 @@ use crate::update::state::{Body, Recorded};
 pub const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc));
 
 /// A history, and the seconds that have elapsed since its first event.
-pub struct Story {
+pub struct HistoryBuilder {
     pub history: Vec<Recorded>,
     seconds: u64,
 }
@@ -40,18 +40,18 @@ pub fn phases(total: f64) -> PhaseSeconds {
     PhaseSeconds { prepare: 1.0, stop: 45.0, modify: 1.0, start: 25.0, rejoin: 3.0, catch_up: total - 75.0, total }
 }
 
-impl Story {
+impl HistoryBuilder {
     pub fn requested() -> Self {
-        let mut story = Story { history: Vec::new(), seconds: 0 };
-        story.say(request());
-        story
+        let mut builder = HistoryBuilder { history: Vec::new(), seconds: 0 };
+        builder.push(request());
+        builder
     }
 
     pub fn planned() -> Self {
-        let mut story = Self::requested();
+        let mut builder = Self::requested();
         let worker = json!({ "worker": "w1", "incarnation": Uuid::from_u128(1), "reason": "admitted" });
-        story.pass(1).stored("WorkerAssigned", worker);
-        story.pass(1).say(UpdateAccepted { request: request(), cluster_id: "10.0.1.11:2113".into() });
+        builder.advance(1).stored("WorkerAssigned", worker);
+        builder.advance(1).push(UpdateAccepted { request: request(), cluster_id: "10.0.1.11:2113".into() });
         let members = [
             member("esdb-1", Role::Leader, 3),
             member("esdb-2", Role::Follower, 2),
@@ -61,18 +61,18 @@ impl Story {
         let order = ["esdb-4", "esdb-2", "esdb-3", "esdb-1"];
         let checks = [json!({ "code": "votersUp", "found": "3 of 3" })];
         let plan = json!({ "voters": 3, "members": members, "order": order, "checks": checks, "digest": "d1" });
-        story.stored("UpdatePlanned", plan);
-        story
+        builder.stored("UpdatePlanned", plan);
+        builder
     }
 
     /// Skips two nodes, updates a follower and the leader, and completes.
     pub fn completed() -> Self {
-        let mut story = Self::planned();
-        story.skip("esdb-4", Role::ReadOnlyReplica).skip("esdb-3", Role::Follower);
-        story.select("esdb-2", Role::Follower).change("esdb-2");
-        story.select("esdb-1", Role::Leader).resign("esdb-1").change("esdb-1");
-        story.say(UpdateCompleted { seconds: 190.0, nodes: vec![], elections: 1, not_running: vec![] });
-        story
+        let mut builder = Self::planned();
+        builder.skip("esdb-4", Role::ReadOnlyReplica).skip("esdb-3", Role::Follower);
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
+        builder.select("esdb-1", Role::Leader).resign("esdb-1").change("esdb-1");
+        builder.push(UpdateCompleted { seconds: 190.0, nodes: vec![], elections: 1, not_running: vec![] });
+        builder
     }
 
     pub fn now(&self) -> jiff::Timestamp {
@@ -84,12 +84,12 @@ impl Story {
         self.history.last().expect("a history").revision
     }
 
-    pub fn pass(&mut self, seconds: u64) -> &mut Self {
+    pub fn advance(&mut self, seconds: u64) -> &mut Self {
         self.seconds += seconds;
         self
     }
 
-    pub fn say(&mut self, event: impl Into<Event>) -> &mut Self {
+    pub fn push(&mut self, event: impl Into<Event>) -> &mut Self {
         self.record(Body::Event(Box::new(event.into())))
     }
 
@@ -101,13 +101,13 @@ impl Story {
     }
 
     fn stored(&mut self, name: &str, data: Value) -> &mut Self {
-        self.say(serde_json::from_value::<Event>(json!({ "type": name, "data": data })).expect("an event"))
+        self.push(serde_json::from_value::<Event>(json!({ "type": name, "data": data })).expect("an event"))
     }
 
     /// Appends an event about a node.
-    fn of(&mut self, node: &str, name: &str, mut says: Value) -> &mut Self {
-        (says["node"], says["attempt"]) = (node.into(), 1.into());
-        self.stored(name, says)
+    fn of(&mut self, node: &str, name: &str, mut data: Value) -> &mut Self {
+        (data["node"], data["attempt"]) = (node.into(), 1.into());
+        self.stored(name, data)
     }
 
     pub fn skip(&mut self, node: &str, role: Role) -> &mut Self {
@@ -116,39 +116,47 @@ impl Story {
     }
 
     pub fn select(&mut self, node: &str, role: Role) -> &mut Self {
-        self.pass(1).of(node, "NodeSelected", json!({ "role": role, "because": "next in order" }))
+        self.advance(1).of(node, "NodeSelected", json!({ "role": role, "because": "next in order" }))
     }
 
     pub fn lower(&mut self, node: &str) -> &mut Self {
         let priority = json!({ "original": 3, "priority": -1 });
-        self.of(node, "PriorityLoweringRequested", priority.clone()).pass(2).of(node, "PriorityLowered", priority)
+        self.of(node, "PriorityLoweringRequested", priority.clone()).advance(2).of(node, "PriorityLowered", priority)
     }
 
     pub fn resign(&mut self, node: &str) -> &mut Self {
         self.lower(node).of(node, "ResignationRequested", json!({ "from": Uuid::from_u128(9), "epoch": 6 }));
-        self.pass(2).of(node, "LeadershipTransferred", json!({ "newLeader": "esdb-2", "epoch": 7 }))
+        self.advance(2).of(node, "LeadershipTransferred", json!({ "newLeader": "esdb-2", "epoch": 7 }))
     }
 
     pub fn stop(&mut self, node: &str) -> &mut Self {
         let types = ["m6i.xlarge", "m6i.large"];
-        self.pass(1).of(node, "InstanceStopRequested", json!({ "instance": instance(node), "returnTypes": types }))
+        self.advance(1).of(node, "InstanceStopRequested", json!({ "instance": instance(node), "returnTypes": types }))
     }
 
     /// Runs from the stop to the type change, in 46 s.
     pub fn modify(&mut self, node: &str) -> &mut Self {
         let is = |t: &str| json!({ "instance": instance(node), "type": t, "ec2": { "state": "stopped" } });
-        self.stop(node).pass(45).of(node, "InstanceStopped", is("m6i.large"));
-        self.of(node, "TypeModificationRequested", is("m6i.xlarge")).pass(1).of(node, "TypeModified", is("m6i.xlarge"))
+        self.stop(node).advance(45).of(node, "InstanceStopped", is("m6i.large"));
+        self.of(node, "TypeModificationRequested", is("m6i.xlarge")).advance(1).of(
+            node,
+            "TypeModified",
+            is("m6i.xlarge"),
+        )
     }
 
     /// Runs from the stop to the node's first response, in 75 s.
     pub fn rejoin(&mut self, node: &str) -> &mut Self {
         let runs = json!({ "instance": instance(node), "type": "m6i.xlarge", "ec2": { "state": "running" } });
-        self.modify(node).of(node, "InstanceStartRequested", runs.clone()).pass(25).of(node, "InstanceStarted", runs);
+        self.modify(node).of(node, "InstanceStartRequested", runs.clone()).advance(25).of(
+            node,
+            "InstanceStarted",
+            runs,
+        );
         let process = Uuid::from_u128(5);
-        let answers =
+        let rejoined =
             json!({ "instanceIdOfProcess": process, "state": "CatchingUp", "epoch": 7, "writer": 10, "commit": 10 });
-        self.pass(3).of(node, "NodeRejoined", answers)
+        self.advance(3).of(node, "NodeRejoined", rejoined)
     }
 
     /// Runs a selected node's whole update, in 83 s.
@@ -157,7 +165,7 @@ impl Story {
             "instanceIdOfProcess": Uuid::from_u128(5), "state": "Follower", "epoch": 7, "delaySeconds": 1.1, "indexDelaySeconds": 1.2,
             "samples": [], "dataKept": { "kept": "yes", "how": "its first commit was not lower" }
         });
-        self.rejoin(node).pass(8).of(node, "CaughtUp", caught_up);
+        self.rejoin(node).advance(8).of(node, "CaughtUp", caught_up);
         if node == "esdb-1" {
             self.of(node, "PriorityRestored", json!({ "priority": 3, "by": "restart" }));
         }

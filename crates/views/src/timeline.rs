@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::operation::{options, preposition, with_arguments};
 use super::why::Why;
-use super::{in_ec2s_words, names, plain, short_seconds};
+use super::{names, plain, short_seconds, with_ec2_message};
 use crate::aggregate::{Extension, History, Operation, Spec};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
@@ -96,7 +96,7 @@ impl fmt::Display for Line {
     }
 }
 
-fn asked(by: &Option<String>, why: &Option<String>) -> String {
+fn by_and_why(by: &Option<String>, why: &Option<String>) -> String {
     match (by, why) {
         (Some(by), Some(why)) => format!("by {by}: {why}"),
         (Some(by), None) => format!("by {by}"),
@@ -110,12 +110,12 @@ fn join(parts: impl IntoIterator<Item = String>) -> String {
 }
 
 /// Formats an optional value, or returns an empty string.
-fn told<T>(of: &Option<T>, tell: impl Fn(&T) -> String) -> String {
+fn optional<T>(of: &Option<T>, tell: impl Fn(&T) -> String) -> String {
     of.as_ref().map(tell).unwrap_or_default()
 }
 
 /// The outcome of a task, and its last line of output.
-fn how_it_ended(e: &TaskEnded) -> String {
+fn task_outcome(e: &TaskEnded) -> String {
     let how = match e.code.as_deref() {
         None => String::new(),
         Some(NOT_BEGUN) => "not started".to_owned(),
@@ -123,11 +123,11 @@ fn how_it_ended(e: &TaskEnded) -> String {
         Some(OUTCOME_UNKNOWN) => "outcome unknown".to_owned(),
         Some(code) => format!("FAILED: {code}"),
     };
-    join([how, told(&e.observed.last().cloned(), |line| line.what.clone())])
+    join([how, optional(&e.observed.last().cloned(), |line| line.what.clone())])
 }
 
 fn answers(answers: Revision, check: &Option<String>, by: &Option<String>, why: &Option<String>) -> String {
-    join([format!("for revision {answers}"), told(check, |c| format!("check {c}")), asked(by, why)])
+    join([format!("for revision {answers}"), optional(check, |c| format!("check {c}")), by_and_why(by, why)])
 }
 
 fn reasons(reasons: &[Reason]) -> String {
@@ -139,11 +139,11 @@ fn or(types: &[InstanceType]) -> String {
 }
 
 /// Appends the attempt number, except for the first attempt.
-fn tried(attempt: u32, what: String) -> String {
+fn with_attempt(attempt: u32, what: String) -> String {
     join([what, if attempt > 1 { format!("attempt {attempt}") } else { String::new() }])
 }
 
-fn ticket(used: bool) -> String {
+fn recovery_start(used: bool) -> String {
     if used { "recovery start".into() } else { String::new() }
 }
 
@@ -155,10 +155,10 @@ fn request(e: &UpdateRequested, spec: &Spec) -> String {
     };
     join([
         format!("{what} {} {}", preposition(operation), e.cluster),
-        told(&e.target_instance_type, |t| format!("to {t}")),
-        told(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
+        optional(&e.target_instance_type, |t| format!("to {t}")),
+        optional(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
         join(options(spec)),
-        asked(&e.by, &e.why),
+        by_and_why(&e.by, &e.why),
     ])
 }
 
@@ -191,12 +191,12 @@ pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) ->
 pub fn essence(event: &Event) -> String {
     match event {
         Event::UpdateRequested(e) => request(e, &e.strategy.into()),
-        Event::PauseRequested(e) => asked(&e.by, &e.why),
-        Event::ResumeRequested(e) => asked(&e.by, &e.why),
+        Event::PauseRequested(e) => by_and_why(&e.by, &e.why),
+        Event::ResumeRequested(e) => by_and_why(&e.by, &e.why),
         Event::CancelRequested(e) => {
-            join([told(&e.superseded_by, |other| format!("superseded by {other}")), asked(&e.by, &e.why)])
+            join([optional(&e.superseded_by, |other| format!("superseded by {other}")), by_and_why(&e.by, &e.why)])
         }
-        Event::RollbackRequested(e) => asked(&e.by, &e.why),
+        Event::RollbackRequested(e) => by_and_why(&e.by, &e.why),
         Event::RetryRequested(e) => answers(e.answers, &e.check, &e.by, &e.why),
         Event::ApprovalGranted(e) => answers(e.answers, &e.check, &e.by, &e.why),
         Event::CheckWaived(e) => answers(e.answers, &e.check, &e.by, &e.why),
@@ -219,50 +219,54 @@ pub fn essence(event: &Event) -> String {
         }
         Event::NodeSelected(e) => format!("{}: {}", e.role, e.because),
         Event::NodeSkipped(e) => format!("{}: {}", e.role, e.because),
-        Event::PriorityLoweringRequested(e) => tried(e.attempt, format!("{} → {}", e.original, e.priority)),
+        Event::PriorityLoweringRequested(e) => with_attempt(e.attempt, format!("{} → {}", e.original, e.priority)),
         Event::PriorityLowered(e) => format!("{} → {}", e.original, e.priority),
-        Event::ResignationRequested(e) => tried(e.attempt, String::new()),
+        Event::ResignationRequested(e) => with_attempt(e.attempt, String::new()),
         Event::LeadershipTransferred(e) => format!("new leader {}, epoch {}", e.new_leader, e.epoch),
         Event::InstanceStopRequested(e) => {
-            tried(e.attempt, format!("{}, to be started as {}", e.instance, or(&e.return_types)))
+            with_attempt(e.attempt, format!("{}, to be started as {}", e.instance, or(&e.return_types)))
         }
         Event::InstanceStopped(e) => format!("{}, {}", e.instance, e.instance_type),
-        Event::TypeModificationRequested(e) => tried(e.attempt, format!("{} → {}", e.instance, e.instance_type)),
-        Event::TypeModified(e) => join([format!("{} is {}", e.instance, e.instance_type), ticket(e.return_ticket)]),
-        Event::InstanceStartRequested(e) => tried(e.attempt, format!("{} as {}", e.instance, e.instance_type)),
-        Event::InstanceStarted(e) => join([format!("{} as {}", e.instance, e.instance_type), ticket(e.return_ticket)]),
+        Event::TypeModificationRequested(e) => with_attempt(e.attempt, format!("{} → {}", e.instance, e.instance_type)),
+        Event::TypeModified(e) => {
+            join([format!("{} is {}", e.instance, e.instance_type), recovery_start(e.return_ticket)])
+        }
+        Event::InstanceStartRequested(e) => with_attempt(e.attempt, format!("{} as {}", e.instance, e.instance_type)),
+        Event::InstanceStarted(e) => {
+            join([format!("{} as {}", e.instance, e.instance_type), recovery_start(e.return_ticket)])
+        }
         Event::InstanceStartFailed(e) => {
-            format!("{} as {}: {}", e.instance, e.instance_type, in_ec2s_words(&e.code, &e.observed))
+            format!("{} as {}: {}", e.instance, e.instance_type, with_ec2_message(&e.code, &e.observed))
         }
         Event::InstanceRebootRequested(e) => e.instance.to_string(),
         Event::InstanceRebooted(e) => join([
             e.instance.to_string(),
-            told(&e.code, |code| match code.as_str() {
+            optional(&e.code, |code| match code.as_str() {
                 NODE_ANSWERS => "not rebooted: the node is responding again".to_owned(),
                 NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
-                code => format!("refused: {}", in_ec2s_words(code, &e.observed)),
+                code => format!("refused: {}", with_ec2_message(code, &e.observed)),
             }),
         ]),
-        Event::TaskStarted(e) => tried(e.attempt, format!("{} on {}", e.task, e.instance)),
-        Event::TaskEnded(e) => join([e.task.clone(), how_it_ended(e)]),
+        Event::TaskStarted(e) => with_attempt(e.attempt, format!("{} on {}", e.task, e.instance)),
+        Event::TaskEnded(e) => join([e.task.clone(), task_outcome(e)]),
         Event::CapacityRequested(e) => {
             let places = if e.places > 1 { format!(", {} reservations in total", e.places) } else { String::new() };
             format!("{} for {}{places}", e.instance_type, e.instance)
         }
-        Event::CapacityReleaseRequested(e) => tried(e.attempt, String::new()),
+        Event::CapacityReleaseRequested(e) => with_attempt(e.attempt, String::new()),
         Event::CapacityReleased(_) => "all reservations released".to_owned(),
         Event::TagRequested(e) => {
             let action = if e.remove { "remove tag from" } else { "add tag to" };
-            tried(e.attempt, format!("{action} {}", e.instance))
+            with_attempt(e.attempt, format!("{action} {}", e.instance))
         }
         Event::Tagged(e) => e.instance.to_string(),
         Event::Untagged(e) => {
-            join([e.instance.to_string(), told(&e.code, |code| format!("possibly STILL TAGGED: {code}"))])
+            join([e.instance.to_string(), optional(&e.code, |code| format!("possibly STILL TAGGED: {code}"))])
         }
         Event::NodeRejoined(e) => format!("{}, epoch {}", e.state, e.epoch),
         Event::CaughtUp(e) => caught_up(e),
         Event::ForeignChangeSeen(e) => format!("{}: {}", e.what, change_in_words(&e.what, &e.found)),
-        Event::PriorityRestorationRequested(e) => tried(e.attempt, format!("to {}", e.priority)),
+        Event::PriorityRestorationRequested(e) => with_attempt(e.attempt, format!("to {}", e.priority)),
         Event::PriorityRestored(e) => {
             let by = match e.by {
                 RestoredBy::Call => "an API call",
@@ -276,15 +280,15 @@ pub fn essence(event: &Event) -> String {
         Event::StepDelayed(e) => Why::of_delay(e).what(),
         Event::WritesProbed(e) => e.too_much().unwrap_or_else(|| e.writes.to_string()),
         Event::ApprovalAwaited(e) => format!("{}: {}", e.gate, e.detail),
-        Event::UpdatePaused(e) => asked(&e.by, &e.why),
-        Event::UpdateResumed(e) => asked(&e.by, &e.why),
+        Event::UpdatePaused(e) => by_and_why(&e.by, &e.why),
+        Event::UpdateResumed(e) => by_and_why(&e.by, &e.why),
         Event::UpdateParked(e) => Why::of_parked(e).line(),
         Event::UpdateCompleted(e) => {
             let left = e.nodes.iter().filter_map(|n| n.left_in.as_ref().map(|left| format!("{} {left}", n.node)));
             end(join(left), e.seconds, e.elections, &e.not_running)
         }
         Event::UpdateFailed(e) => end(format!("{}: {}", e.code, e.remedy), e.seconds, e.elections, &e.not_running),
-        Event::UpdateCancelled(e) => end(asked(&e.by, &e.why), e.seconds, e.elections, &e.not_running),
+        Event::UpdateCancelled(e) => end(by_and_why(&e.by, &e.why), e.seconds, e.elections, &e.not_running),
         Event::UpdateSuperseded(e) => {
             end(format!("superseded by {}", e.superseded_by), e.seconds, e.elections, &e.not_running)
         }
@@ -293,7 +297,7 @@ pub fn essence(event: &Event) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::Story;
+    use super::super::stories::HistoryBuilder;
     use super::*;
 
     fn text(history: &[Recorded]) -> String {
@@ -302,11 +306,11 @@ mod tests {
 
     #[test]
     fn a_whole_update() {
-        let mut story = Story::planned();
-        story.select("esdb-1", Role::Leader).resign("esdb-1").change("esdb-1");
-        story.say(UpdateCompleted { seconds: 89.0, nodes: vec![], elections: 1, not_running: vec![] });
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-1", Role::Leader).resign("esdb-1").change("esdb-1");
+        builder.push(UpdateCompleted { seconds: 89.0, nodes: vec![], elections: 1, not_running: vec![] });
         assert_eq!(
-            text(&story.history),
+            text(&builder.history),
             "\
 00:00:00Z     0  UpdateRequested                           Ec2InstanceTypeUpdate of prod, to m6i.xlarge, by ada: more memory
 00:00:01Z     1  WorkerAssigned                            w1, first lease holder
@@ -333,13 +337,13 @@ mod tests {
     }
 
     #[test]
-    fn what_people_and_strangers_write() {
-        let mut story = Story::planned();
-        let planned = story.history.len();
-        story.say(PauseRequested { by: Some("ada".into()), why: Some("lunch\u{1b}[2J".into()) });
-        story.say(UpdatePaused { by: Some("ada".into()), why: None });
-        story.record(Body::Unreadable { type_name: "Nonsense".into(), problem: "no type of this contract".into() });
-        story.say(CommandRefused {
+    fn commands_and_unknown_events_get_rows() {
+        let mut builder = HistoryBuilder::planned();
+        let planned = builder.history.len();
+        builder.push(PauseRequested { by: Some("ada".into()), why: Some("lunch\u{1b}[2J".into()) });
+        builder.push(UpdatePaused { by: Some("ada".into()), why: None });
+        builder.record(Body::Unreadable { type_name: "Nonsense".into(), problem: "no type of this contract".into() });
+        builder.push(CommandRefused {
             command: CommandRef { type_name: "Nonsense".into(), revision: Revision(6) },
             reasons: vec![Reason {
                 code: "unreadable".into(),
@@ -348,9 +352,9 @@ mod tests {
                 remedy: "append a corrected command".into(),
             }],
         });
-        story.record(Body::Newer { type_name: "NodeMoved".into() });
+        builder.record(Body::Newer { type_name: "NodeMoved".into() });
         assert_eq!(
-            text(&story.history[planned..]),
+            text(&builder.history[planned..]),
             "\
 00:00:02Z     4  PauseRequested                            by ada: lunch
 00:00:02Z     5  UpdatePaused                              by ada
@@ -362,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_name_nodes_that_do_not_run() {
+    fn the_final_event_names_nodes_that_are_not_running() {
         let failed = UpdateFailed {
             code: "startFailed".into(),
             remedy: "start it by hand".into(),

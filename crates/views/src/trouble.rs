@@ -13,7 +13,7 @@ use super::gate::gate_name;
 use super::operation::noun;
 use super::overview::Overview;
 use super::progress::Progress;
-use super::why::{NO_WORKER, START_ANOTHER, Why, held_by_a_person};
+use super::why::{NO_WORKER, RESTART_WORKER_REMEDY, Why, held_by_a_person};
 use super::{events, names, plain, seconds_between, short_seconds};
 use crate::aggregate::History;
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, NODE_SILENT, RESTART_NOT_SEEN};
@@ -53,8 +53,8 @@ pub struct Heard {
 
 impl Heard {
     /// The observations when the event store has been unavailable for this long and nothing else is known.
-    pub fn with_store_away(for_: Duration) -> Self {
-        Self { store_away: Some(for_.as_secs_f64()), ..Self::default() }
+    pub fn with_store_away(duration: Duration) -> Self {
+        Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
     }
 
     /// Records which nodes respond. If none does, the event store is on another cluster or is unreachable, so no node
@@ -62,7 +62,7 @@ impl Heard {
     pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
         let members = || state.plan.iter().flat_map(|plan| &plan.members);
         let answers = |member: &&PlannedMember| answering.contains(&member.address);
-        let ours = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()).map(|hand| &hand.node);
+        let ours = state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
         if members().any(|member| answers(&member)) {
             // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
             let votes = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
@@ -89,13 +89,13 @@ pub struct Restarts {
 }
 
 /// Only restarts within this period are counted.
-const RESTARTS_WITHIN: Duration = Duration::from_secs(10 * 60);
+const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10 * 60);
 
 /// This many restarts are a crash loop rather than a deployment.
-const RESTARTS_MANY: usize = 5;
+const CRASH_LOOP_RESTARTS: usize = 5;
 
 /// A process that ran for longer than this is considered stable.
-const LIVES_AFTER: Duration = Duration::from_secs(60);
+const STABLE_UPTIME: Duration = Duration::from_secs(60);
 
 impl Restarts {
     /// Detects a crash loop from the previous incarnations that a worker's latest heartbeat lists.
@@ -104,16 +104,16 @@ impl Restarts {
         silent.sort();
         // Walk back from the current process until one is found that was stable.
         let (mut times, mut after, mut lived) = (0, Duration::ZERO, Duration::ZERO);
-        for silent in silent.into_iter().take_while(|silent| *silent <= RESTARTS_WITHIN) {
+        for silent in silent.into_iter().take_while(|silent| *silent <= CRASH_LOOP_WINDOW) {
             let apart = silent.saturating_sub(after);
-            if apart > LIVES_AFTER {
+            if apart > STABLE_UPTIME {
                 break;
             }
             lived = if times == 0 { lived } else { lived.max(apart) };
             (times, after) = (times + 1, silent);
         }
         let (within, lived) = (after.as_secs_f64(), lived.as_secs_f64());
-        (times >= RESTARTS_MANY).then_some(Self { times, within, lived })
+        (times >= CRASH_LOOP_RESTARTS).then_some(Self { times, within, lived })
     }
 }
 
@@ -190,13 +190,13 @@ impl Account {
 /// Marks the current node as down if it does not respond to the caller during its task, before the stream records that.
 fn report_unresponsive(progress: &mut Progress, state: &State, history: &History) {
     let may_serve = matches!(Condition::of(state, history), Some(Condition::InTask | Condition::AwaitsRestart));
-    let Some(hand) = state.in_hand.as_ref().filter(|_| may_serve) else { return };
-    progress.not_running = vec![hand.node.clone()];
-    progress.nodes.iter_mut().filter(|node| node.name == hand.node).for_each(|node| node.phase = "down".to_owned());
+    let Some(current) = state.in_hand.as_ref().filter(|_| may_serve) else { return };
+    progress.not_running = vec![current.node.clone()];
+    progress.nodes.iter_mut().filter(|node| node.name == current.node).for_each(|node| node.phase = "down".to_owned());
     if state.parked.is_none() {
-        let (code, when) = if hand.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+        let (code, when) = if current.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
         let task = noun(&history.update().spec().operation);
-        progress.waiting = Some(Why::new(code, format!("{} is not responding {when} {task}", hand.node)));
+        progress.waiting = Some(Why::new(code, format!("{} is not responding {when} {task}", current.node)));
     }
 }
 
@@ -221,18 +221,18 @@ impl fmt::Display for Account {
 impl Trouble {
     /// Diagnoses an update. Returns `None` if it needs no attention.
     fn of(progress: &Progress, state: &State, history: &History, heard: &Heard, now: Timestamp) -> Option<Self> {
-        let (why, lasted) = match of_worker(progress, state, heard).or_else(|| of_store(state, heard)) {
+        let (why, lasted) = match worker_problem(progress, state, heard).or_else(|| store_problem(state, heard)) {
             Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
-            None => (of_update(progress, state)?, None),
+            None => (update_problem(progress, state)?, None),
         };
         let mute = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
         let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
         let node = mute.or(hooked).or_else(|| node(progress, state, &why));
-        let call = last_call(state, history.recorded()).filter(|_| lasted.is_none());
-        let code = call.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
+        let park = last_park(state, history.recorded()).filter(|_| lasted.is_none());
+        let code = park.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
         let of = match &state.awaited {
             // Each approval is a separate problem.
-            Some(awaited) if lasted.is_none() && call.is_none() => awaited.revision.to_string(),
+            Some(awaited) if lasted.is_none() && park.is_none() => awaited.revision.to_string(),
             Some(_) | None => node.as_ref().map(ToString::to_string).unwrap_or_default(),
         };
         let key = format!("{code} {of}").trim_end().to_owned();
@@ -272,7 +272,7 @@ impl Trouble {
 }
 
 /// A problem with the lease holder, and its duration in seconds.
-fn of_worker(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, f64)> {
+fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, f64)> {
     let worker = progress.worker.as_ref().filter(|_| state.end.is_none())?;
     if let Some(Restarts { times, within, lived }) = heard.restarts {
         let (in_all, each) = (short_seconds(within), short_seconds(lived));
@@ -283,46 +283,46 @@ fn of_worker(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, 
     }
     let silent = heard.silent?;
     let found = format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent));
-    Some((Why::new(NO_WORKER, found).remedy(START_ANOTHER), silent))
+    Some((Why::new(NO_WORKER, found).remedy(RESTART_WORKER_REMEDY), silent))
 }
 
 /// An outage of the event store, and its duration in seconds. It is reported only while the current node is out of
 /// service or other voters are unresponsive.
-fn of_store(state: &State, heard: &Heard) -> Option<(Why, f64)> {
-    let away = heard.store_away.filter(|away| *away >= STORE_AWAY_AFTER.as_secs_f64())?;
-    let hand = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
-    if state.end.is_some() || hand.is_none() && heard.mute.is_empty() {
+fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
+    let outage = heard.store_away.filter(|outage| *outage >= STORE_AWAY_AFTER.as_secs_f64())?;
+    let current = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
+    if state.end.is_some() || current.is_none() && heard.mute.is_empty() {
         return None;
     }
-    let mut found = format!("the event store has been unavailable for {}", short_seconds(away));
-    if let Some(hand) = hand {
-        found.push_str(&format!(" while {} is out of service", hand.node));
+    let mut found = format!("the event store has been unavailable for {}", short_seconds(outage));
+    if let Some(current) = current {
+        found.push_str(&format!(" while {} is out of service", current.node));
     }
     let mut remedy = match heard.mute.as_slice() {
         [] => "make sure that a majority of the event store's nodes are running".to_owned(),
         mute => {
             let them = if mute.len() == 1 { "it" } else { "them" };
-            found = format!("{}, although no update stopped {them}; {found}", do_not_answer(mute));
+            found = format!("{}, although no update stopped {them}; {found}", not_responding(mute));
             "check that the instance is running, and check the node's log".to_owned()
         }
     };
-    if let Some(hand) = hand {
-        let (node, instance) = (&hand.node, &hand.instance);
+    if let Some(current) = current {
+        let (node, instance) = (&current.node, &current.instance);
         remedy.push_str(&format!(
             ". The worker starts {node} automatically after a minute without a leader; if it is still not running, start it manually: \
              aws ec2 start-instances --instance-ids {instance}"
         ));
     }
-    Some((Why::new(STORE_AWAY, found).remedy(remedy), away))
+    Some((Why::new(STORE_AWAY, found).remedy(remedy), outage))
 }
 
-fn do_not_answer(mute: &[NodeName]) -> String {
+fn not_responding(mute: &[NodeName]) -> String {
     let is = if mute.len() == 1 { "is" } else { "are" };
     format!("{} {is} not responding", names(mute))
 }
 
 /// A problem that is recorded in the update's own history.
-fn of_update(progress: &Progress, state: &State) -> Option<Why> {
+fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
     if state.end.is_some() {
         return left_down(progress);
     }
@@ -343,17 +343,17 @@ fn left_down(progress: &Progress) -> Option<Why> {
 
 /// The last park while the current node was down, and whether its cause has been resolved although the node is still
 /// down.
-fn last_call<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdateParked, bool)> {
+fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdateParked, bool)> {
     if !state.was_parked_for_its_node() {
         return None;
     }
-    let mut is_over = false;
+    let mut is_resolved = false;
     for (_, event) in events(history).rev() {
         match event {
-            Event::UpdateParked(parked) => return Some((parked, is_over)),
+            Event::UpdateParked(parked) => return Some((parked, is_resolved)),
             Event::NodeSelected(_) => return None,
             // The stop or start succeeded, so a different cause keeps the node down from here on.
-            Event::InstanceStopped(_) | Event::InstanceStarted(_) => is_over = true,
+            Event::InstanceStopped(_) | Event::InstanceStarted(_) => is_resolved = true,
             _ => {}
         }
     }
@@ -361,9 +361,9 @@ fn last_call<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
 }
 
 /// The reason for the last park, if it still applies while the worker retries.
-pub(super) fn called_for(state: &State, history: &History) -> Option<Why> {
-    let (parked, is_over) = last_call(state, history.recorded()).filter(|_| state.parked.is_none())?;
-    (!is_over).then(|| Why::of_parked(parked).since_the_rollback(state, history))
+pub(super) fn ongoing_park_reason(state: &State, history: &History) -> Option<Why> {
+    let (parked, is_resolved) = last_park(state, history.recorded()).filter(|_| state.parked.is_none())?;
+    (!is_resolved).then(|| Why::of_parked(parked).after_rollback_request(state, history))
 }
 
 /// The node that a problem affects.
@@ -382,12 +382,13 @@ pub fn down_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
 
 /// When a failed instance start is retried.
 fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Timestamp> {
-    let hand = state.in_hand.as_ref().filter(|hand| !hand.failed_starts.is_empty() && hand.step < Step::Started)?;
-    if hand.step != Step::StartFailed {
+    let current =
+        state.in_hand.as_ref().filter(|current| !current.failed_starts.is_empty() && current.step < Step::Started)?;
+    if current.step != Step::StartFailed {
         return Some(now);
     }
     let mut failures = events(history).rev().filter(|(_, event)| matches!(event, Event::InstanceStartFailed(_)));
-    failures.next()?.0.at.checked_add(next_start_after(hand)?).ok()
+    failures.next()?.0.at.checked_add(next_start_after(current)?).ok()
 }
 
 fn title(progress: &Progress, history: &History, mute: &[NodeName], node: Option<&NodeName>, why: &Why) -> String {
@@ -395,8 +396,8 @@ fn title(progress: &Progress, history: &History, mute: &[NodeName], node: Option
     let down = &progress.not_running;
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
     match (why.code.as_str(), mute.is_empty(), down.is_empty()) {
-        (STORE_AWAY, false, true) => do_not_answer(mute),
-        (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", do_not_answer(mute), names(down)),
+        (STORE_AWAY, false, true) => not_responding(mute),
+        (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(mute), names(down)),
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
         ("approvalAwaited", _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),

@@ -46,7 +46,7 @@ impl Why {
     }
 
     /// Adjusts a park's reason if a rollback was requested afterwards, so that it does not recommend a rollback again.
-    pub(crate) fn since_the_rollback(mut self, state: &State, history: &History) -> Self {
+    pub(crate) fn after_rollback_request(mut self, state: &State, history: &History) -> Self {
         if state.rollback_at > state.parked_at {
             self.detail.push_str("; a rollback has been requested");
             self.remedy = match self.remedy {
@@ -83,10 +83,10 @@ impl Why {
 
 /// Formats measurements, such as `40 s, attempt 3`.
 pub fn numbers(numbers: &[Number]) -> String {
-    numbers.iter().filter_map(in_words).collect::<Vec<_>>().join(", ")
+    numbers.iter().filter_map(format_number).collect::<Vec<_>>().join(", ")
 }
 
-fn in_words(number: &Number) -> Option<String> {
+fn format_number(number: &Number) -> Option<String> {
     let (value, name) = (number.value, number.name.as_str());
     match (name, name.strip_prefix("seconds")) {
         // The detail text already includes these.
@@ -114,14 +114,14 @@ pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: ji
     let broken = state.broken.as_ref();
     let broken = broken.map(|why| Why::new("historyIllegal", why.as_str()).remedy(HISTORY_ILLEGAL_REMEDY));
     let why = broken
-        .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).since_the_rollback(state, history)))
+        .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).after_rollback_request(state, history)))
         .or_else(|| running_hook(state, history, now))
-        .or_else(|| held_up(update, state))
+        .or_else(|| blocking_pause_or_approval(update, state))
         .or_else(|| in_task(state, history, now))
         .or_else(|| delayed(state, now))
-        .or_else(|| not_begun(state, now))
-        .or_else(|| in_hand(state, now))
-        .or_else(|| going_back(state));
+        .or_else(|| not_started(state, now))
+        .or_else(|| current_step(state, now))
+        .or_else(|| ending(state));
     Some(why.unwrap_or_else(|| Why::new("betweenNodes", "selecting the next node")))
 }
 
@@ -135,7 +135,7 @@ fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
     Some(why)
 }
 
-fn not_begun(state: &State, now: jiff::Timestamp) -> Option<Why> {
+fn not_started(state: &State, now: jiff::Timestamp) -> Option<Why> {
     if state.plan.is_some() {
         return None;
     }
@@ -150,7 +150,7 @@ fn not_begun(state: &State, now: jiff::Timestamp) -> Option<Why> {
         // Only the superseded update's own stream shows whether it has ended.
         let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(state, now)) };
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
-        return Some(Why::new("waitsForSuperseded", waits).remedy(see(old)));
+        return Some(Why::new("waitsForSuperseded", waits).remedy(status_remedy(old)));
     }
     let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
     Some(match not_before {
@@ -164,12 +164,12 @@ fn waited(state: &State, now: jiff::Timestamp) -> String {
     short_seconds(state.requested_at.map_or(0.0, |at| seconds_between(at, now)))
 }
 
-fn see(other: UpdateId) -> String {
+fn status_remedy(other: UpdateId) -> String {
     format!("check that update: esdb-rollout status {other}")
 }
 
 /// The remedy for an unresponsive worker.
-pub(crate) const START_ANOTHER: &str =
+pub(crate) const RESTART_WORKER_REMEDY: &str =
     "restart it, or start another worker that is configured for this cluster: esdb-rollout worker";
 
 /// The code for an update that has no live worker.
@@ -197,24 +197,24 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
     let waits = format!("update {old} must end first and {asked}; {does}");
-    Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| see(old))))
+    Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
 
 /// Describes a running hook, unless a `hookRuns` delay reports that the worker that started it is gone.
 fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
     let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
-    let (key, so_far) = (hook.hook.key(), short_seconds(seconds_between(started, now)));
-    Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({so_far})", hook.command, hook.node)))
+    let (key, elapsed) = (hook.hook.key(), short_seconds(seconds_between(started, now)));
+    Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({elapsed})", hook.command, hook.node)))
 }
 
 /// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
 fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
-    let hand = state.in_hand.as_ref().filter(|hand| is_in_task(hand))?;
-    let (node, update, condition) = (&hand.node, history.update(), Condition::of(state, history)?);
+    let current = state.in_hand.as_ref().filter(|current| is_in_task(current))?;
+    let (node, update, condition) = (&current.node, history.update(), Condition::of(state, history)?);
     let operation = &update.spec().operation;
     let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
-    let so_far = since(hand.marks.get(&hand.step).copied());
+    let elapsed = since(current.marks.get(&current.step).copied());
     let task = if operation.stops_the_instance() { "the task".to_owned() } else { noun(operation) };
     // These delays add nothing to the node's condition, and may be out of date.
     let is_implied = |code: &str| [NODE_SILENT, RESTART_AWAITED].contains(&code);
@@ -226,19 +226,19 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
             let what = restart.kind.name();
             let limit = short_seconds(restart.wait_seconds);
             let detail =
-                format!("waiting for the {what} of {node} to restart after {task} ({so_far} of up to {limit})");
+                format!("waiting for the {what} of {node} to restart after {task} ({elapsed} of up to {limit})");
             (RESTART_AWAITED, detail)
         }
-        (Condition::InTask, _) if hand.has_a_task() => (TASK_RUNS, format!("running {task} on {node} ({so_far})")),
+        (Condition::InTask, _) if current.has_a_task() => (TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
         (Condition::InTask, _) => {
-            ("answerAwaited", format!("{task} has finished; checking that {node} responds ({so_far})"))
+            ("answerAwaited", format!("{task} has finished; checking that {node} responds ({elapsed})"))
         }
         (Condition::Down, _) if *operation == Operation::Reboot => {
-            let code = if hand.has_a_task() { TASK_RUNS } else { "answerAwaited" };
+            let code = if current.has_a_task() { TASK_RUNS } else { "answerAwaited" };
             (code, format!("{node} is rebooting ({})", since(down_since(history, node))))
         }
         (Condition::Down, _) => {
-            let (code, when) = if hand.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+            let (code, when) = if current.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
             (code, format!("{node} is not responding {when} {task} ({})", since(down_since(history, node))))
         }
         _ => return None,
@@ -246,11 +246,11 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
     Some(Why::new(code, detail))
 }
 
-fn in_hand(state: &State, now: jiff::Timestamp) -> Option<Why> {
-    let hand = state.in_hand.as_ref()?;
-    let since = hand.marks.get(&hand.step).map_or(0.0, |at| seconds_between(*at, now));
-    let node = &hand.node;
-    let (code, what) = match hand.step {
+fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
+    let current = state.in_hand.as_ref()?;
+    let since = current.marks.get(&current.step).map_or(0.0, |at| seconds_between(*at, now));
+    let node = &current.node;
+    let (code, what) = match current.step {
         Step::Selected | Step::Tagged => ("safeToStopAwaited", format!("running pre-stop checks for {node}")),
         Step::LoweringPriority => {
             ("priorityAwaited", format!("lowering the priority of leader {node} so that another node is elected"))
@@ -278,13 +278,13 @@ fn in_hand(state: &State, now: jiff::Timestamp) -> Option<Why> {
 }
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.
-fn held_up(update: UpdateId, state: &State) -> Option<Why> {
+fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
     // A node that is being released after a failure or rollback request does not wait for an operator.
-    let to_be_taken = |hand: &InHand| {
-        hand.step < Step::Stopping && (hand.rolling_back || state.failure.is_none() && state.rollback.is_none())
+    let is_before_stop = |current: &InHand| {
+        current.step < Step::Stopping && (current.rolling_back || state.failure.is_none() && state.rollback.is_none())
     };
-    let is_held = state.plan.is_some() && state.in_hand.as_ref().is_none_or(to_be_taken);
-    held_by_a_person(update, state).filter(|_| is_held)
+    let is_blocked = state.plan.is_some() && state.in_hand.as_ref().is_none_or(is_before_stop);
+    held_by_a_person(update, state).filter(|_| is_blocked)
 }
 
 /// The pause, or else the pending approval, that blocks the update regardless of other requests. Returns `None` if the
@@ -318,7 +318,7 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     )
 }
 
-fn going_back(state: &State) -> Option<Why> {
+fn ending(state: &State) -> Option<Why> {
     if state.cancelled.is_some() {
         return Some(Why::new("cancelling", "the update was cancelled and ends when all nodes are running"));
     }
@@ -331,38 +331,38 @@ fn going_back(state: &State) -> Option<Why> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::{self, Story};
+    use super::super::stories::{self, HistoryBuilder};
     use super::*;
     use crate::aggregate::{Entry, Extension, Spec};
     use crate::update::event::*;
     use crate::update::state::fold;
 
-    fn of(story: &Story) -> Why {
-        why(stories::UPDATE, &fold(&story.history), story.now()).expect("the update has not ended")
+    fn of(builder: &HistoryBuilder) -> Why {
+        why(stories::UPDATE, &fold(&builder.history), builder.now()).expect("the update has not ended")
     }
 
     #[test]
-    fn nobody_has_heard() {
-        let mut story = Story::requested();
-        story.pass(12);
-        let why = of(&story);
+    fn a_request_without_a_worker_shows_its_age() {
+        let mut builder = HistoryBuilder::requested();
+        builder.advance(12);
+        let why = of(&builder);
         assert_eq!(why.code, "noWorker");
         assert_eq!(why.detail, "no worker has picked up the update; requested 12s ago");
         assert!(why.remedy.is_some());
     }
 
     #[test]
-    fn a_step_and_how_long_it_lasts() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).stop("esdb-2").pass(40);
-        assert_eq!(of(&story).line(), "stopAwaited: stopping esdb-2 (40s)");
+    fn a_step_shows_its_elapsed_time() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
+        assert_eq!(of(&builder).line(), "stopAwaited: stopping esdb-2 (40s)");
     }
 
     #[test]
-    fn a_recorded_delay_outranks_the_step_and_brings_its_numbers() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower);
-        story.say(StepDelayed {
+    fn a_recorded_delay_takes_precedence_over_the_step() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower);
+        builder.push(StepDelayed {
             node: Some("esdb-2".into()),
             step: "selected".into(),
             reason: "voterNotReady".into(),
@@ -371,27 +371,27 @@ mod tests {
                 .map(|(name, value)| Number { name: name.into(), value })
                 .to_vec(),
         });
-        assert_eq!(of(&story).line(), "voterNotReady: esdb-3 is 7.5 s behind (attempt 3)", "the lag is shown once");
+        assert_eq!(of(&builder).line(), "voterNotReady: esdb-3 is 7.5 s behind (attempt 3)", "the lag is shown once");
     }
 
     #[test]
-    fn a_closed_window_tells_when_it_opens_and_how_far_ahead_that_is() {
-        let mut story = Story::planned();
+    fn a_closed_window_shows_when_it_opens() {
+        let mut builder = HistoryBuilder::planned();
         let detail = "its window is closed; it opens Sat 3 Jan 02:00 (Europe/Madrid)".to_owned();
         let (node, step, reason) = (None, String::new(), WINDOW_CLOSED.to_owned());
-        story.say(StepDelayed { node, step, reason, detail: detail.clone(), numbers: vec![] });
-        let mut state = fold(&story.history);
-        assert_eq!(delayed(&state, story.now()).unwrap().detail, detail);
+        builder.push(StepDelayed { node, step, reason, detail: detail.clone(), numbers: vec![] });
+        let mut state = fold(&builder.history);
+        assert_eq!(delayed(&state, builder.now()).unwrap().detail, detail);
         let window = Window { cron: "0 2 * * SAT".into(), minutes: 180, time_zone: "Europe/Madrid".into() };
         state.request.as_mut().unwrap().window = Some(window);
-        let shown = delayed(&state, story.now()).unwrap().detail;
+        let shown = delayed(&state, builder.now()).unwrap().detail;
         assert!(shown.ends_with("Sat 3 Jan 02:00 (Europe/Madrid), in 2 days"), "{shown}");
     }
 
     #[test]
-    fn numbers_in_words() {
+    fn numbers_are_formatted_with_units() {
         let of = |name: &str, value: f64| numbers(&[Number { name: name.into(), value }]);
-        for (name, value, told) in [
+        for (name, value, shown) in [
             ("seconds", 40.0, "40 s"),
             ("seconds left", 754.2, "12m34s left"),
             ("bytes behind", 123_456_789.0, "123.5 MB behind"),
@@ -400,104 +400,106 @@ mod tests {
             ("refreshes", 2.0, "2 refreshes"),
             ("failed starts", 1.0, "1 failed start"),
         ] {
-            assert_eq!(of(name, value), told);
+            assert_eq!(of(name, value), shown);
         }
     }
 
     #[test]
-    fn people_are_told_what_to_type() {
-        let mut story = Story::planned();
-        story.say(ApprovalAwaited {
+    fn an_approval_and_a_pause_name_the_next_command() {
+        let mut builder = HistoryBuilder::planned();
+        builder.push(ApprovalAwaited {
             gate: Gate::BeforeLeader,
             node: Some("esdb-1".into()),
             detail: "esdb-1 is next".into(),
         });
-        let at = story.last().0;
+        let at = builder.last().0;
         assert_eq!(
-            of(&story).remedy.unwrap(),
+            of(&builder).remedy.unwrap(),
             format!("to approve: esdb-rollout approve {} --answers {at}", stories::UPDATE)
         );
-        story.say(PauseRequested::default()).say(UpdatePaused { by: Some("ada".into()), why: Some("lunch".into()) });
-        assert_eq!(of(&story).detail, "paused by ada: lunch");
-        story.say(CancelRequested::default());
-        assert_eq!(of(&story).code, "cancelling");
+        builder
+            .push(PauseRequested::default())
+            .push(UpdatePaused { by: Some("ada".into()), why: Some("lunch".into()) });
+        assert_eq!(of(&builder).detail, "paused by ada: lunch");
+        builder.push(CancelRequested::default());
+        assert_eq!(of(&builder).code, "cancelling");
     }
 
     #[test]
-    fn with_a_node_in_hand_that_serves_they_are_told_as_well_and_with_one_that_is_down_they_are_not() {
+    fn a_pause_or_approval_is_shown_only_before_the_current_node_is_stopped() {
         let awaited = |gate| ApprovalAwaited { gate, node: Some("esdb-1".into()), detail: "it leads".into() };
-        let mut story = Story::planned();
-        story.select("esdb-1", Role::Leader).say(awaited(Gate::BeforeLeader));
-        assert_eq!(of(&story).code, "approvalAwaited");
-        let mut paused = Story::planned();
-        paused.select("esdb-2", Role::Follower).say(PauseRequested::default()).say(UpdatePaused::default());
-        let told = of(&paused);
-        assert_eq!((told.code.as_str(), told.remedy.is_some()), ("paused", true));
-        paused.say(RollbackRequested::default());
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-1", Role::Leader).push(awaited(Gate::BeforeLeader));
+        assert_eq!(of(&builder).code, "approvalAwaited");
+        let mut paused = HistoryBuilder::planned();
+        paused.select("esdb-2", Role::Follower).push(PauseRequested::default()).push(UpdatePaused::default());
+        let shown = of(&paused);
+        assert_eq!((shown.code.as_str(), shown.remedy.is_some()), ("paused", true));
+        paused.push(RollbackRequested::default());
         assert_eq!(of(&paused).code, "safeToStopAwaited", "a rollback releases the node despite the pause");
-        let mut down = Story::planned();
+        let mut down = HistoryBuilder::planned();
         down.select("esdb-2", Role::Follower).stop("esdb-2");
-        down.say(PauseRequested::default()).say(UpdatePaused::default());
+        down.push(PauseRequested::default()).push(UpdatePaused::default());
         assert_eq!(of(&down).code, "stopAwaited");
-        let mut back = Story::planned();
-        back.select("esdb-2", Role::Follower).change("esdb-2").say(RollbackRequested::default());
+        let mut back = HistoryBuilder::planned();
+        back.select("esdb-2", Role::Follower).change("esdb-2").push(RollbackRequested::default());
         assert_eq!(of(&back).code, "rollingBack");
-        back.say(awaited(Gate::DataUnknown));
+        back.push(awaited(Gate::DataUnknown));
         assert_eq!(of(&back).code, "approvalAwaited");
     }
 
     #[test]
-    fn a_rollback_lifts_the_pause_before_it_and_no_other() {
-        let held = |story: &Story| held_by_a_person(stories::UPDATE, &fold(&story.history));
-        let mut story = Story::planned();
-        story.say(PauseRequested::default()).say(PauseRequested::default()).say(UpdatePaused::default());
-        story.say(RollbackRequested::default());
-        assert_eq!(held(&story), None);
-        story.say(UpdatePaused::default());
-        assert_eq!(held(&story), None, "an older worker acknowledges a pause that was requested before the rollback");
-        story.say(PauseRequested::default()).say(UpdatePaused { by: Some("ada".into()), why: None });
-        let told = held(&story).unwrap().line();
-        assert_eq!(told, format!("paused: paused by ada; to continue: esdb-rollout resume {}", stories::UPDATE));
-        let mut doubted = Story::planned();
-        doubted.say(ApprovalAwaited { gate: Gate::DataUnknown, node: None, detail: String::new() });
-        doubted.say(RollbackRequested::default());
+    fn a_rollback_clears_only_an_earlier_pause() {
+        let held = |builder: &HistoryBuilder| held_by_a_person(stories::UPDATE, &fold(&builder.history));
+        let mut builder = HistoryBuilder::planned();
+        builder.push(PauseRequested::default()).push(PauseRequested::default()).push(UpdatePaused::default());
+        builder.push(RollbackRequested::default());
+        assert_eq!(held(&builder), None);
+        builder.push(UpdatePaused::default());
+        assert_eq!(held(&builder), None, "an older worker acknowledges a pause that was requested before the rollback");
+        builder.push(PauseRequested::default()).push(UpdatePaused { by: Some("ada".into()), why: None });
+        let shown = held(&builder).unwrap().line();
+        assert_eq!(shown, format!("paused: paused by ada; to continue: esdb-rollout resume {}", stories::UPDATE));
+        let mut doubted = HistoryBuilder::planned();
+        doubted.push(ApprovalAwaited { gate: Gate::DataUnknown, node: None, detail: String::new() });
+        doubted.push(RollbackRequested::default());
         assert_eq!(held(&doubted).unwrap().code, "approvalAwaited");
-        story.say(CancelRequested::default());
-        assert_eq!(held(&story), None, "a cancelled update ends despite the pause");
+        builder.push(CancelRequested::default());
+        assert_eq!(held(&builder), None, "a cancelled update ends despite the pause");
     }
 
     #[test]
-    fn a_rollback_that_was_asked_for_is_not_recommended_again() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).change("esdb-2");
+    fn a_requested_rollback_is_not_recommended_again() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
         let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered for 5 minutes".to_owned());
         let remedy =
             "look at the node's log; or give it its old type m6i.large back: esdb-rollout rollback ID".to_owned();
-        story.say(UpdateParked { code, found, remedy });
-        assert!(of(&story).line().ends_with("rollback ID"));
-        story.say(RollbackRequested::default());
-        let told =
+        builder.push(UpdateParked { code, found, remedy });
+        assert!(of(&builder).line().ends_with("rollback ID"));
+        builder.push(RollbackRequested::default());
+        let shown =
             "nodeSilent: esdb-2 has not answered for 5 minutes; a rollback has been requested; look at the node's log";
-        assert_eq!(of(&story).line(), told);
+        assert_eq!(of(&builder).line(), shown);
     }
 
     #[test]
-    fn a_remedy_from_before_the_rollback_is_outdated_whatever_its_words() {
-        let mut story = Story::planned();
-        story.select("esdb-2", Role::Follower).change("esdb-2");
+    fn a_remedy_from_before_the_rollback_is_dropped_regardless_of_its_text() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).change("esdb-2");
         let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered".to_owned());
-        story.say(UpdateParked { code, found, remedy: "undo the update".into() }).say(RollbackRequested::default());
-        let mut entries: Vec<Entry> = story.history.iter().cloned().map(Entry::from_recorded).collect();
+        builder.push(UpdateParked { code, found, remedy: "undo the update".into() }).push(RollbackRequested::default());
+        let mut entries: Vec<Entry> = builder.history.iter().cloned().map(Entry::from_recorded).collect();
         let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
         entries[2].extension = Some(Extension::Accepted(accepted));
         let history: History = entries.into_iter().collect();
-        let why = why_in(stories::UPDATE, history.state(), &history, story.now()).unwrap();
+        let why = why_in(stories::UPDATE, history.state(), &history, builder.now()).unwrap();
         assert_eq!(why.line(), "nodeSilent: esdb-2 has not answered; a rollback has been requested");
     }
 
     #[test]
     fn an_ended_update_waits_for_nothing() {
-        let story = Story::completed();
-        assert_eq!(why(stories::UPDATE, &fold(&story.history), story.now()), None);
+        let builder = HistoryBuilder::completed();
+        assert_eq!(why(stories::UPDATE, &fold(&builder.history), builder.now()), None);
     }
 }

@@ -1,6 +1,6 @@
 //! History rows for the event types and fields that were added after `Event` was released.
 
-use super::{join, told, tried};
+use super::{join, optional, with_attempt};
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
@@ -13,7 +13,7 @@ use crate::update::state::{OUTCOME_UNKNOWN, Recorded};
 /// The details for an event of an added type.
 pub(super) fn essence(extension: &Extension) -> String {
     match extension {
-        Extension::HookStarted(e) => tried(e.attempt, hook(e.hook, &e.command)),
+        Extension::HookStarted(e) => with_attempt(e.attempt, hook(e.hook, &e.command)),
         Extension::HookEnded(e) => hook_ended(e),
         Extension::HookSkipped(e) => format!("WARNING: {} was skipped: {}", e.hook.key(), e.reason),
         Extension::HealthChanged(e) => {
@@ -33,7 +33,7 @@ pub(super) fn essence(extension: &Extension) -> String {
                 StopReason::TimeLimit => "the node timeout expired",
                 _ => "the update is paused, ending, or outside its maintenance window",
             };
-            tried(e.attempt, format!("stop scavenge {}: {reason}", e.scavenge_id))
+            with_attempt(e.attempt, format!("stop scavenge {}: {reason}", e.scavenge_id))
         }
         Extension::CapacityReserved(e) => capacity(e),
         // The other variants are fields added to released types, which `extended` handles.
@@ -55,7 +55,7 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
             if hooks.is_empty() { released } else { format!("{released}; hooks: {hooks}") }
         }
         (_, Extension::TaskStarted(terms)) => {
-            let restart = told(&terms.restart, |restart| format!("restarts the {}", restart.kind.name()));
+            let restart = optional(&terms.restart, |restart| format!("restarts the {}", restart.kind.name()));
             join([released, format!("timeout {}", short_seconds(terms.timeout_seconds)), restart])
         }
         (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
@@ -73,7 +73,7 @@ fn hook(hook: Hook, command: &str) -> String {
 }
 
 fn because(reason: &Option<String>) -> String {
-    told(reason, |reason| format!(": {reason}"))
+    optional(reason, |reason| format!(": {reason}"))
 }
 
 fn outcome(outcome: Outcome) -> &'static str {
@@ -96,8 +96,8 @@ fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
         (Outcome::Failed | Outcome::Unknown, Some(code)) if code != OUTCOME_UNKNOWN => format!(": {code}"),
         _ => String::new(),
     };
-    let last = told(&e.observed.last(), |line| line.what.clone());
-    let restart = told(&result.restart_pending, |restart| {
+    let last = optional(&e.observed.last(), |line| line.what.clone());
+    let restart = optional(&result.restart_pending, |restart| {
         format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restart.kind.name())
     });
     join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
@@ -121,6 +121,6 @@ fn capacity(e: &CapacityReserved) -> String {
         Outcome::Unknown => "possibly reserved",
         _ => "NOT RESERVED",
     };
-    let id = told(&e.reservation_id, |id| format!(" as {id}"));
+    let id = optional(&e.reservation_id, |id| format!(" as {id}"));
     format!("{} {result}{id}{}", e.instance_type, because(&e.reason))
 }

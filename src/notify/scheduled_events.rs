@@ -12,55 +12,58 @@ use crate::domain::ids::ClusterName;
 use crate::worker::{Worker, look_for_events_of_aws};
 
 /// The delay before the first poll. A worker that has just started may need to recover a node first.
-const FIRST_AFTER: Duration = Duration::from_secs(60);
+const INITIAL_DELAY: Duration = Duration::from_secs(60);
 
 /// The poll interval. It is short enough that the event clears soon after the node has been moved.
-const EVERY: Duration = Duration::from_secs(5 * 60);
+const POLL_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The delay before a failed delivery is retried.
-const AGAIN_AFTER: Duration = Duration::from_secs(5 * 60);
+const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// The delivery attempts per message. `list` and `status` show the event even if all of them fail.
-const TRIES_MAX: u32 = 20;
+const MAX_ATTEMPTS: u32 = 20;
 
 /// Polls every cluster of a worker for AWS scheduled events, and notifies the channels. Never returns.
 pub async fn look_out_for_aws(worker: Worker, addressees: Vec<Addressee>) {
-    tokio::time::sleep(FIRST_AFTER).await;
+    tokio::time::sleep(INITIAL_DELAY).await;
     loop {
         for cluster in worker.clusters.keys() {
             match look_for_events_of_aws(&worker, cluster).await {
-                Ok(news) => {
+                Ok(new_events) => {
                     let at = worker.clock.wall();
-                    for event in news {
+                    for event in new_events {
                         tracing::warn!(%cluster, "{}", event.what(at));
-                        let message = Message::of_aws(cluster, &event, at);
-                        addressees.iter().filter(|to| is_told(to, cluster)).for_each(|to| tell(to, &message));
+                        let message = Message::scheduled_event(cluster, &event, at);
+                        addressees
+                            .iter()
+                            .filter(|channel| is_subscribed(channel, cluster))
+                            .for_each(|channel| spawn_delivery(channel, &message));
                     }
                 }
                 Err(why) => tracing::debug!(%cluster, why, "cannot check for AWS scheduled events"),
             }
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn is_told(to: &Addressee, cluster: &ClusterName) -> bool {
-    to.on.contains(&Occasion::NeedsPerson) && (to.clusters.is_empty() || to.clusters.contains(cluster))
+fn is_subscribed(channel: &Addressee, cluster: &ClusterName) -> bool {
+    channel.on.contains(&Occasion::NeedsPerson) && (channel.clusters.is_empty() || channel.clusters.contains(cluster))
 }
 
-fn tell(to: &Addressee, message: &Message) {
-    let (to, message) = (to.clone(), message.clone());
+fn spawn_delivery(channel: &Addressee, message: &Message) {
+    let (channel, message) = (channel.clone(), message.clone());
     tokio::spawn(async move {
-        for _ in 0..TRIES_MAX {
-            match to.receiver.take(&message).await {
+        for _ in 0..MAX_ATTEMPTS {
+            match channel.receiver.take(&message).await {
                 Ok(_) => return,
                 Err(error @ NotTaken::Never(_)) => {
-                    tracing::warn!(receiver = to.name, %error, "cannot deliver the notification of an AWS scheduled event");
+                    tracing::warn!(receiver = channel.name, %error, "cannot deliver the notification of an AWS scheduled event");
                     return;
                 }
                 Err(error @ NotTaken::Later { .. }) => {
-                    tracing::warn!(receiver = to.name, %error, "notification of an AWS scheduled event failed; will retry");
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    tracing::warn!(receiver = channel.name, %error, "notification of an AWS scheduled event failed; will retry");
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::standing::{Process, Standing};
+use super::snapshot::{Snapshot, WorkerProcess};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
 
 /// A problem that clears within this time raises no alert.
-pub(super) const NEED_STANDS: Duration = Duration::from_secs(10);
+pub(super) const ALERT_DELAY: Duration = Duration::from_secs(10);
 
 /// An update must run for this long without a problem before it is reported as recovered.
-pub(super) const GOES_ON_STANDS: Duration = Duration::from_secs(30);
+pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);
 
 /// The maximum number of problem keys in one alert. It limits the effect of a client that appends events in a loop:
 /// further keys share the last slot.
@@ -50,7 +50,7 @@ impl Due {
 /// A worker's claim on a message. The message is being sent, or the worker crashed while sending it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Sending {
+pub(super) struct Claim {
     pub what: Due,
     pub worker: WorkerName,
     pub incarnation: Incarnation,
@@ -59,7 +59,7 @@ pub(super) struct Sending {
 /// An alert that has been raised and not yet reported as resolved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct OpenTrouble {
+pub(super) struct OpenAlert {
     /// The keys of the problems that were sent or claimed.
     pub keys: Vec<String>,
     /// The keys whose delivery is not confirmed.
@@ -75,7 +75,7 @@ pub(super) fn incident(update: UpdateId, key: &str) -> Uuid {
     Uuid::new_v5(&update.0, key.as_bytes())
 }
 
-impl OpenTrouble {
+impl OpenAlert {
     fn add(&mut self, key: &str) {
         if !self.keys.iter().any(|told| told == key) {
             self.keys.truncate(KEYS_MAX - 1);
@@ -86,7 +86,7 @@ impl OpenTrouble {
     }
 
     /// Merges in the problems that another worker has sent, which must also be resolved later.
-    fn with(mut self, theirs: &Self) -> Self {
+    fn merge(mut self, theirs: &Self) -> Self {
         for key in theirs.keys.iter().filter(|key| !self.keys.contains(key)).cloned().collect::<Vec<_>>() {
             self.add(&key);
             self.unsure.retain(|unsure| *unsure != key || theirs.unsure.contains(&key));
@@ -94,7 +94,7 @@ impl OpenTrouble {
         self
     }
 
-    fn is_told(&self, key: &str) -> bool {
+    fn is_delivered(&self, key: &str) -> bool {
         let is = |all: &[String]| all.iter().any(|other| other == key);
         is(&self.keys) && !is(&self.unsure)
     }
@@ -115,14 +115,14 @@ impl OpenTrouble {
 /// What one channel has been sent about the updates of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Told {
+pub(super) struct Checkpoint {
     /// The update that the channel was last notified about, or `None` before the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub update: Option<UpdateId>,
     #[serde(default)]
     pub started: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<OpenTrouble>,
+    pub trouble: Option<OpenAlert>,
     /// The number of this update's alerts that have been resolved.
     #[serde(default)]
     pub troubles_over: u32,
@@ -131,57 +131,57 @@ pub(super) struct Told {
     #[serde(default)]
     pub ended: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sending: Option<Sending>,
+    pub sending: Option<Claim>,
 }
 
-impl Told {
+impl Checkpoint {
     /// The checkpoint for an update about which nothing has been sent.
-    pub fn nothing_of(update: UpdateId) -> Self {
+    pub fn start_of(update: UpdateId) -> Self {
         Self { update: Some(update), ..Self::default() }
     }
 
     /// The checkpoint at which an update and all earlier ones are fully reported.
-    pub fn all_of(update: Option<UpdateId>) -> Self {
+    pub fn end_of(update: Option<UpdateId>) -> Self {
         Self { update, ended: true, ..Self::default() }
     }
 
-    /// The next notification, if any. `for_` is how long the update has had its current problem, or has had none.
-    pub fn due(&self, now: &Standing, for_: Duration) -> Option<Due> {
+    /// The next notification, if any. `duration` is how long the update has had its current problem, or has had none.
+    pub fn due(&self, snapshot: &Snapshot, duration: Duration) -> Option<Due> {
         if self.ended {
             return None;
         }
-        if now.ended.is_some() {
+        if snapshot.ended.is_some() {
             return Some(Due::Ended);
         }
-        if now.begun && !self.started {
+        if snapshot.begun && !self.started {
             return Some(Due::Started);
         }
-        let due = match (&now.need, &self.trouble) {
-            (Some(need), trouble) => {
+        let due = match (&snapshot.problem, &self.trouble) {
+            (Some(problem), trouble) => {
                 // If a worker crashed while sending the alert, it may not have been delivered.
-                let surely = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
-                let told = surely && trouble.as_ref().is_some_and(|trouble| trouble.is_told(&need.key));
-                (!told && for_ >= NEED_STANDS).then_some(Due::NeedsPerson)
+                let is_confirmed = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
+                let told = is_confirmed && trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(&problem.key));
+                (!told && duration >= ALERT_DELAY).then_some(Due::NeedsPerson)
             }
             (None, Some(trouble)) => {
-                let still_down = now.down.iter().any(|down| trouble.down.contains(&down.node));
-                (!still_down && for_ >= GOES_ON_STANDS).then_some(Due::GoesOn)
+                let still_down = snapshot.down.iter().any(|down| trouble.down.contains(&down.node));
+                (!still_down && duration >= RECOVERY_DELAY).then_some(Due::GoesOn)
             }
             (None, None) => None,
         };
-        let took_over = now.took_over.as_ref().map(|by| by.revision);
+        let took_over = snapshot.took_over.as_ref().map(|by| by.revision);
         due.or((took_over > self.took_over).then_some(Due::TookOver))
     }
 
     /// The checkpoint to write before sending, which claims the message for `by`.
-    pub fn sending(&self, what: Due, now: &Standing, by: &Process) -> Self {
+    pub fn sending(&self, what: Due, snapshot: &Snapshot, by: &WorkerProcess) -> Self {
         let mut told = self.clone();
-        told.sending = Some(Sending { what, worker: by.worker.clone(), incarnation: by.incarnation });
-        if let (Due::NeedsPerson, Some(need)) = (what, &now.need) {
+        told.sending = Some(Claim { what, worker: by.worker.clone(), incarnation: by.incarnation });
+        if let (Due::NeedsPerson, Some(problem)) = (what, &snapshot.problem) {
             // The alert may be delivered from here on, so it must be resolved later.
             let trouble = told.trouble.get_or_insert_default();
-            trouble.add(&need.key);
-            for down in &now.down {
+            trouble.add(&problem.key);
+            for down in &snapshot.down {
                 if !trouble.down.contains(&down.node) {
                     trouble.down.push(down.node.clone());
                 }
@@ -191,9 +191,9 @@ impl Told {
     }
 
     /// Merges in another worker's checkpoint for the same update.
-    pub fn with(&self, theirs: &Self) -> Self {
+    pub fn merge(&self, theirs: &Self) -> Self {
         let trouble = match (self.trouble.clone(), &theirs.trouble) {
-            (Some(ours), Some(theirs)) => Some(ours.with(theirs)),
+            (Some(ours), Some(theirs)) => Some(ours.merge(theirs)),
             (ours, _) => ours,
         };
         Self {
@@ -207,17 +207,17 @@ impl Told {
     }
 
     /// The checkpoint to write after sending.
-    pub fn sent(&self, what: Due, now: &Standing) -> Self {
+    pub fn sent(&self, what: Due, snapshot: &Snapshot) -> Self {
         let mut told = Self { sending: None, ..self.clone() };
         match what {
             Due::Started => told.started = true,
             Due::NeedsPerson => {
-                if let (Some(trouble), Some(need)) = (&mut told.trouble, &now.need) {
-                    trouble.unsure.retain(|unsure| *unsure != need.key);
+                if let (Some(trouble), Some(problem)) = (&mut told.trouble, &snapshot.problem) {
+                    trouble.unsure.retain(|unsure| *unsure != problem.key);
                 }
             }
             Due::GoesOn => (told.trouble, told.troubles_over) = (None, told.troubles_over + 1),
-            Due::TookOver => told.took_over = now.took_over.as_ref().map(|by| by.revision),
+            Due::TookOver => told.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
             Due::Ended => (told.ended, told.trouble) = (true, None),
         }
         told
@@ -230,8 +230,8 @@ mod tests {
 
     const UPDATE: UpdateId = UpdateId(Uuid::from_u128(7));
 
-    fn told(keys: impl IntoIterator<Item = String>) -> (OpenTrouble, Vec<Uuid>) {
-        let mut trouble = OpenTrouble::default();
+    fn alert_with(keys: impl IntoIterator<Item = String>) -> (OpenAlert, Vec<Uuid>) {
+        let mut trouble = OpenAlert::default();
         let one = |key: String| {
             trouble.add(&key);
             trouble.unsure.clear();
@@ -242,35 +242,35 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_has_its_incident_and_all_are_closed() {
-        let (trouble, mut opened) = told((0..3 * KEYS_MAX).map(|n| format!("reason {n}")));
+    fn each_problem_has_its_own_incident_and_all_are_resolved() {
+        let (trouble, mut opened) = alert_with((0..3 * KEYS_MAX).map(|n| format!("reason {n}")));
         assert!(opened.iter().all(|incident| trouble.incidents(UPDATE).contains(incident)), "{opened:?}\n{trouble:?}");
         opened.dedup();
         assert_eq!(opened.len(), KEYS_MAX, "the number of incidents is bounded");
     }
 
     #[test]
-    fn an_incident_of_the_first_release_is_closed_with_the_key_that_it_has() {
+    fn an_incident_of_the_first_release_is_resolved_under_its_original_id() {
         let stored = r#"{"keys":["instanceWillNotStart esdb-2"],"down":["esdb-2"]}"#;
-        let trouble: OpenTrouble = serde_json::from_str(stored).unwrap();
-        assert!(trouble.is_told("instanceWillNotStart esdb-2"), "the alert is not sent twice");
+        let trouble: OpenAlert = serde_json::from_str(stored).unwrap();
+        assert!(trouble.is_delivered("instanceWillNotStart esdb-2"), "the alert is not sent twice");
         assert!(trouble.incidents(UPDATE).contains(&UPDATE.0));
     }
 
     #[test]
-    fn what_another_reason_overtook_on_its_way_is_told_when_it_is_back() {
-        let mut trouble = OpenTrouble::default();
+    fn an_undelivered_alert_stays_due_after_another_is_delivered() {
+        let mut trouble = OpenAlert::default();
         trouble.add("first");
         trouble.add("worse");
         trouble.unsure.retain(|unsure| unsure != "worse");
-        assert!(trouble.is_told("worse") && !trouble.is_told("first"), "{trouble:?}");
+        assert!(trouble.is_delivered("worse") && !trouble.is_delivered("first"), "{trouble:?}");
     }
 
     #[test]
-    fn what_two_workers_told_while_they_could_not_agree_is_closed_by_either() {
-        let (ours, theirs) = (told(["storeAway".to_owned()]), told(["noWorker w1".to_owned()]));
-        let both = ours.0.with(&theirs.0);
-        assert!(both.is_told("storeAway") && both.is_told("noWorker w1"), "{both:?}");
+    fn either_worker_resolves_the_alerts_that_both_sent_independently() {
+        let (ours, theirs) = (alert_with(["storeAway".to_owned()]), alert_with(["noWorker w1".to_owned()]));
+        let both = ours.0.merge(&theirs.0);
+        assert!(both.is_delivered("storeAway") && both.is_delivered("noWorker w1"), "{both:?}");
         assert!(ours.1.iter().chain(&theirs.1).all(|opened| both.incidents(UPDATE).contains(opened)), "{both:?}");
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use maud::{Markup, html};
 
-use super::text::{begun, remedy, said, since, words};
+use super::text::{capitalize, quotation, remedy, since, words};
 use crate::domain::ids::Revision;
 use crate::update::event::{Event, Gate, Reason};
 use crate::update::state::{Body, Recorded};
 
-struct DecisionRow<'a> {
+struct ActionRow<'a> {
     at: Timestamp,
     /// The operator and the action, or what the update needed.
     what: Markup,
@@ -20,7 +20,7 @@ struct DecisionRow<'a> {
     refused: &'a [Reason],
 }
 
-pub fn where_asked(gate: Gate) -> &'static str {
+pub fn gate_position(gate: Gate) -> &'static str {
     match gate {
         Gate::BeforeLeader => "before the leader",
         Gate::AfterFirst => "after the first node",
@@ -30,7 +30,7 @@ pub fn where_asked(gate: Gate) -> &'static str {
 }
 
 /// Describes an operator action and returns its reason. Returns `None` for other events.
-pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option<(Markup, Option<&'a str>)> {
+pub fn operator_action<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option<(Markup, Option<&'a str>)> {
     let by = |by: &Option<String>, did: Markup| {
         html! { strong { @if let Some(by) = by { bdi { (by) } } @else { "An unknown user" } } " " (did) }
     };
@@ -47,7 +47,7 @@ pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option
             (by(&e.by, did), e.why.as_deref())
         }
         Event::ApprovalGranted(e) => {
-            let gate = gates.get(&e.answers).map(|gate| where_asked(*gate));
+            let gate = gates.get(&e.answers).map(|gate| gate_position(*gate));
             (
                 by(&e.by, html! { "gave the approval" @if let Some(gate) = gate { " required " (gate) } }),
                 e.why.as_deref(),
@@ -65,13 +65,13 @@ pub fn decided<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -> Option
 }
 
 /// Describes an event with which the update waits for an operator. Returns `None` for other events.
-fn asked(event: &Event, was_to_pause: bool) -> Option<(Markup, Option<&str>)> {
+fn wait_for_operator(event: &Event, pause_requested: bool) -> Option<(Markup, Option<&str>)> {
     match event {
         Event::ApprovalAwaited(e) => {
-            Some((html! { "The update required approval " (where_asked(e.gate)) ": " (e.detail) }, None))
+            Some((html! { "The update required approval " (gate_position(e.gate)) ": " (e.detail) }, None))
         }
         // No operator requested this pause, so an external change to an instance caused it.
-        Event::UpdatePaused(e) if !was_to_pause => {
+        Event::UpdatePaused(e) if !pause_requested => {
             Some((html! { "The update paused automatically" @if let Some(why) = &e.why { ": " (why) } }, None))
         }
         Event::UpdateParked(e) => {
@@ -81,7 +81,7 @@ fn asked(event: &Event, was_to_pause: bool) -> Option<(Markup, Option<&str>)> {
     }
 }
 
-fn all(history: &[Recorded]) -> Vec<DecisionRow<'_>> {
+fn all(history: &[Recorded]) -> Vec<ActionRow<'_>> {
     let events = || {
         history.iter().filter_map(|recorded| match &recorded.body {
             Body::Event(event) => Some((recorded, &**event)),
@@ -100,16 +100,16 @@ fn all(history: &[Recorded]) -> Vec<DecisionRow<'_>> {
             _ => None,
         })
         .collect();
-    let mut was_to_pause = false;
-    let mut decisions = Vec::new();
+    let mut pause_requested = false;
+    let mut actions = Vec::new();
     for recorded in history {
         let refused = refused.get(&recorded.revision).copied().unwrap_or_default();
         let found = match &recorded.body {
             Body::Event(event) => {
-                let found = decided(event, &gates).or_else(|| asked(event, was_to_pause));
+                let found = operator_action(event, &gates).or_else(|| wait_for_operator(event, pause_requested));
                 match &**event {
-                    Event::PauseRequested(_) => was_to_pause = refused.is_empty(),
-                    Event::UpdatePaused(_) => was_to_pause = false,
+                    Event::PauseRequested(_) => pause_requested = refused.is_empty(),
+                    Event::UpdatePaused(_) => pause_requested = false,
                     _ => {}
                 }
                 found
@@ -119,27 +119,27 @@ fn all(history: &[Recorded]) -> Vec<DecisionRow<'_>> {
             }
             Body::Unreadable { .. } | Body::Newer { .. } => None,
         };
-        decisions.extend(found.map(|(what, why)| DecisionRow { at: recorded.at, what, why, refused }));
+        actions.extend(found.map(|(what, why)| ActionRow { at: recorded.at, what, why, refused }));
     }
-    decisions
+    actions
 }
 
-pub fn decisions(history: &[Recorded], began: Timestamp) -> Markup {
-    let decisions = all(history);
+pub fn operator_actions(history: &[Recorded], began: Timestamp) -> Markup {
+    let actions = all(history);
     html! {
         section aria-labelledby="decisions" {
             h2 #decisions { "Operator actions" }
-            @if decisions.is_empty() {
+            @if actions.is_empty() {
                 p { "No operator paused, approved, waived or cancelled anything." }
             } @else {
                 ol.rows {
-                    @for DecisionRow { at, what, why, refused } in &decisions {
+                    @for ActionRow { at, what, why, refused } in &actions {
                         li {
                             span.label { (since(began, *at)) }
                             div {
-                                p { (what) @if let Some(why) = why { ": " (said(why)) } }
+                                p { (what) @if let Some(why) = why { ": " (quotation(why)) } }
                                 @for reason in *refused {
-                                    p { strong { "Refused: " } (begun(&reason.found)) ". " (remedy(&reason.remedy)) }
+                                    p { strong { "Refused: " } (capitalize(&reason.found)) ". " (remedy(&reason.remedy)) }
                                 }
                             }
                         }

@@ -2,36 +2,36 @@
 
 use std::time::Duration;
 
-use super::standing::Process;
+use super::snapshot::WorkerProcess;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog};
 use crate::worker::beat_of;
 
 /// Polls the heartbeats of one process.
-pub(super) struct HeartbeatListener {
-    to: Process,
+pub(super) struct LivenessCheck {
+    to: WorkerProcess,
     last: Option<Revision>,
     /// When a new heartbeat was last seen, by this process's clock.
     since: Moment,
-    looked: Option<Moment>,
+    last_poll: Option<Moment>,
 }
 
-impl HeartbeatListener {
-    pub fn to(process: &Process, now: Moment) -> Self {
-        Self { to: process.clone(), last: None, since: now, looked: None }
+impl LivenessCheck {
+    pub fn to(process: &WorkerProcess, now: Moment) -> Self {
+        Self { to: process.clone(), last: None, since: now, last_poll: None }
     }
 
-    pub fn are_to(&self, process: &Process) -> bool {
+    pub fn is_for(&self, process: &WorkerProcess) -> bool {
         self.to == *process
     }
 
     /// The time since the last new heartbeat, polling at most once per `every`. A failed read resets the timer, because
     /// no heartbeat is visible while the event store is unavailable.
-    pub async fn silent_for(&mut self, log: &dyn EventLog, clock: &dyn Clock, every: Duration) -> Duration {
+    pub async fn silent_for(&mut self, log: &dyn EventLog, clock: &dyn Clock, interval: Duration) -> Duration {
         let now = clock.now();
-        if self.looked.is_none_or(|at| now.since(at) >= every) {
-            self.looked = Some(now);
+        if self.last_poll.is_none_or(|at| now.since(at) >= interval) {
+            self.last_poll = Some(now);
             match log.read_last(&self.to.worker.stream()).await {
                 Ok(found) => {
                     let beat = beat_of(found.as_ref()).filter(|(incarnation, _)| *incarnation == self.to.incarnation);

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::{broadcast, watch};
 
-use super::bell::{Ring, rings_for};
-use super::standing::{Process, Standing};
+use super::change_feed::{Change, wait_for_change};
+use super::snapshot::{Snapshot, WorkerProcess};
 use crate::aggregate::History;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
@@ -19,38 +19,38 @@ use crate::views::trouble::Heard;
 use crate::worker::{listen, read_all, read_entries, read_without_leader};
 
 /// The poll interval during an update. Polls detect an unavailable event store or an unresponsive lease holder.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minimum poll interval for a cluster without an active update.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Events that arrive within this time are fetched with one read.
-const TOGETHER: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// The maximum polls per second across all idle clusters.
-const IDLE_LOOKS: u32 = 10;
+const IDLE_POLLS_PER_SECOND: u32 = 10;
 
 /// The interval between checks of the lease holder's heartbeats.
-const HOLDER_EVERY: Duration = Duration::from_secs(15);
+const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// An outage is reported after this long, which rules out a leader election and leaves time for a takeover.
-const AWAY: Duration = Duration::from_secs(60);
+const OUTAGE_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// The watcher's latest view of a cluster's updates.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UpdatesSeen {
+pub(super) struct ClusterView {
     /// The admitted updates in order, or `None` until they have been read.
     pub admitted: Option<Arc<Vec<UpdateId>>>,
     /// The active update's snapshot.
-    pub active: Option<Arc<UpdateSeen>>,
+    pub active: Option<Arc<UpdateView>>,
     /// The active update's id, which is known before its stream has been read.
     pub active_id: Option<UpdateId>,
 }
 
 /// The latest snapshot of an update.
 #[derive(Clone, Debug)]
-pub(super) struct UpdateSeen {
-    pub standing: Standing,
+pub(super) struct UpdateView {
+    pub snapshot: Snapshot,
     /// Since when the update has had its current problem, or has had none.
     pub since: Moment,
 }
@@ -80,86 +80,92 @@ impl FollowedUpdate {
 }
 
 /// Watches one cluster.
-pub(super) struct Eyes {
+pub(super) struct Watcher {
     pub cluster: ClusterName,
     pub log: Arc<dyn EventLog>,
     pub clock: Arc<dyn Clock>,
-    pub me: Process,
+    pub me: WorkerProcess,
     /// The index of this cluster, and the number of clusters.
-    pub place: (usize, usize),
-    pub view: watch::Sender<UpdatesSeen>,
+    pub position: (usize, usize),
+    pub view: watch::Sender<ClusterView>,
     /// Signals that a stream has changed.
-    pub bell: broadcast::Receiver<Ring>,
+    pub changes: broadcast::Receiver<Change>,
     /// Becomes true when the worker stops.
     pub ending: watch::Receiver<bool>,
 }
 
-impl Eyes {
-    fn idle(&self) -> Duration {
-        let clusters = u32::try_from(self.place.1).unwrap_or(u32::MAX);
-        IDLE.max(Duration::from_secs(1) * clusters / IDLE_LOOKS)
+impl Watcher {
+    fn idle_interval(&self) -> Duration {
+        let clusters = u32::try_from(self.position.1).unwrap_or(u32::MAX);
+        IDLE_POLL_INTERVAL.max(Duration::from_secs(1) * clusters / IDLE_POLLS_PER_SECOND)
     }
 
     /// Watches the cluster until the worker stops, then polls once more.
     pub async fn run(mut self) {
         let admissions = self.cluster.admission_stream();
         // Stagger the polls of different clusters.
-        let turn = self.idle().mul_f64(self.place.0 as f64 / self.place.1.max(1) as f64);
-        self.rest(turn, std::slice::from_ref(&admissions)).await;
+        let offset = self.idle_interval().mul_f64(self.position.0 as f64 / self.position.1.max(1) as f64);
+        self.wait(offset, std::slice::from_ref(&admissions)).await;
         let mut queue = AdmittedUpdates::default();
         let mut followed: Option<FollowedUpdate> = None;
-        let mut unanswered: Option<Moment> = None;
+        let mut unavailable_since: Option<Moment> = None;
         loop {
             let is_last = *self.ending.borrow();
             if is_last && followed.is_none() {
                 return;
             }
             let began = self.clock.now();
-            let mut answered = true;
+            let mut responded = true;
             let under_way = followed.as_ref().is_some_and(|f| f.history.state().end.is_none());
             // No other update can be admitted while one is in progress.
-            if !under_way || queue.read.is_none_or(|at| began.since(at) >= self.idle()) {
-                answered = self.read_queue(&mut queue).await;
+            if !under_way || queue.read.is_none_or(|at| began.since(at) >= self.idle_interval()) {
+                responded = self.read_admissions(&mut queue).await;
                 if followed.as_ref().map(|f| f.update) != queue.admissions.active {
                     followed = queue.admissions.active.map(FollowedUpdate::new);
                 }
             }
-            if let Some(followed) = followed.as_mut().filter(|_| answered) {
-                answered = self.read_on(followed).await;
+            if let Some(followed) = followed.as_mut().filter(|_| responded) {
+                responded = self.read_on(followed).await;
             }
-            unanswered = if answered { None } else { unanswered.or(Some(began)) };
-            let away = unanswered.map(|since| self.clock.now().since(since)).filter(|away| *away >= AWAY);
-            let standing = match &mut followed {
+            unavailable_since = if responded { None } else { unavailable_since.or(Some(began)) };
+            let outage = unavailable_since
+                .map(|since| self.clock.now().since(since))
+                .filter(|outage| *outage >= OUTAGE_THRESHOLD);
+            let snapshot = match &mut followed {
                 Some(followed) if !followed.history.recorded().is_empty() => {
-                    Some(self.standing_of(followed, away).await)
+                    Some(self.take_snapshot(followed, outage).await)
                 }
                 Some(_) | None => None,
             };
-            let is_busy = standing.as_ref().is_some_and(|standing| !standing.progress.nodes.is_empty());
-            self.tell(standing, &queue);
+            let is_busy = snapshot.as_ref().is_some_and(|snapshot| !snapshot.progress.nodes.is_empty());
+            self.publish(snapshot, &queue);
             if is_last {
                 return;
             }
             let streams: Vec<StreamName> =
                 queue.admissions.active.map(UpdateId::stream).into_iter().chain([admissions.clone()]).collect();
-            self.rest(if is_busy || unanswered.is_some() { LOOK_EVERY } else { self.idle() }, &streams).await;
+            self.wait(
+                if is_busy || unavailable_since.is_some() { ACTIVE_POLL_INTERVAL } else { self.idle_interval() },
+                &streams,
+            )
+            .await;
         }
     }
 
     /// Sleeps until the time has passed, one of the streams changes, or the worker stops.
-    async fn rest(&mut self, for_: Duration, streams: &[StreamName]) {
+    async fn wait(&mut self, duration: Duration, streams: &[StreamName]) {
         tokio::select! {
-            () = tokio::time::sleep(for_) => {}
-            () = rings_for(&mut self.bell, streams) => {
+            () = tokio::time::sleep(duration) => {}
+            () = wait_for_change(&mut self.changes, streams) => {
                 // Wait for the rest of a burst of events, to fetch them with one read.
-                tokio::time::sleep(TOGETHER).await;
+                tokio::time::sleep(DEBOUNCE).await;
             }
-            () = ends(&mut self.ending) => {}
+            () = wait_for_shutdown(&mut self.ending) => {}
         }
     }
 
     /// Reads new admissions. Returns whether the event store responded.
-    async fn read_queue(&self, queue: &mut AdmittedUpdates) -> bool {
+    async fn read_admissions(&self, queue: &mut AdmittedUpdates) -> bool {
         let next = queue.admissions.last.map_or(Revision(0), Revision::next);
         match read_all(&*self.log, &self.cluster.admission_stream(), next).await {
             Ok(events) => {
@@ -170,13 +176,13 @@ impl Eyes {
                 queue.read = Some(self.clock.now());
                 true
             }
-            Err(error) => self.is_answer(&error),
+            Err(error) => self.is_response(&error),
         }
     }
 
     /// Logs a read error and returns whether it is a response. A refused read still shows that the event store is
     /// available.
-    fn is_answer(&self, error: &ReadError) -> bool {
+    fn is_response(&self, error: &ReadError) -> bool {
         tracing::debug!(cluster = %self.cluster, %error, "cannot read updates for notifications");
         !matches!(error, ReadError::Unavailable { .. })
     }
@@ -184,23 +190,23 @@ impl Eyes {
     /// Reads the update's new events. Returns whether the event store responded.
     async fn read_on(&self, followed: &mut FollowedUpdate) -> bool {
         match read_entries(&*self.log, followed.update, followed.history.next_revision(), self.clock.now()).await {
-            Ok(news) => {
-                followed.history.extend(news);
+            Ok(entries) => {
+                followed.history.extend(entries);
                 true
             }
-            Err(error) => self.is_answer(&error),
+            Err(error) => self.is_response(&error),
         }
     }
 
-    async fn standing_of(&self, followed: &mut FollowedUpdate, away: Option<Duration>) -> Standing {
-        let heard = match away {
-            Some(away) => {
-                let heard = read_without_leader(&*self.log, &*self.clock, followed.update, away).await;
-                heard.map_or_else(|| Heard::with_store_away(away), |(.., heard)| heard)
+    async fn take_snapshot(&self, followed: &mut FollowedUpdate, outage: Option<Duration>) -> Snapshot {
+        let heard = match outage {
+            Some(outage) => {
+                let heard = read_without_leader(&*self.log, &*self.clock, followed.update, outage).await;
+                heard.map_or_else(|| Heard::with_store_away(outage), |(.., heard)| heard)
             }
             None => self.listen(followed).await,
         };
-        Standing::of(followed.update, &self.cluster, &followed.history, &heard, self.clock.wall())
+        Snapshot::of(followed.update, &self.cluster, &followed.history, &heard, self.clock.wall())
     }
 
     /// Checks the lease holder's heartbeats. An outage is reported only after another worker could have taken over.
@@ -210,15 +216,15 @@ impl Eyes {
         let Some(holder) = holder else { return Heard::default() };
         let now = self.clock.now();
         let same = followed.hearing.take().filter(|(hearing, _)| hearing.incarnation() == holder.incarnation);
-        let (mut hearing, mut looked) = same.unwrap_or_else(|| (Hearing::of(holder, now), None));
-        if looked.is_none_or(|at| now.since(at) >= HOLDER_EVERY) {
-            looked = Some(now);
+        let (mut hearing, mut last_poll) = same.unwrap_or_else(|| (Hearing::of(holder, now), None));
+        if last_poll.is_none_or(|at| now.since(at) >= HEARTBEAT_POLL_INTERVAL) {
+            last_poll = Some(now);
             listen(&mut hearing, &*self.log, &*self.clock).await;
         }
         let mut heard = hearing.heard(self.clock.now());
-        followed.hearing = Some((hearing, looked));
+        followed.hearing = Some((hearing, last_poll));
         for lasted in [&mut heard.silent, &mut heard.store_away] {
-            *lasted = lasted.filter(|seconds| *seconds >= AWAY.as_secs_f64());
+            *lasted = lasted.filter(|seconds| *seconds >= OUTAGE_THRESHOLD.as_secs_f64());
         }
         match heard.silent {
             // This process is the lease holder and is alive, so the event store must be rejecting its heartbeats.
@@ -229,29 +235,29 @@ impl Eyes {
         }
     }
 
-    fn tell(&self, standing: Option<Standing>, queue: &AdmittedUpdates) {
+    fn publish(&self, snapshot: Option<Snapshot>, queue: &AdmittedUpdates) {
         let now = self.clock.now();
-        let key = |standing: &Standing| standing.need.as_ref().map(|need| need.key.clone());
+        let key = |snapshot: &Snapshot| snapshot.problem.as_ref().map(|problem| problem.key.clone());
         self.view.send_if_modified(|view| {
             let was = view.active.take();
-            let active = standing.map(|standing| {
+            let active = snapshot.map(|snapshot| {
                 let same = was
                     .as_ref()
-                    .filter(|was| was.standing.update == standing.update && key(&was.standing) == key(&standing));
-                let lasted = standing.need.as_ref().map_or(Duration::ZERO, |need| need.lasted);
+                    .filter(|was| was.snapshot.update == snapshot.update && key(&was.snapshot) == key(&snapshot));
+                let lasted = snapshot.problem.as_ref().map_or(Duration::ZERO, |problem| problem.lasted);
                 let since = same.map_or(Moment(now.0.saturating_sub(lasted)), |same| same.since);
-                Arc::new(UpdateSeen { since, standing })
+                Arc::new(UpdateView { since, snapshot })
             });
             let admitted = queue.read.map(|_| queue.admitted.clone());
-            let is_news = active.is_some() || was.is_some() || view.admitted != admitted;
-            *view = UpdatesSeen { admitted, active, active_id: queue.admissions.active };
-            is_news
+            let has_changed = active.is_some() || was.is_some() || view.admitted != admitted;
+            *view = ClusterView { admitted, active, active_id: queue.admissions.active };
+            has_changed
         });
     }
 }
 
 /// Waits until the worker stops. Waits forever if the channel closes first.
-async fn ends(ending: &mut watch::Receiver<bool>) {
+async fn wait_for_shutdown(ending: &mut watch::Receiver<bool>) {
     if ending.wait_for(|ending| *ending).await.is_err() {
         std::future::pending::<()>().await;
     }

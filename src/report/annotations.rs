@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use maud::{Markup, html};
 
-use super::decisions::{decided, where_asked};
-use super::elections::{handovers, voters_out_without_a_quorum};
-use super::text::{begun, list, remedy, said, who};
-use super::turns::Turn;
+use super::elections::{leader_transfers, voters_out_without_a_quorum};
+use super::node_updates::NodeUpdate;
+use super::operator_actions::{gate_position, operator_action};
+use super::text::{capitalize, list, quotation, remedy, who};
 use crate::aggregate::{Extension, History, Operation, Outcome};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::update::event::{AssignedBecause, Event, Role};
@@ -24,7 +24,7 @@ use crate::views::why::why;
 
 /// The reason why the update was waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum WaitKind {
     /// The update was paused.
     Paused,
     /// The update was at an approval gate.
@@ -32,41 +32,41 @@ pub enum Hold {
     /// The maintenance window was closed.
     Window,
     /// The request specifies a delay between nodes.
-    Rest,
+    Delay,
     /// The cluster had a change freeze.
     Frozen,
     /// A check blocked the next stop.
-    Obstacle,
+    Blocked,
     /// The update needed an operator's attention.
-    Person,
+    Parked,
 }
 
-impl Hold {
+impl WaitKind {
     /// The CSS class and the label in the timeline.
     pub fn names(self) -> (&'static str, &'static str) {
         match self {
-            Hold::Paused => ("asked", "paused"),
-            Hold::Gate => ("asked", "approval"),
-            Hold::Window => ("asked", "window"),
-            Hold::Rest => ("asked", "delay"),
-            Hold::Frozen => ("asked", "frozen"),
-            Hold::Obstacle => ("obstacle", "blocked"),
-            Hold::Person => ("person", "parked"),
+            WaitKind::Paused => ("asked", "paused"),
+            WaitKind::Gate => ("asked", "approval"),
+            WaitKind::Window => ("asked", "window"),
+            WaitKind::Delay => ("asked", "delay"),
+            WaitKind::Frozen => ("asked", "frozen"),
+            WaitKind::Blocked => ("obstacle", "blocked"),
+            WaitKind::Parked => ("person", "parked"),
         }
     }
 }
 
 /// A period in which the update was waiting.
 #[derive(Debug)]
-pub struct Held {
-    pub hold: Hold,
+pub struct Wait {
+    pub kind: WaitKind,
     pub from: Timestamp,
     /// The end of the period, or the time of the report if it has not ended.
     pub to: Timestamp,
     is_over: bool,
     /// The stable code of the reason.
     code: String,
-    told: Markup,
+    description: Markup,
     /// Nodes that were unresponsive during the period, although the update had not stopped them.
     pub silent: Vec<NodeName>,
 }
@@ -75,40 +75,40 @@ pub struct Held {
 #[derive(Debug)]
 pub struct Note {
     pub at: Timestamp,
-    pub told: Markup,
+    pub description: Markup,
     /// Whether a node was down unexpectedly or the update needed attention.
     pub is_trouble: bool,
 }
 
 impl Note {
-    fn new(at: Timestamp, told: Markup) -> Self {
-        Self { at, told, is_trouble: false }
+    fn new(at: Timestamp, description: Markup) -> Self {
+        Self { at, description, is_trouble: false }
     }
 }
 
 /// The kind, code and description of the wait that an update in this state is in, if any.
-fn held(update: UpdateId, state: &State, at: Timestamp) -> Option<(Hold, String, Markup)> {
+fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
     let why = why(update, state, at)?;
     let is_down = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
-    let is_told = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
-    let (hold, told) = match why.code.as_str() {
+    let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
+    let (kind, description) = match why.code.as_str() {
         _ if state.parked.is_some() || state.broken.is_some() => {
-            (Hold::Person, html! { "The update needed attention: " (why.detail) })
+            (WaitKind::Parked, html! { "The update needed attention: " (why.detail) })
         }
-        "paused" => (Hold::Paused, paused(state)),
+        "paused" => (WaitKind::Paused, paused(state)),
         "approvalAwaited" => {
-            let gate = state.awaited.as_ref().map(|awaited| where_asked(awaited.gate)).unwrap_or_default();
-            (Hold::Gate, html! { "The update waited for approval " (gate) })
+            let gate = state.awaited.as_ref().map(|awaited| gate_position(awaited.gate)).unwrap_or_default();
+            (WaitKind::Gate, html! { "The update waited for approval " (gate) })
         }
-        WINDOW_CLOSED => (Hold::Window, html! { "The maintenance window was closed" }),
-        DWELLING => (Hold::Rest, html! { "Requested delay between nodes" }),
-        FROZEN => (Hold::Frozen, remedy(&why.detail)),
+        WINDOW_CLOSED => (WaitKind::Window, html! { "The maintenance window was closed" }),
+        DWELLING => (WaitKind::Delay, html! { "Requested delay between nodes" }),
+        FROZEN => (WaitKind::Frozen, remedy(&why.detail)),
         // An event store outage gets its own note when it is over. Delays of a node that is down are shown in its row.
         STORE_AWAY => return None,
-        _ if is_told && !is_down => (Hold::Obstacle, html! { (begun(&why.detail)) }),
+        _ if is_reported && !is_down => (WaitKind::Blocked, html! { (capitalize(&why.detail)) }),
         _ => return None,
     };
-    Some((hold, why.code, told))
+    Some((kind, why.code, description))
 }
 
 fn paused(state: &State) -> Markup {
@@ -116,7 +116,7 @@ fn paused(state: &State) -> Markup {
         state.paused.as_ref().map(|paused| (paused.by.as_deref(), paused.why.as_deref())).unwrap_or_default();
     html! {
         @if state.foreign.is_some() { "The update paused automatically" @if let Some(why) = why { ": " (why) } }
-        @else { "Paused by " (who(by)) @if let Some(why) = why { ": " (said(why)) } }
+        @else { "Paused by " (who(by)) @if let Some(why) = why { ": " (quotation(why)) } }
     }
 }
 
@@ -133,16 +133,16 @@ fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<No
 }
 
 /// The periods in which the update was waiting, in order.
-pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
+pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
     let mut state = State::default();
-    let mut holds: Vec<Held> = Vec::new();
+    let mut waits: Vec<Wait> = Vec::new();
     for recorded in history.recorded() {
         let before = state.last_at.unwrap_or(recorded.at);
         state.evolve(recorded);
-        let found = held(update, &state, recorded.at);
-        let open = holds.last_mut().filter(|held| !held.is_over);
-        if let (Some(open), Some((hold, code, _))) = (&open, &found)
-            && (open.hold, &open.code) == (*hold, code)
+        let found = wait(update, &state, recorded.at);
+        let open = waits.last_mut().filter(|wait| !wait.is_over);
+        if let (Some(open), Some((kind, code, _))) = (&open, &found)
+            && (open.kind, &open.code) == (*kind, code)
         {
             continue;
         }
@@ -151,39 +151,40 @@ pub fn holds(update: UpdateId, history: &History, now: Timestamp) -> Vec<Held> {
             if let Body::Event(event) = &recorded.body
                 && let Event::ApprovalGranted(granted) = &**event
             {
-                let told = std::mem::take(&mut open.told.0);
-                open.told = html! { (maud::PreEscaped(told)) "; approved by " (who(granted.by.as_deref())) };
+                let description = std::mem::take(&mut open.description.0);
+                open.description =
+                    html! { (maud::PreEscaped(description)) "; approved by " (who(granted.by.as_deref())) };
             }
         }
-        let Some((hold, code, told)) = found else { continue };
+        let Some((kind, code, description)) = found else { continue };
         // A blocking check is recorded only after it has lasted a while, so the wait started at the previous event.
-        let idle = holds.last().map_or(before, |last| last.to.max(before));
-        let from = if hold == Hold::Obstacle { idle.min(recorded.at) } else { recorded.at };
+        let idle = waits.last().map_or(before, |last| last.to.max(before));
+        let from = if kind == WaitKind::Blocked { idle.min(recorded.at) } else { recorded.at };
         // No event marks the end of a delay between nodes.
-        let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| hold == Hold::Rest);
+        let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| kind == WaitKind::Delay);
         let to = rest.map_or(now, |rest| later(from, rest).min(now)).max(from);
-        holds.push(Held {
-            hold,
+        waits.push(Wait {
+            kind,
             from,
             to,
             is_over: false,
             code,
-            told,
+            description,
             silent: unresponsive(recorded, &state, history),
         });
     }
-    holds
+    waits
 }
 
 /// Shorter waits for a check are normal, and get no note.
-const SHORT_SECONDS: f64 = 10.0;
+const MIN_NOTE_SECONDS: f64 = 10.0;
 
-fn note_of(held: &Held) -> Option<Note> {
-    let seconds = held.to.duration_since(held.from).as_secs_f64();
-    let is_told = held.hold != Hold::Obstacle || seconds >= SHORT_SECONDS;
+fn note_of(wait: &Wait) -> Option<Note> {
+    let seconds = wait.to.duration_since(wait.from).as_secs_f64();
+    let is_reported = wait.kind != WaitKind::Blocked || seconds >= MIN_NOTE_SECONDS;
     let lasted = short_seconds(seconds);
-    let told = html! { (held.told) " (" (lasted) @if !held.is_over { " so far" } ")" };
-    is_told.then_some(Note { at: held.from, told, is_trouble: held.hold == Hold::Person })
+    let description = html! { (wait.description) " (" (lasted) @if !wait.is_over { " so far" } ")" };
+    is_reported.then_some(Note { at: wait.from, description, is_trouble: wait.kind == WaitKind::Parked })
 }
 
 /// The leader over time. An election that the update did not cause shows only when the new leader is selected.
@@ -207,15 +208,17 @@ pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp,
 
 /// The periods in which the cluster may have accepted no writes: leadership transfers, recorded event store outages,
 /// and stops of a voter that the quorum needed.
-pub fn without_writes(state: &State, turns: &[Turn], history: &[Recorded]) -> Vec<(Timestamp, Timestamp)> {
-    let changes =
-        handovers(history).into_iter().filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
+pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &[Recorded]) -> Vec<(Timestamp, Timestamp)> {
+    let changes = leader_transfers(history)
+        .into_iter()
+        .filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
     let outages = events(history).filter_map(|(recorded, event)| {
         let Event::StepDelayed(delay) = event else { return None };
         let lasted = delay.numbers.first().filter(|_| delay.reason == STORE_AWAY)?.value;
         Some((earlier(recorded.at, lasted), recorded.at))
     });
-    let stopped = voters_out_without_a_quorum(state, turns).map(|(turn, out)| (out.from, out.to.unwrap_or(turn.until)));
+    let stopped = voters_out_without_a_quorum(state, node_updates)
+        .map(|(node_update, out)| (out.from, out.to.unwrap_or(node_update.until)));
     changes.chain(outages).chain(stopped).collect()
 }
 
@@ -240,24 +243,25 @@ fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &Event)> {
 }
 
 /// The notes in chronological order: requests, waits, deviations from the plan, and the outcome.
-pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> {
-    let history = whole.recorded();
+pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec<Note> {
+    let history = full_history.recorded();
     let refused: BTreeSet<Revision> = events(history)
         .filter_map(|(_, event)| if let Event::CommandRefused(e) = event { Some(e.command.revision) } else { None })
         .collect();
     let mut failed: BTreeSet<(&NodeName, &InstanceType)> = BTreeSet::new();
     // Only the first delay between nodes gets a note, because the others are the same.
-    let first_rest = holds.iter().position(|held| held.hold == Hold::Rest);
-    let told = holds.iter().enumerate().filter(|(n, held)| held.hold != Hold::Rest || first_rest == Some(*n));
-    let mut notes: Vec<Note> = told.filter_map(|(_, held)| note_of(held)).collect();
+    let first_delay = waits.iter().position(|wait| wait.kind == WaitKind::Delay);
+    let description =
+        waits.iter().enumerate().filter(|(n, wait)| wait.kind != WaitKind::Delay || first_delay == Some(*n));
+    let mut notes: Vec<Note> = description.filter_map(|(_, wait)| note_of(wait)).collect();
     for (recorded, event) in events(history) {
-        let told = match event {
+        let description = match event {
             Event::UpdateRequested(e) if recorded.revision == Revision(0) => Some(
-                html! { (who(e.by.as_deref())) " requested " (wanted(progress)) @if let Some(why) = &e.why { ": " (said(why)) } },
+                html! { (who(e.by.as_deref())) " requested " (request_summary(progress)) @if let Some(why) = &e.why { ": " (quotation(why)) } },
             ),
             Event::RollbackRequested(_) | Event::CancelRequested(_) if !refused.contains(&recorded.revision) => {
-                decided(event, &BTreeMap::new())
-                    .map(|(what, why)| html! { (what) @if let Some(why) = why { ": " (said(why)) } })
+                operator_action(event, &BTreeMap::new())
+                    .map(|(what, why)| html! { (what) @if let Some(why) = why { ": " (quotation(why)) } })
             }
             Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
                 Some(html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" })
@@ -272,7 +276,7 @@ pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> 
                 Some(html! { "External change to " bdi { (e.node) } ": " (change_in_words(&e.what, &e.found)) })
             }
             Event::StepDelayed(e) if e.reason == STORE_AWAY && !e.numbers.is_empty() => {
-                Some(html! { (begun(&e.detail)) })
+                Some(html! { (capitalize(&e.detail)) })
             }
             Event::NodeRolledBack(e) if progress.operation().is_some_and(|operation| !operation.is_reversible()) => {
                 Some(html! { "The update of " bdi { (e.node) } " was not completed: " (e.code) })
@@ -294,9 +298,9 @@ pub fn notes(progress: &Overview, whole: &History, holds: &[Held]) -> Vec<Note> 
             }
             _ => None,
         };
-        notes.extend(told.map(|told| Note::new(recorded.at, told)));
+        notes.extend(description.map(|description| Note::new(recorded.at, description)));
     }
-    notes.extend(history.iter().filter_map(|recorded| note_of_added(recorded, whole)));
+    notes.extend(history.iter().filter_map(|recorded| note_of_added(recorded, full_history)));
     notes.sort_by_key(|note| note.at);
     notes
 }
@@ -310,10 +314,10 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
         _ => return None,
     };
     let Line { at, node, essence, .. } = Line::in_history(recorded, history);
-    Some(Note { at, told: html! { @if let Some(node) = node { bdi { (node) } ": " } (essence) }, is_trouble })
+    Some(Note { at, description: html! { @if let Some(node) = node { bdi { (node) } ": " } (essence) }, is_trouble })
 }
 
-fn wanted(progress: &Overview) -> String {
+fn request_summary(progress: &Overview) -> String {
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Restart), _) => "a restart of each node".to_owned(),
         (Some(Operation::Resize), Some(target)) => format!("a resize to {target}"),
@@ -324,7 +328,8 @@ fn wanted(progress: &Overview) -> String {
 
 fn end(progress: &Overview, at: Timestamp) -> Note {
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
-    let (how, is_trouble) = (begun(progress.standing()), !down.is_empty());
-    let told = html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". All nodes are running" } };
-    Note { at, told, is_trouble }
+    let (how, is_trouble) = (capitalize(progress.standing()), !down.is_empty());
+    let description =
+        html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". All nodes are running" } };
+    Note { at, description, is_trouble }
 }

@@ -31,14 +31,14 @@ pub struct Down {
 
 /// Identifies one process of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Process {
+pub(super) struct WorkerProcess {
     pub worker: WorkerName,
     pub incarnation: Incarnation,
 }
 
 /// A takeover of the update after a lease expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TookOver {
+pub(super) struct Takeover {
     /// The revision of the `WorkerAssigned` event.
     pub revision: Revision,
     /// The worker whose lease expired.
@@ -47,18 +47,18 @@ pub(super) struct TookOver {
 
 /// The state of one update at a point in time.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Standing {
+pub(super) struct Snapshot {
     pub update: UpdateId,
     pub cluster: ClusterName,
     /// The lease holder.
-    pub holder: Option<Process>,
+    pub holder: Option<WorkerProcess>,
     /// Whether a node has been selected. A planned update can wait days for its maintenance window or an approval.
     pub begun: bool,
     /// The problem that needs an operator's attention.
-    pub need: Option<Trouble>,
+    pub problem: Option<Trouble>,
     /// The command that an alert offers for copying.
     pub command: String,
-    pub took_over: Option<TookOver>,
+    pub took_over: Option<Takeover>,
     pub down: Vec<Down>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
@@ -67,10 +67,10 @@ pub(super) struct Standing {
     pub progress: Overview,
 }
 
-impl Standing {
+impl Snapshot {
     /// The incident key if the update ended with a node down or with data lost. Such an end raises an alert, because
     /// there may have been none before.
-    pub fn calls_at_its_end(&self) -> Option<&'static str> {
+    pub fn final_alert_key(&self) -> Option<&'static str> {
         let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
         if self.ended.is_none() {
             None
@@ -98,11 +98,14 @@ impl Standing {
         Self {
             update,
             cluster: cluster.clone(),
-            holder: state.holder.as_ref().map(|h| Process { worker: h.worker.clone(), incarnation: h.incarnation }),
+            holder: state
+                .holder
+                .as_ref()
+                .map(|h| WorkerProcess { worker: h.worker.clone(), incarnation: h.incarnation }),
             begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
             command: next_command(update, history, trouble.as_ref()),
             // A node that was left down is reported by the `ended` notification instead.
-            need: trouble.filter(|_| state.end.is_none()),
+            problem: trouble.filter(|_| state.end.is_none()),
             took_over: took_over(history.recorded()),
             down: down.collect(),
             ended: state.end.as_ref().and(state.last_at),
@@ -131,7 +134,7 @@ fn next_command(update: UpdateId, history: &History, problem: Option<&Trouble>) 
     }
 }
 
-fn took_over(history: &[Recorded]) -> Option<TookOver> {
+fn took_over(history: &[Recorded]) -> Option<Takeover> {
     let mut before: Option<&WorkerName> = None;
     let mut last = None;
     for recorded in history {
@@ -139,7 +142,7 @@ fn took_over(history: &[Recorded]) -> Option<TookOver> {
         let Event::WorkerAssigned(e) = &**event else { continue };
         // A restart under the same name is not reported, because that worker's supervisor handles it.
         let other = before.replace(&e.worker).filter(|from| **from != e.worker && e.reason == AssignedBecause::Silent);
-        last = other.map(|from| TookOver { revision: recorded.revision, from: from.clone() });
+        last = other.map(|from| Takeover { revision: recorded.revision, from: from.clone() });
     }
     last
 }
@@ -184,7 +187,7 @@ mod tests {
             }
         }
         assert_eq!(Line::of(history.recorded().last().unwrap()).type_name, last);
-        Standing::of(UPDATE, &"prod".into(), &history, &Heard::default(), now).command
+        Snapshot::of(UPDATE, &"prod".into(), &history, &Heard::default(), now).command
     }
 
     #[test]

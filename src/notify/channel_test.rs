@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::Addressee;
-use super::bell::{Ring, rings_for};
+use super::change_feed::{Change, wait_for_change};
 use super::message::Message;
 use super::receiver::NotTaken;
 use crate::codec::{Writer, encode_record};
@@ -24,31 +24,31 @@ use crate::worker::read_all;
 pub(super) const STREAM: &str = "updateWorkerNotifyTest";
 
 /// The type of every event in that stream.
-const SAID: &str = "NotifyTest";
+const EVENT_TYPE: &str = "NotifyTest";
 
 /// The number of events that the stream retains: enough for several tests with a few events per worker.
-const KEPT: u64 = 200;
+const MAX_EVENTS: u64 = 200;
 
 /// The retries after append conflicts. Each worker that responds at the same time can cause one.
-const SAY_TRIES: u32 = 20;
+const APPEND_RETRIES: u32 = 20;
 
 /// The delay before retrying a failed read of the stream's last event.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The interval between polls for responses.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A worker that has not responded within this time is not running, or is too old to support tests.
-const HEARD_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Once a worker has responded, the test still lasts at least this long, so that others can respond.
-const OTHERS_WITHIN: Duration = Duration::from_secs(3);
+const MIN_WAIT: Duration = Duration::from_secs(3);
 
 /// The timeout for testing one channel. Some tests make two calls, each with a shorter timeout.
-const TRIED_WITHIN: Duration = Duration::from_secs(35);
+const CHANNEL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The timeout for the whole test.
-const DONE_WITHIN: Duration = Duration::from_secs(45);
+const TEST_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The result of one test message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ pub struct TrialOutcome {
 /// An event in the test stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", tag = "what")]
-enum TrialEvent {
+enum TestEvent {
     /// An operator has requested a test of these channels.
     Asked { test: Uuid, receivers: Vec<String> },
     /// A worker has started to test those of the channels that it is configured with.
@@ -84,24 +84,32 @@ fn stream() -> StreamName {
     StreamName(STREAM.to_owned())
 }
 
-async fn say(log: &dyn EventLog, clock: &dyn Clock, writer: &Writer, said: &TrialEvent) -> Result<Revision, String> {
+async fn record(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    writer: &Writer,
+    test_event: &TestEvent,
+) -> Result<Revision, String> {
     let stream = stream();
     let mut tries = 0;
     loop {
         let last = log.read_last(&stream).await.map_err(|error| error.to_string())?.map(|event| event.revision);
-        let event =
-            encode_record(&stream, SAID, said, last, writer, clock.wall()).map_err(|error| error.to_string())?;
+        let event = encode_record(&stream, EVENT_TYPE, test_event, last, writer, clock.wall())
+            .map_err(|error| error.to_string())?;
         match log.append(&stream, Expected::after(last), vec![event]).await {
             Ok(appended) => return Ok(appended.last),
-            Err(AppendError::Conflict { .. }) if tries < SAY_TRIES => tries += 1,
+            Err(AppendError::Conflict { .. }) if tries < APPEND_RETRIES => tries += 1,
             Err(error) => return Err(error.to_string()),
         }
     }
 }
 
 /// Parses the test events, ignoring anything else in the stream.
-fn read(events: &[StoredEvent]) -> impl Iterator<Item = TrialEvent> {
-    events.iter().filter(|event| event.event_type == SAID).filter_map(|e| serde_json::from_value(e.data.clone()).ok())
+fn read(events: &[StoredEvent]) -> impl Iterator<Item = TestEvent> {
+    events
+        .iter()
+        .filter(|event| event.event_type == EVENT_TYPE)
+        .filter_map(|e| serde_json::from_value(e.data.clone()).ok())
 }
 
 /// Sends a test message to one channel.
@@ -116,7 +124,7 @@ pub async fn try_out(
     if let Some(worker) = worker {
         message = message.sent_by(worker);
     }
-    let answer = tokio::time::timeout(TRIED_WITHIN, to.receiver.try_out(&message)).await;
+    let answer = tokio::time::timeout(CHANNEL_TIMEOUT, to.receiver.try_out(&message)).await;
     let answer = answer.unwrap_or_else(|_| Err(NotTaken::later("timed out")));
     TrialOutcome {
         receiver: to.name.clone(),
@@ -127,7 +135,7 @@ pub async fn try_out(
 }
 
 /// The worker's side of a test.
-pub(super) struct Tester {
+pub(super) struct TestResponder {
     pub writer: Writer,
     pub clusters: Vec<ClusterName>,
     pub log: Arc<dyn EventLog>,
@@ -135,24 +143,24 @@ pub(super) struct Tester {
     pub addressees: Vec<Addressee>,
 }
 
-impl Tester {
+impl TestResponder {
     /// Responds to test requests that are made from now on. Never returns.
-    pub async fn run(self: Arc<Self>, mut heard: broadcast::Receiver<Ring>) {
+    pub async fn run(self: Arc<Self>, mut changes: broadcast::Receiver<Change>) {
         let mut next = loop {
             match self.log.read_last(&stream()).await {
                 Ok(last) => break last.map_or(Revision(0), |last| last.revision.next()),
-                Err(_) => tokio::time::sleep(AGAIN_AFTER).await,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         };
-        let mut answers = JoinSet::new();
+        let mut responses = JoinSet::new();
         loop {
-            rings_for(&mut heard, &[stream()]).await;
-            while answers.try_join_next().is_some() {}
+            wait_for_change(&mut changes, &[stream()]).await;
+            while responses.try_join_next().is_some() {}
             match read_all(&*self.log, &stream(), next).await {
                 Ok(events) => {
                     next = events.last().map_or(next, |last| last.revision.next());
-                    if let Some((test, receivers)) = asked(&events) {
-                        answers.spawn(self.clone().answer(test, receivers));
+                    if let Some((test, receivers)) = pending_request(&events) {
+                        responses.spawn(self.clone().respond(test, receivers));
                     }
                 }
                 Err(error) => tracing::debug!(%error, "cannot read notification test requests"),
@@ -160,34 +168,34 @@ impl Tester {
         }
     }
 
-    async fn answer(self: Arc<Self>, test: Uuid, receivers: Vec<String>) {
+    async fn respond(self: Arc<Self>, test: Uuid, receivers: Vec<String>) {
         let worker = self.writer.worker.clone();
         let wanted: Vec<&Addressee> = self.addressees.iter().filter(|to| receivers.contains(&to.name)).collect();
         let receivers = wanted.iter().map(|to| to.name.clone()).collect();
-        self.say(&TrialEvent::Begun { test, worker: worker.clone(), receivers }).await;
+        self.record(&TestEvent::Begun { test, worker: worker.clone(), receivers }).await;
         let tried = wanted.into_iter().map(|to| try_out(to, &self.clusters, Some(&worker), self.clock.wall()));
         let outcomes = join_all(tried).await;
         for TrialOutcome { receiver, taken, answer, .. } in &outcomes {
             tracing::info!(receiver, taken, answer, "sent a test notification on request");
         }
-        self.say(&TrialEvent::Done { test, worker, outcomes }).await;
+        self.record(&TestEvent::Done { test, worker, outcomes }).await;
     }
 
-    async fn say(&self, said: &TrialEvent) {
-        if let Err(error) = say(&*self.log, &*self.clock, &self.writer, said).await {
+    async fn record(&self, test_event: &TestEvent) {
+        if let Err(error) = record(&*self.log, &*self.clock, &self.writer, test_event).await {
             tracing::warn!(error, "cannot record the response to a notification test");
         }
     }
 }
 
 /// The latest test request, unless it is over.
-fn asked(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
+fn pending_request(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
     let mut wanted = None;
-    for said in read(events) {
-        match said {
-            TrialEvent::Asked { test, receivers } => wanted = Some((test, receivers)),
-            TrialEvent::Over { test } => wanted = wanted.filter(|(other, _)| *other != test),
-            TrialEvent::Begun { .. } | TrialEvent::Done { .. } => {}
+    for test_event in read(events) {
+        match test_event {
+            TestEvent::Asked { test, receivers } => wanted = Some((test, receivers)),
+            TestEvent::Over { test } => wanted = wanted.filter(|(other, _)| *other != test),
+            TestEvent::Begun { .. } | TestEvent::Done { .. } => {}
         }
     }
     wanted
@@ -195,29 +203,27 @@ fn asked(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
 
 /// The workers' responses to one test.
 #[derive(Default)]
-struct Answers {
+struct Responses {
     begun: BTreeMap<WorkerName, Vec<String>>,
     done: BTreeMap<WorkerName, Vec<TrialOutcome>>,
 }
 
-impl Answers {
+impl Responses {
     fn to(of: Uuid, events: &[StoredEvent]) -> Self {
-        let mut answers = Self::default();
-        for said in read(events) {
-            match said {
-                TrialEvent::Begun { test, worker, receivers } if test == of => {
-                    answers.begun.insert(worker, receivers);
+        let mut responses = Self::default();
+        for test_event in read(events) {
+            match test_event {
+                TestEvent::Begun { test, worker, receivers } if test == of => {
+                    responses.begun.insert(worker, receivers);
                 }
-                TrialEvent::Done { test, worker, outcomes } if test == of => {
-                    answers.done.insert(worker, outcomes);
+                TestEvent::Done { test, worker, outcomes } if test == of => {
+                    responses.done.insert(worker, outcomes);
                 }
-                TrialEvent::Asked { .. }
-                | TrialEvent::Begun { .. }
-                | TrialEvent::Done { .. }
-                | TrialEvent::Over { .. } => {}
+                TestEvent::Asked { .. } | TestEvent::Begun { .. } | TestEvent::Done { .. } | TestEvent::Over { .. } => {
+                }
             }
         }
-        answers
+        responses
     }
 
     /// The workers that responded, and the result of each message. A missing result counts as a failure.
@@ -225,15 +231,15 @@ impl Answers {
         let workers = self.begun.keys().cloned().collect();
         let mut outcomes = Vec::new();
         for (worker, receivers) in self.begun {
-            let silent = |receiver| TrialOutcome {
+            let missing = |receiver| TrialOutcome {
                 receiver,
                 taken: false,
-                answer: format!("worker {worker} did not report a result within {} s", DONE_WITHIN.as_secs()),
+                answer: format!("worker {worker} did not report a result within {} s", TEST_TIMEOUT.as_secs()),
                 worker: Some(worker.clone()),
             };
             match self.done.remove(&worker) {
                 Some(done) => outcomes.extend(done),
-                None => outcomes.extend(receivers.into_iter().map(silent)),
+                None => outcomes.extend(receivers.into_iter().map(missing)),
             }
         }
         (workers, outcomes)
@@ -252,33 +258,34 @@ pub async fn ask_workers(
     receivers: Vec<String>,
 ) -> Result<(BTreeSet<WorkerName>, Vec<TrialOutcome>), String> {
     let test = writer.incarnation.0;
-    let ask = TrialEvent::Asked { test, receivers };
-    let asked = tokio::time::timeout(HEARD_WITHIN, say(log, clock, writer, &ask)).await;
-    let asked = asked.map_err(|_| format!("the event store did not respond within {} s", HEARD_WITHIN.as_secs()))??;
+    let ask = TestEvent::Asked { test, receivers };
+    let asked = tokio::time::timeout(RESPONSE_TIMEOUT, record(log, clock, writer, &ask)).await;
+    let asked =
+        asked.map_err(|_| format!("the event store did not respond within {} s", RESPONSE_TIMEOUT.as_secs()))??;
     let began = clock.now();
-    if let Err(error) = log.set_max_count(&stream(), KEPT).await {
+    if let Err(error) = log.set_max_count(&stream(), MAX_EVENTS).await {
         tracing::debug!(%error, "cannot limit the length of the notification test stream");
     }
-    let mut answers = Answers::default();
+    let mut responses = Responses::default();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // A failed read is retried in the next iteration.
         if let Ok(events) = read_all(log, &stream(), asked.next()).await {
-            answers = Answers::to(test, &events);
+            responses = Responses::to(test, &events);
         }
         let waited = clock.now().since(began);
-        let is_whole = answers.begun.keys().all(|worker| answers.done.contains_key(worker));
-        let patience = match (answers.begun.is_empty(), is_whole) {
-            (true, _) => HEARD_WITHIN,
-            (false, true) => OTHERS_WITHIN,
-            (false, false) => DONE_WITHIN,
+        let is_complete = responses.begun.keys().all(|worker| responses.done.contains_key(worker));
+        let timeout = match (responses.begun.is_empty(), is_complete) {
+            (true, _) => RESPONSE_TIMEOUT,
+            (false, true) => MIN_WAIT,
+            (false, false) => TEST_TIMEOUT,
         };
-        if waited >= patience {
+        if waited >= timeout {
             break;
         }
     }
-    if let Err(error) = say(log, clock, writer, &TrialEvent::Over { test }).await {
+    if let Err(error) = record(log, clock, writer, &TestEvent::Over { test }).await {
         tracing::debug!(error, "cannot record the end of the notification test");
     }
-    Ok(answers.outcomes())
+    Ok(responses.outcomes())
 }

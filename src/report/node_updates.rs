@@ -31,7 +31,7 @@ impl Phase {
     ];
 
     /// The phases of a task in order, each with the step that ends it.
-    const OF_A_TASK: [(Phase, Step); 3] =
+    const TASK_PHASES: [(Phase, Step); 3] =
         [(Phase::Task, Step::Started), (Phase::Rejoin, Step::Rejoined), (Phase::CatchUp, Step::CaughtUp)];
 
     /// The label in the report.
@@ -49,7 +49,7 @@ impl Phase {
 
 /// A period in which a node was out of service.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Out {
+pub struct Outage {
     pub from: Timestamp,
     /// `None` while the node is out of service, or if the update ended before it returned.
     pub to: Option<Timestamp>,
@@ -57,36 +57,36 @@ pub struct Out {
     pub spent: Vec<(Phase, f64)>,
 }
 
-impl Out {
-    fn of(hand: &InHand, until: Timestamp) -> Option<Self> {
+impl Outage {
+    fn of(current: &InHand, until: Timestamp) -> Option<Self> {
         // A node whose process survived its task stayed in service.
-        let was_restarted = hand.marks.contains_key(&Step::Started) && !hand.ran_on();
-        let (from, phases) = match hand.marks.get(&Step::Stopping) {
+        let was_restarted = current.marks.contains_key(&Step::Started) && !current.ran_on();
+        let (from, phases) = match current.marks.get(&Step::Stopping) {
             Some(stop) => (*stop, Phase::ALL.as_slice()),
-            None => (*hand.marks.get(&Step::Rebooting).filter(|_| was_restarted)?, Phase::OF_A_TASK.as_slice()),
+            None => (*current.marks.get(&Step::Rebooting).filter(|_| was_restarted)?, Phase::TASK_PHASES.as_slice()),
         };
-        let was_stopped = hand.marks.range(Step::Stopped..=Step::CaughtUp).next().is_some();
+        let was_stopped = current.marks.range(Step::Stopped..=Step::CaughtUp).next().is_some();
         // A stop that never took effect left the node in service.
-        if !was_stopped && hand.step != Step::Stopping {
+        if !was_stopped && current.step != Step::Stopping {
             return None;
         }
         let mut spent = Vec::new();
         let mut since = from;
         for (phase, end) in phases.iter().copied() {
-            match hand.marks.get(&end) {
+            match current.marks.get(&end) {
                 Some(at) => {
                     spent.push((phase, seconds(since, *at)));
                     since = *at;
                 }
                 // A restart skips the type change.
-                None if hand.marks.range(end..=Step::CaughtUp).next().is_some() => {}
+                None if current.marks.range(end..=Step::CaughtUp).next().is_some() => {}
                 None => {
                     spent.push((phase, seconds(since, until)));
                     break;
                 }
             }
         }
-        Some(Self { from, to: hand.marks.get(&Step::CaughtUp).copied(), spent })
+        Some(Self { from, to: current.marks.get(&Step::CaughtUp).copied(), spent })
     }
 
     pub fn seconds(&self) -> f64 {
@@ -101,7 +101,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> f64 {
 
 /// One update of one node, from its selection to its result.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Turn {
+pub struct NodeUpdate {
     pub node: NodeName,
     /// The indexes of its events in the history.
     pub facts: Range<usize>,
@@ -112,30 +112,30 @@ pub struct Turn {
     /// When the node's task started, if the operation has one.
     pub task: Option<Timestamp>,
     /// Whether this is the rollback of a node that had been updated.
-    pub is_way_back: bool,
-    pub out: Option<Out>,
+    pub is_rollback: bool,
+    pub out: Option<Outage>,
     /// Whether the node update has finished.
     pub is_over: bool,
     /// The code and remedy, if the node failed or was rolled back.
     pub trouble: Option<(String, String)>,
 }
 
-impl Turn {
-    fn of(hand: &InHand, facts: Range<usize>, last: Option<&Event>, until: Timestamp) -> Self {
+impl NodeUpdate {
+    fn of(current: &InHand, facts: Range<usize>, last: Option<&Event>, until: Timestamp) -> Self {
         let trouble = match last {
             Some(Event::NodeRolledBack(e)) => Some((e.code.clone(), e.remedy.clone())),
             Some(Event::NodeFailed(e)) => Some((e.code.clone(), e.remedy.clone())),
             Some(_) | None => None,
         };
-        let mark = |step: Step| hand.marks.get(&step).copied();
+        let mark = |step: Step| current.marks.get(&step).copied();
         Self {
-            node: hand.node.clone(),
+            node: current.node.clone(),
             facts,
             taken: mark(Step::Selected).unwrap_or(until),
             until,
             task: mark(Step::Rebooting).filter(|_| mark(Step::Stopping).is_none()),
-            is_way_back: hand.rolling_back,
-            out: Out::of(hand, until),
+            is_rollback: current.rolling_back,
+            out: Outage::of(current, until),
             is_over: last.is_some(),
             trouble,
         }
@@ -143,35 +143,36 @@ impl Turn {
 }
 
 /// An update's folded state, and its node updates in order.
-pub struct Turns {
+pub struct NodeUpdates {
     pub state: State,
-    pub turns: Vec<Turn>,
+    pub node_updates: Vec<NodeUpdate>,
 }
 
-impl Turns {
+impl NodeUpdates {
     pub fn of(history: &[Recorded], now: Timestamp) -> Self {
         let mut state = State::default();
-        let mut turns = Vec::new();
+        let mut node_updates = Vec::new();
         let mut first = 0;
-        for (place, recorded) in history.iter().enumerate() {
+        for (index, recorded) in history.iter().enumerate() {
             let event = match &recorded.body {
                 Body::Event(event) => Some(&**event),
                 Body::Unreadable { .. } | Body::Newer { .. } => None,
             };
             if state.in_hand.is_none() {
-                first = place;
+                first = index;
             }
-            let hand = state.in_hand.as_ref().filter(|_| event.is_some_and(ends_a_turn)).cloned();
+            let current = state.in_hand.as_ref().filter(|_| event.is_some_and(ends_a_node_update)).cloned();
             state.evolve(recorded);
-            if let Some(hand) = hand.filter(|_| state.in_hand.is_none()) {
-                turns.push(Turn::of(&hand, first..place + 1, event, recorded.at));
+            if let Some(current) = current.filter(|_| state.in_hand.is_none()) {
+                node_updates.push(NodeUpdate::of(&current, first..index + 1, event, recorded.at));
             }
         }
-        turns.extend(state.in_hand.as_ref().map(|hand| Turn::of(hand, first..history.len(), None, now)));
-        Self { state, turns }
+        node_updates
+            .extend(state.in_hand.as_ref().map(|current| NodeUpdate::of(current, first..history.len(), None, now)));
+        Self { state, node_updates }
     }
 }
 
-fn ends_a_turn(event: &Event) -> bool {
+fn ends_a_node_update(event: &Event) -> bool {
     matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_)) || event.ends_the_update()
 }

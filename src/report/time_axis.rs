@@ -7,32 +7,32 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 const WAIT_SHARE: f64 = 0.25;
 
 /// The candidate intervals between ticks, in seconds.
-const STEPS: [i64; 19] =
+const TICK_INTERVALS: [i64; 19] =
     [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, 86_400, 604_800];
 
 /// The number of ticks that fit on the axis.
-const MARKS: f64 = 5.0;
+const MAX_TICKS: f64 = 5.0;
 
 /// The minimum distance between ticks, in percent. A label is this wide on a phone.
-const APART: f64 = 17.0;
+const MIN_TICK_SPACING: f64 = 17.0;
 
 /// A period of time and its position on the axis.
 #[derive(Clone, Copy, Debug)]
-struct Piece {
+struct Segment {
     from: Timestamp,
     /// The real duration, in seconds.
-    lasted: f64,
+    duration: f64,
     /// The start position and the width, in percent.
     at: f64,
     width: f64,
     /// Whether the period is compressed.
-    is_short: bool,
+    is_compressed: bool,
 }
 
 /// Maps times to horizontal positions.
 #[derive(Clone, Debug)]
 pub struct TimeAxis {
-    pieces: Vec<Piece>,
+    segments: Vec<Segment>,
     to: Timestamp,
 }
 
@@ -54,66 +54,70 @@ impl TimeAxis {
             }
         }
         parts.push((since, seconds(since, to), false));
-        let sum = |waits: bool| parts.iter().filter(|(.., waited)| *waited == waits).map(|(_, lasted, _)| lasted).sum();
+        let sum =
+            |waits: bool| parts.iter().filter(|(.., waited)| *waited == waits).map(|(_, duration, _)| duration).sum();
         let busy: f64 = sum(false);
         // If the update has done almost nothing but wait, there is no activity to make room for.
         let longest = if busy < 1.0 { f64::INFINITY } else { busy * WAIT_SHARE };
-        let shown = |lasted: f64, waited: bool| if waited { lasted.min(longest) } else { lasted };
-        let all: f64 = parts.iter().map(|(_, lasted, waited)| shown(*lasted, *waited)).sum();
+        let shown = |duration: f64, waited: bool| if waited { duration.min(longest) } else { duration };
+        let all: f64 = parts.iter().map(|(_, duration, waited)| shown(*duration, *waited)).sum();
         let mut at = 0.0;
-        let pieces = parts.into_iter().filter(|(_, lasted, _)| *lasted > 0.0).map(|(from, lasted, waited)| {
-            let width = 100.0 * shown(lasted, waited) / all;
+        let segments = parts.into_iter().filter(|(_, duration, _)| *duration > 0.0).map(|(from, duration, waited)| {
+            let width = 100.0 * shown(duration, waited) / all;
             at += width;
-            Piece { from, lasted, at: at - width, width, is_short: waited && lasted > longest }
+            Segment { from, duration, at: at - width, width, is_compressed: waited && duration > longest }
         });
-        Self { pieces: pieces.collect(), to }
+        Self { segments: segments.collect(), to }
     }
 
     /// The position of a time, in percent.
     pub fn at(&self, moment: Timestamp) -> f64 {
-        let piece = self.pieces.iter().rev().find(|piece| piece.from <= moment).or(self.pieces.first());
-        piece.map_or(0.0, |p| p.at + p.width * (seconds(p.from, moment) / p.lasted).min(1.0))
+        let segment = self.segments.iter().rev().find(|segment| segment.from <= moment).or(self.segments.first());
+        segment.map_or(0.0, |p| p.at + p.width * (seconds(p.from, moment) / p.duration).min(1.0))
     }
 
     /// The positions of the axis breaks, in percent.
     pub fn gaps(&self) -> impl Iterator<Item = f64> {
-        self.pieces.iter().filter(|piece| piece.is_short).map(|piece| piece.at + piece.width / 2.0)
+        self.segments.iter().filter(|segment| segment.is_compressed).map(|segment| segment.at + segment.width / 2.0)
     }
 
     /// The position and label of each tick, from left to right.
     pub fn marks(&self, zone: &TimeZone) -> Vec<(f64, String)> {
-        let drawn: f64 = self.pieces.iter().filter(|p| !p.is_short).map(|p| p.lasted).sum();
-        let step = STEPS.into_iter().find(|step| drawn / *step as f64 <= MARKS).unwrap_or(STEPS[STEPS.len() - 1]);
+        let drawn: f64 = self.segments.iter().filter(|p| !p.is_compressed).map(|p| p.duration).sum();
+        let step = TICK_INTERVALS
+            .into_iter()
+            .find(|step| drawn / *step as f64 <= MAX_TICKS)
+            .unwrap_or(TICK_INTERVALS[TICK_INTERVALS.len() - 1]);
         // The end of a compressed period gets a tick, because the time jumps there.
-        let jumps = self.pieces.windows(2).filter(|two| two[0].is_short).map(|two| two[1].from);
+        let jumps = self.segments.windows(2).filter(|two| two[0].is_compressed).map(|two| two[1].from);
         let mut marks: Vec<Timestamp> = Vec::new();
         for moment in jumps.chain(self.round(step, zone)).filter(|moment| *moment <= self.to) {
-            if marks.iter().all(|other| (self.at(*other) - self.at(moment)).abs() >= APART) {
+            if marks.iter().all(|other| (self.at(*other) - self.at(moment)).abs() >= MIN_TICK_SPACING) {
                 marks.push(moment);
             }
         }
         marks.sort();
-        let mut day = self.pieces.first().map(|piece| piece.from.to_zoned(zone.clone()).date());
-        let told = |moment: Timestamp| {
+        let mut day = self.segments.first().map(|segment| segment.from.to_zoned(zone.clone()).date());
+        let description = |moment: Timestamp| {
             let local: Zoned = moment.to_zoned(zone.clone());
             let is_new = day.replace(local.date()) != Some(local.date());
             let time = if local.second() == 0 && step >= 60 { "%H:%M" } else { "%H:%M:%S" };
             let shown = local.strftime(time).to_string();
             (self.at(moment), if is_new { format!("{} {shown}", local.strftime("%a")) } else { shown })
         };
-        marks.into_iter().map(told).collect()
+        marks.into_iter().map(description).collect()
     }
 
     /// The multiples of `step` in local time that fall within uncompressed periods.
     fn round(&self, step: i64, zone: &TimeZone) -> impl Iterator<Item = Timestamp> {
-        let pieces = self.pieces.iter().filter(|piece| !piece.is_short);
-        pieces.flat_map(move |piece| {
-            let ahead = i64::from(zone.to_offset(piece.from).seconds());
-            let first = (piece.from.as_second() + ahead).div_euclid(step) + 1;
-            let count = (piece.lasted / step as f64) as i64;
+        let segments = self.segments.iter().filter(|segment| !segment.is_compressed);
+        segments.flat_map(move |segment| {
+            let ahead = i64::from(zone.to_offset(segment.from).seconds());
+            let first = (segment.from.as_second() + ahead).div_euclid(step) + 1;
+            let count = (segment.duration / step as f64) as i64;
             (first..=first + count)
                 .filter_map(move |n| Timestamp::from_second(n * step - ahead).ok())
-                .filter(move |moment| seconds(piece.from, *moment) <= piece.lasted)
+                .filter(move |moment| seconds(segment.from, *moment) <= segment.duration)
         })
     }
 }
@@ -126,36 +130,36 @@ mod tests {
         format!("2026-12-21T{time}Z").parse().unwrap()
     }
 
-    fn times(clock: &TimeAxis, zone: &str) -> Vec<String> {
-        clock.marks(&TimeZone::get(zone).unwrap()).into_iter().map(|(_, told)| told).collect()
+    fn times(axis: &TimeAxis, zone: &str) -> Vec<String> {
+        axis.marks(&TimeZone::get(zone).unwrap()).into_iter().map(|(_, description)| description).collect()
     }
 
     #[test]
-    fn without_a_long_wait_each_minute_is_as_long_as_the_other() {
-        let clock = TimeAxis::new(at("00:00:00"), at("00:04:00"), [(at("00:01:00"), at("00:01:30"))]);
+    fn the_axis_is_linear_without_a_long_wait() {
+        let axis = TimeAxis::new(at("00:00:00"), at("00:04:00"), [(at("00:01:00"), at("00:01:30"))]);
         assert_eq!(
-            [at("00:00:00"), at("00:01:00"), at("00:03:00"), at("00:04:00")].map(|t| clock.at(t)),
+            [at("00:00:00"), at("00:01:00"), at("00:03:00"), at("00:04:00")].map(|t| axis.at(t)),
             [0.0, 25.0, 75.0, 100.0]
         );
-        assert_eq!(clock.gaps().count(), 0);
-        assert_eq!(times(&clock, "UTC"), ["00:01", "00:02", "00:03", "00:04"]);
-        assert_eq!(times(&clock, "Asia/Kolkata"), ["05:31", "05:32", "05:33", "05:34"]);
+        assert_eq!(axis.gaps().count(), 0);
+        assert_eq!(times(&axis, "UTC"), ["00:01", "00:02", "00:03", "00:04"]);
+        assert_eq!(times(&axis, "Asia/Kolkata"), ["05:31", "05:32", "05:33", "05:34"]);
     }
 
     #[test]
-    fn a_night_of_waiting_takes_a_fifth_and_the_clock_jumps() {
+    fn a_long_wait_is_compressed_to_a_fifth_of_the_axis() {
         let night = (at("20:02:00"), at("20:02:00") + SignedDuration::from_hours(9));
         let to = night.1 + SignedDuration::from_mins(2);
-        let clock = TimeAxis::new(at("20:00:00"), to, [night]);
-        assert_eq!([night.0, night.1].map(|t| clock.at(t).round()), [40.0, 60.0]);
-        assert_eq!(clock.gaps().map(f64::round).collect::<Vec<_>>(), [50.0]);
-        assert_eq!(times(&clock, "UTC"), ["20:01", "20:02", "Tue 05:02", "05:03", "05:04"]);
+        let axis = TimeAxis::new(at("20:00:00"), to, [night]);
+        assert_eq!([night.0, night.1].map(|t| axis.at(t).round()), [40.0, 60.0]);
+        assert_eq!(axis.gaps().map(f64::round).collect::<Vec<_>>(), [50.0]);
+        assert_eq!(times(&axis, "UTC"), ["20:01", "20:02", "Tue 05:02", "05:03", "05:04"]);
     }
 
     #[test]
-    fn what_has_only_waited_so_far_is_drawn_as_it_was() {
-        let clock = TimeAxis::new(at("00:00:00"), at("06:00:00"), [(at("00:00:00"), at("06:00:00"))]);
-        assert_eq!(clock.at(at("03:00:00")), 50.0);
+    fn a_wait_without_other_activity_is_not_compressed() {
+        let axis = TimeAxis::new(at("00:00:00"), at("06:00:00"), [(at("00:00:00"), at("06:00:00"))]);
+        assert_eq!(axis.at(at("03:00:00")), 50.0);
         assert_eq!(TimeAxis::new(at("00:00:00"), at("00:00:00"), []).at(at("00:00:00")), 0.0);
     }
 }

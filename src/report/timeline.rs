@@ -9,12 +9,12 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
-use super::clock::TimeAxis;
+use super::annotations::{Note, Wait, WaitKind, later, leads, notes, waits, write_outages};
+use super::node_updates::{NodeUpdate, Phase};
 use super::nodes::{result, role};
-use super::steps::chain;
-use super::story::{Held, Hold, Note, holds, later, leads, notes, without_writes};
+use super::steps::step_list;
 use super::summary::ended_at;
-use super::turns::{Phase, Turn};
+use super::time_axis::TimeAxis;
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
@@ -25,51 +25,51 @@ use crate::views::progress::{HOOKS_RAN, HOOKS_UNDONE, NodeProgress};
 use crate::views::short_seconds;
 
 /// The minimum width of a bar, in percent, so that short periods stay visible.
-const LEAST: f64 = 0.35;
+const MIN_BAR_WIDTH: f64 = 0.35;
 
 /// The minimum distance between note markers in one line, in percent. A marker is this wide on a phone.
-const FLAG: f64 = 6.5;
+const MARKER_SPACING: f64 = 6.5;
 
 /// The height of a line of markers, in pixels.
-const LINE: usize = 22;
+const MARKER_LINE_HEIGHT: usize = 22;
 
 /// The width of a letter in percent: on a phone, and on a wide screen.
-const LETTER: (f64, f64) = (1.75, 1.2);
+const LETTER_WIDTH: (f64, f64) = (1.75, 1.2);
 
 /// Data shared by all parts of the chart.
-struct PictureContext<'a> {
+struct ChartContext<'a> {
     progress: &'a Overview,
     state: &'a State,
     history: &'a History,
-    turns: &'a [Turn],
-    clock: TimeAxis,
+    node_updates: &'a [NodeUpdate],
+    axis: TimeAxis,
     /// Whether a node's row expands to show its steps.
-    opens: bool,
+    expandable: bool,
     leads: Vec<(&'a NodeName, Timestamp, Timestamp)>,
-    holds: &'a [Held],
+    waits: &'a [Wait],
 }
 
 fn percent(share: f64) -> String {
     format!("{share:.2}%")
 }
 
-impl PictureContext<'_> {
+impl ChartContext<'_> {
     /// A bar for a time range, at a vertical position within its row.
     fn bar(&self, class: &str, (from, to): (Timestamp, Timestamp), (y, height): (u32, u32)) -> Markup {
-        let at = self.clock.at(from);
-        let width = (self.clock.at(to) - at).max(LEAST);
+        let at = self.axis.at(from);
+        let width = (self.axis.at(to) - at).max(MIN_BAR_WIDTH);
         html! { rect class=(class) x=(percent(at.min(100.0 - width))) width=(percent(width)) y=(y) height=(height) {} }
     }
 }
 
 /// The bars of a node update, each with its CSS class: selected, running a task, out of service, and catching up.
-fn parts(turn: &Turn) -> Vec<(&'static str, Timestamp, Timestamp)> {
-    let mut parts = vec![("hand", turn.taken, turn.until)];
-    parts.extend(turn.task.map(|since| ("task", since, turn.until)));
-    let Some(out) = &turn.out else { return parts };
+fn parts(node_update: &NodeUpdate) -> Vec<(&'static str, Timestamp, Timestamp)> {
+    let mut parts = vec![("hand", node_update.taken, node_update.until)];
+    parts.extend(node_update.task.map(|since| ("task", since, node_update.until)));
+    let Some(out) = &node_update.out else { return parts };
     let back = out.spent.iter().take_while(|(phase, _)| *phase != Phase::CatchUp).map(|(_, seconds)| seconds).sum();
     let back = later(out.from, back);
-    let end = out.to.unwrap_or(turn.until);
+    let end = out.to.unwrap_or(node_update.until);
     parts.push(("out", out.from, back.min(end)));
     if back < end {
         parts.push(("catchUp", back, end));
@@ -77,41 +77,43 @@ fn parts(turn: &Turn) -> Vec<(&'static str, Timestamp, Timestamp)> {
     parts
 }
 
-fn track(node: &NodeProgress, turns: &[&Turn], scene: &PictureContext<'_>) -> Markup {
+fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartContext<'_>) -> Markup {
     const BAR: (u32, u32) = (7, 16);
-    let is_down = scene.progress.not_running.contains(&node.name) && scene.progress.waiting.is_none();
+    let is_down = context.progress.not_running.contains(&node.name) && context.progress.waiting.is_none();
     html! {
         svg.track height="32" aria-hidden="true" {
-            @for held in scene.holds.iter().filter(|held| held.silent.contains(&node.name)) {
-                (scene.bar("silent", (held.from, held.to), BAR))
+            @for wait in context.waits.iter().filter(|wait| wait.silent.contains(&node.name)) {
+                (context.bar("silent", (wait.from, wait.to), BAR))
             }
-            @for (n, turn) in turns.iter().enumerate() {
-                @for (class, from, to) in parts(turn) { (scene.bar(class, (from, to), BAR)) }
-                @if turn.is_way_back {
-                    @let (from, to) = (percent(scene.clock.at(turn.taken)), percent(scene.clock.at(turn.until)));
+            @for (n, node_update) in node_updates.iter().enumerate() {
+                @for (class, from, to) in parts(node_update) { (context.bar(class, (from, to), BAR)) }
+                @if node_update.is_rollback {
+                    @let (from, to) = (percent(context.axis.at(node_update.taken)), percent(context.axis.at(node_update.until)));
                     line.back x1=(from) x2=(to) y1="15" y2="15" {}
                 }
-                @if is_down && n + 1 == turns.len() {
-                    (scene.bar("down", (turn.until, scene.leads.last().map_or(turn.until, |(_, _, to)| *to)), BAR))
+                @if is_down && n + 1 == node_updates.len() {
+                    (context.bar("down", (node_update.until, context.leads.last().map_or(node_update.until, |(_, _, to)| *to)), BAR))
                 }
             }
-            @for (_, from, to) in scene.leads.iter().filter(|(leader, ..)| **leader == node.name) {
-                (scene.bar("leads", (*from, *to), (28, 3)))
+            @for (_, from, to) in context.leads.iter().filter(|(leader, ..)| **leader == node.name) {
+                (context.bar("leads", (*from, *to), (28, 3)))
             }
         }
     }
 }
 
-fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup {
-    let is_in_hand = scene.progress.in_hand.as_ref() == Some(&node.name);
-    let is_left_down = scene.progress.not_running.contains(&node.name) && !is_in_hand;
-    let turns: Vec<&Turn> = scene.turns.iter().filter(|turn| turn.node == node.name).collect();
-    let out: f64 = turns.iter().filter_map(|turn| turn.out.as_ref()).map(|out| out.seconds()).sum();
-    let is_to_come = node.result == NodeResult::Pending
+fn row(place: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup {
+    let is_current = context.progress.in_hand.as_ref() == Some(&node.name);
+    let is_left_down = context.progress.not_running.contains(&node.name) && !is_current;
+    let node_updates: Vec<&NodeUpdate> =
+        context.node_updates.iter().filter(|node_update| node_update.node == node.name).collect();
+    let out: f64 =
+        node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(|out| out.seconds()).sum();
+    let is_pending = node.result == NodeResult::Pending
         && node.phase != HOOKS_RAN
         && node.phase != HOOKS_UNDONE
-        && scene.state.end.is_none();
-    let became = match (is_left_down, is_in_hand, is_to_come) {
+        && context.state.end.is_none();
+    let became = match (is_left_down, is_current, is_pending) {
         (true, ..) => "not running",
         (_, true, _) => node.phase.as_str(),
         (.., true) => "not started",
@@ -120,21 +122,21 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
     let role = if node.planned_role == Role::ReadOnlyReplica { "replica" } else { role(node.planned_role) };
     let row = html! {
         p.who { strong { (node.name) } " " span { (role) } }
-        (track(node, &turns, scene))
+        (track(node, &node_updates, context))
         p.became {
             strong.alarm[is_left_down] { (became) } " "
             span { (node.instance_type) @if out >= 0.5 { ", " (short_seconds(out)) " out" } }
         }
     };
     // The page keeps a row expanded across refreshes for as long as its id stays the same.
-    let id = format!("{place}-{}{}", turns.len(), if is_in_hand { "-now" } else { "" });
+    let id = format!("{place}-{}{}", node_updates.len(), if is_current { "-now" } else { "" });
     html! {
         li {
-            @if turns.is_empty() || !scene.opens { div.row { (row) } }
+            @if node_updates.is_empty() || !context.expandable { div.row { (row) } }
             @else {
-                details id=(format!("turn-{id}")) open[is_in_hand] {
+                details id=(format!("turn-{id}")) open[is_current] {
                     summary.row { (row) }
-                    @for (n, turn) in turns.iter().enumerate() { (chain(turn, &format!("{id}-{n}"), scene.state, scene.history)) }
+                    @for (n, node_update) in node_updates.iter().enumerate() { (step_list(node_update, &format!("{id}-{n}"), context.state, context.history)) }
                 }
             }
         }
@@ -143,23 +145,23 @@ fn row(place: usize, node: &NodeProgress, scene: &PictureContext<'_>) -> Markup 
 
 /// The numbered note markers, stacked in as many lines as needed, and below them a label for each wait that is wide
 /// enough.
-fn flags(notes: &[Note], holds: &[Held], clock: &TimeAxis) -> Markup {
+fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Markup {
     let mut lines: Vec<f64> = Vec::new();
     let mut placed: Vec<(f64, usize, bool)> = Vec::new();
     for note in notes {
-        let at = clock.at(note.at);
-        let free = lines.iter().position(|last| at - last >= FLAG).unwrap_or(lines.len());
+        let at = axis.at(note.at);
+        let free = lines.iter().position(|last| at - last >= MARKER_SPACING).unwrap_or(lines.len());
         lines.resize(lines.len().max(free + 1), at);
         lines[free] = at;
-        placed.push((at, free * LINE, note.is_trouble));
+        placed.push((at, free * MARKER_LINE_HEIGHT, note.is_trouble));
     }
-    let word = |held: &Held| {
-        let (from, to, word) = (clock.at(held.from), clock.at(held.to), held.hold.names().1);
+    let word = |wait: &Wait| {
+        let (from, to, word) = (axis.at(wait.from), axis.at(wait.to), wait.kind.names().1);
         let each = (to - from) / word.len() as f64;
-        (each >= LETTER.1).then_some(((from + to) / 2.0, word, each < LETTER.0))
+        (each >= LETTER_WIDTH.1).then_some(((from + to) / 2.0, word, each < LETTER_WIDTH.0))
     };
-    let words: Vec<(f64, &str, bool)> = holds.iter().filter_map(word).collect();
-    let below = lines.len() * LINE;
+    let words: Vec<(f64, &str, bool)> = waits.iter().filter_map(word).collect();
+    let below = lines.len() * MARKER_LINE_HEIGHT;
     html! {
         svg.flags height=(below + if words.is_empty() { 0 } else { 18 }) aria-hidden="true" {
             @for (n, (at, y, is_trouble)) in placed.iter().enumerate() {
@@ -175,28 +177,28 @@ fn flags(notes: &[Note], holds: &[Held], clock: &TimeAxis) -> Markup {
 }
 
 /// The background: a band for each wait and a vertical line for each note.
-fn behind(holds: &[Held], notes: &[Note], clock: &TimeAxis) -> Markup {
+fn background(waits: &[Wait], notes: &[Note], axis: &TimeAxis) -> Markup {
     html! {
         svg.behind aria-hidden="true" {
-            @for held in holds {
-                @let (from, to) = (clock.at(held.from), clock.at(held.to));
-                rect class=(held.hold.names().0) x=(percent(from)) width=(percent((to - from).max(LEAST))) height="100%" {}
+            @for wait in waits {
+                @let (from, to) = (axis.at(wait.from), axis.at(wait.to));
+                rect class=(wait.kind.names().0) x=(percent(from)) width=(percent((to - from).max(MIN_BAR_WIDTH))) height="100%" {}
             }
             @for note in notes {
-                @let at = percent(clock.at(note.at));
+                @let at = percent(axis.at(note.at));
                 line.note x1=(at) x2=(at) y1="0" y2="100%" {}
             }
         }
     }
 }
 
-fn times(clock: &TimeAxis, zone: &TimeZone) -> Markup {
+fn times(axis: &TimeAxis, zone: &TimeZone) -> Markup {
     html! {
         div.times {
             p { (zone.iana_name().unwrap_or("local time")) }
             svg height="18" {
-                @for gap in clock.gaps() { text.gap x=(percent(gap)) y="6" text-anchor="middle" { "//" } }
-                @for (at, time) in clock.marks(zone) {
+                @for gap in axis.gaps() { text.gap x=(percent(gap)) y="6" text-anchor="middle" { "//" } }
+                @for (at, time) in axis.marks(zone) {
                     @let anchor = if at < 6.0 { "start" } else if at > 94.0 { "end" } else { "middle" };
                     line x1=(percent(at)) x2=(percent(at)) y1="0" y2="4" {}
                     text x=(percent(at)) y="16" text-anchor=(anchor) { (time) }
@@ -207,24 +209,27 @@ fn times(clock: &TimeAxis, zone: &TimeZone) -> Markup {
 }
 
 /// The legend, limited to the symbols that the chart uses.
-fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup {
-    let drawn: BTreeSet<&str> = scene.turns.iter().flat_map(parts).map(|(class, ..)| class).collect();
+fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup {
+    let drawn: BTreeSet<&str> = context.node_updates.iter().flat_map(parts).map(|(class, ..)| class).collect();
     let parts = [
         ("hand", "selected, in service"),
         ("task", "running task"),
         ("out", "out of service"),
         ("catchUp", "catching up"),
     ];
-    let has = |hold: Hold| holds.iter().any(|held| held.hold.names().0 == hold.names().0);
-    let waits =
-        [(Hold::Paused, "requested wait"), (Hold::Obstacle, "blocked by a check"), (Hold::Person, "needs attention")];
+    let has = |kind: WaitKind| waits.iter().any(|wait| wait.kind.names().0 == kind.names().0);
+    let kinds = [
+        (WaitKind::Paused, "requested wait"),
+        (WaitKind::Blocked, "blocked by a check"),
+        (WaitKind::Parked, "needs attention"),
+    ];
     html! {
         ul.legend {
             @for (class, word) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (word) } }
-            @if scene.turns.iter().any(|turn| turn.is_way_back) { li { i.back {} "rollback" } }
-            @if !scene.leads.is_empty() { li { i.leads {} "leader" } }
-            @if holds.iter().any(|held| !held.silent.is_empty()) { li { i.silent {} "not responding" } }
-            @for (hold, word) in waits.into_iter().filter(|(hold, _)| has(*hold)) { li { i class=(hold.names().0) {} (word) } }
+            @if context.node_updates.iter().any(|node_update| node_update.is_rollback) { li { i.back {} "rollback" } }
+            @if !context.leads.is_empty() { li { i.leads {} "leader" } }
+            @if waits.iter().any(|wait| !wait.silent.is_empty()) { li { i.silent {} "not responding" } }
+            @for (kind, word) in kinds.into_iter().filter(|(kind, _)| has(*kind)) { li { i class=(kind.names().0) {} (word) } }
             @if has_gaps { li { b { "//" } " long wait, not to scale" } }
         }
     }
@@ -232,15 +237,15 @@ fn legend(holds: &[Held], scene: &PictureContext<'_>, has_gaps: bool) -> Markup 
 
 /// The row for writes: the probe's longest write gap if there is one, otherwise the periods in which writes may have
 /// been blocked.
-fn writes(scene: &PictureContext<'_>) -> Markup {
-    let unmeasured = scene.progress.unmeasured_seconds.map(|gap| format!(", {} not measured", short_seconds(gap)));
-    let (label, spans, total) = match &scene.progress.writes {
+fn writes(context: &ChartContext<'_>) -> Markup {
+    let unmeasured = context.progress.unmeasured_seconds.map(|gap| format!(", {} not measured", short_seconds(gap)));
+    let (label, spans, total) = match &context.progress.writes {
         Some(writes) => {
             let span = writes.longest_gap_since.map(|since| (since, later(since, writes.longest_gap_seconds)));
             ("Longest write gap", span.into_iter().collect(), at_most(writes.longest_gap_seconds))
         }
         None => {
-            let spans = without_writes(scene.state, scene.turns, scene.history.recorded());
+            let spans = write_outages(context.state, context.node_updates, context.history.recorded());
             if spans.is_empty() {
                 return html! {};
             }
@@ -252,54 +257,54 @@ fn writes(scene: &PictureContext<'_>) -> Markup {
     html! {
         div.writes {
             p { (label) }
-            svg height="12" aria-hidden="true" { @for span in &spans { (scene.bar("none", *span, (2, 8))) } }
+            svg height="12" aria-hidden="true" { @for span in &spans { (context.bar("none", *span, (2, 8))) } }
             p { (total) (unmeasured.unwrap_or_default()) }
         }
     }
 }
 
 /// Renders the timeline as of `at`, with times in `zone`. If `expandable`, each node's row expands to show its steps.
-pub fn picture(
+pub fn chart(
     progress: &Overview,
     state: &State,
-    turns: &[Turn],
-    whole: &History,
+    node_updates: &[NodeUpdate],
+    full_history: &History,
     at: Timestamp,
     zone: &TimeZone,
-    opens: bool,
+    expandable: bool,
 ) -> Markup {
     let Some(from) = state.accepted_at.filter(|_| !progress.nodes.is_empty()) else { return html! {} };
-    let history = whole.recorded();
+    let history = full_history.recorded();
     let to = ended_at(history).filter(|_| state.end.is_some()).unwrap_or(at);
-    let holds = holds(progress.update, whole, to);
-    let notes = notes(progress, whole, &holds);
-    let clock = TimeAxis::new(from, to, holds.iter().map(|held| (held.from, held.to)));
-    let scene = PictureContext {
+    let waits = waits(progress.update, full_history, to);
+    let notes = notes(progress, full_history, &waits);
+    let axis = TimeAxis::new(from, to, waits.iter().map(|wait| (wait.from, wait.to)));
+    let context = ChartContext {
         progress,
         state,
-        history: whole,
-        turns,
-        clock,
-        opens,
+        history: full_history,
+        node_updates,
+        axis,
+        expandable,
         leads: leads(history, to),
-        holds: &holds,
+        waits: &waits,
     };
-    let clock = &scene.clock;
+    let axis = &context.axis;
     html! {
         figure.timeline {
             div.field {
-                (behind(&holds, &notes, clock))
-                (flags(&notes, &holds, clock))
-                ol.turns { @for (place, node) in progress.nodes.iter().enumerate() { (row(place, node, &scene)) } }
-                (writes(&scene))
-                (times(clock, zone))
+                (background(&waits, &notes, axis))
+                (markers(&notes, &waits, axis))
+                ol.turns { @for (place, node) in progress.nodes.iter().enumerate() { (row(place, node, &context)) } }
+                (writes(&context))
+                (times(axis, zone))
             }
-            (legend(&holds, &scene, clock.gaps().next().is_some()))
+            (legend(&waits, &context, axis.gaps().next().is_some()))
             ol.notes {
                 @for note in &notes {
                     li.trouble[note.is_trouble] {
                         time datetime=(note.at) { (note.at.to_zoned(zone.clone()).strftime("%H:%M:%S").to_string()) }
-                        " " span { (note.told) }
+                        " " span { (note.description) }
                     }
                 }
             }
