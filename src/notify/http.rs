@@ -62,7 +62,7 @@ pub(super) struct HttpReceiver {
 /// Reads a secret from a one-line file. The file is read for every request, so rotating a secret needs no restart.
 fn secret(file: &Path) -> Result<String, NotTaken> {
     let bad = |found: String| NotTaken::later(format!("{}: {found}", file.display()));
-    let bytes = std::fs::read(file).map_err(|error| bad(error.to_string()))?;
+    let bytes = text::read(file).map_err(|error| bad(error.to_string()))?;
     let text = text::decode(bytes).map_err(|found| bad(format!("{found}; {}", text::REMEDY)))?;
     match text.trim() {
         "" => Err(bad("expected one line with the secret, but the file is empty".into())),
@@ -169,6 +169,13 @@ async fn classify(response: Response, from: &str) -> Result<String, NotTaken> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn an_endless_secret_file_is_refused() {
+        let error = secret(Path::new("/dev/zero")).unwrap_err().to_string();
+        assert!(error.contains("4 MiB"), "{error}");
+    }
 
     #[tokio::test]
     async fn only_a_rejection_of_the_message_itself_is_permanent() {
