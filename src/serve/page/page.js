@@ -144,17 +144,16 @@ function remedy(text) {
   if (!found) return [el('p', {}, sentence(text))];
   const command = found[0].trim();
   const before = text.slice(0, found.index).replace(/[`:\s]+$/, '');
-  const after = text.slice(found.index + found[0].length).replace(/^[`;,.\s]+/, '');
+  const isLast = /^[`;.\s]*$/.test(text.slice(found.index + found[0].length));
   const copy = el('button', { type: 'button' }, 'Copy');
   copy.addEventListener('click', async () => {
     await navigator.clipboard.writeText(command);
     copy.textContent = 'Copied';
   });
   return [
-    el('p', {}, before ? `${sentence(before).slice(0, -1)}:` : 'Run:'),
+    el('p', {}, !isLast ? sentence(text) : before ? `${sentence(before).slice(0, -1)}:` : 'Run:'),
     // Browsers have a clipboard only where the page is on this machine, or came over TLS.
     el('div', { class: 'command' }, el('code', {}, command), navigator.clipboard && copy),
-    ...after ? remedy(after) : [],
   ];
 }
 
