@@ -1,4 +1,4 @@
-//! A plan before anything is done: whether it can begin, what speaks against it, and the steps in order.
+//! The output of `plan`: whether the update can start, the findings of the preflight checks, and the steps in order.
 
 mod operation_plan;
 
@@ -16,79 +16,79 @@ use crate::update::state::FROZEN;
 use crate::update::strategy::Strategy;
 use crate::update::window;
 
-/// When the first node can be taken, where that is not at once: what a request says of its window, or of the time at which it begins.
+/// Describes when the update will start, if its maintenance window or `notBefore` delays it.
 pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String> {
     let earliest = request.not_before.map_or(now, |at| at.max(now));
     match &request.window {
         Some(window) if !window::is_open(window, earliest) => {
             let at = window::next_opening(window, earliest)?;
-            Some(format!("no node is stopped before its window opens: {}", window::in_words(&at, now)))
+            Some(format!("no node is stopped until the maintenance window opens: {}", window::in_words(&at, now)))
         }
         _ if earliest > now => {
             let at = earliest.to_zoned(jiff::tz::TimeZone::UTC);
-            Some(format!("it begins {}", window::in_words(&at, now)))
+            Some(format!("the update starts {}", window::in_words(&at, now)))
         }
         _ => None,
     }
 }
 
-/// One node, in the order in which they will be done.
+/// The planned update of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedStep {
-    /// The node.
+    /// The node's name.
     pub node: NodeName,
-    /// Its role now.
+    /// The node's current role.
     pub role: Role,
-    /// Its instance.
+    /// The ID of the node's instance.
     pub instance: InstanceId,
-    /// Where it listens.
+    /// The node's advertised address.
     pub address: Address,
-    /// Its zone.
+    /// The instance's Availability Zone.
     pub zone: Option<String>,
-    /// Its type now.
+    /// The current instance type.
     pub from_type: InstanceType,
-    /// Its type afterwards.
+    /// The instance type after the update.
     pub to_type: InstanceType,
-    /// Elections it will cause.
+    /// The number of leader elections that this step causes.
     pub elections: u32,
-    /// Predicted time out of service, seconds; absent where nothing is known to predict it from.
+    /// Predicted seconds out of service, or `None` if there is no history to predict from.
     pub out_of_service_seconds: Option<f64>,
-    /// Why nothing is to be done to it, if so.
+    /// Why the node is skipped, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub already: Option<String>,
 }
 
-/// A plan, for people and scripts.
+/// A plan, for display as text or JSON.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanView {
     /// `ready`, `readyWithWarnings` or `refused`.
     pub verdict: &'static str,
-    /// The cluster.
+    /// The name of the cluster to update.
     pub cluster: ClusterName,
-    /// What is done to each node.
+    /// The operation on each node.
     pub strategy: Strategy,
-    /// The wanted type.
+    /// The target type of a resize.
     pub target_instance_type: Option<InstanceType>,
-    /// Digest of the plan; absent where there is none.
+    /// The plan digest, or `None` if the plan is incomplete.
     pub digest: Option<String>,
-    /// Voting nodes.
+    /// The number of voters.
     pub voters: Option<u32>,
     /// The steps, in order.
     pub steps: Vec<PlannedStep>,
-    /// Elections in all.
+    /// The total number of leader elections.
     pub elections: u32,
-    /// Predicted time with one node less, seconds; absent where nothing is known to predict it from.
+    /// Predicted total seconds with one node out of service, or `None` if there is no history to predict from.
     pub exposure_seconds: Option<f64>,
-    /// Why it is refused.
+    /// Why the update would be refused.
     pub reasons: Vec<Reason>,
-    /// Every check, as it would be stored.
+    /// The result of every check, in its stored form.
     pub checks: Vec<PlannedCheck>,
 }
 
 impl PlanView {
-    /// The plan that an assessment amounts to. `refused`: what speaks against the request beside it.
+    /// Builds the view of an assessment. `refused` lists additional reasons to refuse the request.
     pub fn of(request: &UpdateRequested, found: &Assessment, refused: Vec<Reason>) -> Self {
         let mut reasons = refused;
         reasons.extend(found.reasons.iter().cloned());
@@ -96,8 +96,8 @@ impl PlanView {
             reasons.push(Reason {
                 code: "clusterNotObservable".into(),
                 found: found.missing.join(", "),
-                wanted: "an answer from every expected member and its instance".into(),
-                remedy: "mend the cluster, or the way to it, and ask again".into(),
+                wanted: "a response from every expected member, and its instance's state from EC2".into(),
+                remedy: "repair the cluster or the network connection to it, and try again".into(),
             });
         }
         let verdict = match (reasons.is_empty(), found.warnings().next().is_none()) {
@@ -143,7 +143,7 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
     found.steps.iter().filter_map(step).collect()
 }
 
-/// What a check that passed says is so.
+/// The line for a check that passed: its title and the finding.
 fn holds(check: &PlannedCheck) -> String {
     let found = counted(&check.found);
     match catalogued(&check.code) {
@@ -153,7 +153,7 @@ fn holds(check: &PlannedCheck) -> String {
     }
 }
 
-/// How a check is told; the first are told first.
+/// The status of a check in the output, in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Tone {
     Refused,
@@ -186,16 +186,16 @@ impl Tone {
     }
 }
 
-/// Tells for how long nodes are out of service, which stands below the steps.
+/// The code of the check that estimates the time out of service. Its result is shown below the steps.
 const EXPOSURE: &str = "exposure";
 
-/// Whether two checks are told as one: the same is wrong with several nodes.
+/// Whether two results are the same problem on different nodes, and are therefore shown together.
 fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
     let said = |c: &PlannedCheck| (Tone::of(c), c.code.clone(), c.remedy.clone(), c.waived_by.clone(), c.why.clone());
     Tone::of(a) != Tone::Passed && said(a) == said(b)
 }
 
-/// What was found, once for all nodes of which the same is said.
+/// Formats the findings, grouping nodes that have the same text.
 fn found_of(alike: &[&PlannedCheck]) -> Vec<String> {
     let mut told: Vec<(String, Vec<&str>)> = Vec::new();
     for check in alike {
@@ -213,19 +213,19 @@ fn found_of(alike: &[&PlannedCheck]) -> Vec<String> {
     told.into_iter().map(line).collect()
 }
 
-/// What the text of a plan takes from its operation.
+/// The parts of a plan's text that depend on the operation.
 struct Wording {
     /// The update, as the subject of the headline.
     update: String,
-    /// Whether no node goes out of service.
+    /// Whether every node stays in service.
     keeps_serving: bool,
     /// Lines below the steps.
     details: Vec<String>,
 }
 
 impl PlanView {
-    /// The plan for people: whether the update can begin, what speaks against it and what to do about that, the steps, and what they cost.
-    /// `verbose`: every check as well, with what it wants.
+    /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
+    /// every check and its requirement.
     pub fn text(&self, verbose: bool) -> String {
         self.worded(&Wording { update: self.update(), keeps_serving: false, details: Vec::new() }, verbose)
     }
@@ -233,7 +233,7 @@ impl PlanView {
     fn worded(&self, wording: &Wording, verbose: bool) -> String {
         let mut lines = vec![self.headline(&wording.update)];
         lines.extend(self.objections(verbose));
-        // Where it would be refused, what it would do is of no use yet.
+        // The steps of a refused plan are not useful yet.
         if !self.steps.is_empty() && (verbose || self.verdict != "refused" || self.only_waits()) {
             lines.push(String::new());
             lines.extend(columns(&self.table(wording, verbose)).lines().map(str::to_owned));
@@ -245,12 +245,12 @@ impl PlanView {
         lines.join("\n") + "\n"
     }
 
-    /// Whether anything would be done to any node.
+    /// Whether at least one node would be updated. Also true if the steps are unknown.
     pub fn has_work(&self) -> bool {
         self.steps.is_empty() || self.steps.iter().any(|s| s.already.is_none())
     }
 
-    /// Whether nothing but a freeze speaks against it.
+    /// Whether a change freeze is the only obstacle.
     fn only_waits(&self) -> bool {
         matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
     }
@@ -259,18 +259,18 @@ impl PlanView {
     fn update(&self) -> String {
         match (self.strategy, &self.target_instance_type) {
             (Strategy::Ec2InstanceRestart, _) => format!("a restart of {}", self.cluster),
-            (Strategy::Ec2InstanceTypeUpdate, Some(wanted)) => format!("an update of {} to {wanted}", self.cluster),
-            (Strategy::Ec2InstanceTypeUpdate, None) => format!("an update of {}", self.cluster),
+            (Strategy::Ec2InstanceTypeUpdate, Some(wanted)) => format!("a resize of {} to {wanted}", self.cluster),
+            (Strategy::Ec2InstanceTypeUpdate, None) => format!("a resize of {}", self.cluster),
         }
     }
 
     fn headline(&self, update: &str) -> String {
-        let idle = if self.has_work() { "" } else { ", and has nothing to do" };
+        let idle = if self.has_work() { "" } else { ", but no node needs updating" };
         plain(&match self.verdict {
             "refused" if self.only_waits() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
             "refused" => format!("NOT READY: {update} would be refused"),
-            "ready" => format!("READY: {update} can begin{idle}"),
-            _ => format!("READY, with warnings: {update} can begin{idle}"),
+            "ready" => format!("READY: {update} can start{idle}"),
+            _ => format!("READY, with warnings: {update} can start{idle}"),
         })
     }
 
@@ -284,10 +284,11 @@ impl PlanView {
             }
         };
         for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
-            let beneath = vec![format!("needed: {}", r.wanted), format!("to do: {}", r.remedy)];
+            let beneath = vec![format!("required: {}", r.wanted), format!("fix: {}", r.remedy)];
             say(Tone::Refused, &[format!("{}: {}", r.code, counted(&r.found))], beneath);
         }
-        // Much cannot be asked once something refuses, such as what a type has that does not exist: it is told when that is mended.
+        // A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
+        // hidden until the refusal is fixed.
         let is_moot = |c: &PlannedCheck| {
             self.verdict == "refused"
                 && !self.only_waits()
@@ -315,8 +316,8 @@ impl PlanView {
                 beneath.push(format!("waived by {by}: {why}{until}"));
             } else {
                 let wanted = first.wanted.iter().filter(|_| verbose || tone == Tone::Refused);
-                beneath.extend(wanted.map(|wanted| format!("needed: {wanted}")));
-                beneath.extend(first.remedy.iter().map(|remedy| format!("to do: {remedy}")));
+                beneath.extend(wanted.map(|wanted| format!("required: {wanted}")));
+                beneath.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}")));
             }
             say(tone, &found, beneath);
         }
@@ -347,7 +348,7 @@ impl PlanView {
                 s.instance.to_string(),
                 types,
                 match &s.already {
-                    Some(_) => "stays as it is".into(),
+                    Some(_) => "skipped".into(),
                     None if wording.keeps_serving => "no".into(),
                     None => about(s.out_of_service_seconds),
                 },
@@ -361,11 +362,11 @@ impl PlanView {
         rows
     }
 
-    /// Elections, and the time with one node less.
+    /// The lines on leader elections and the time out of service.
     fn costs(&self, wording: &Wording) -> [String; 2] {
         let elections = match self.elections {
             0 => "none".to_owned(),
-            n => format!("{n}; each stops writes for a second or two"),
+            n => format!("{n}; each pauses writes for a second or two"),
         };
         if wording.keeps_serving {
             return [format!("elections: {elections}"), "every node stays in service".into()];
@@ -373,7 +374,7 @@ impl PlanView {
         let unknown = self.checks.iter().find(|c| c.code == EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
         let why = unknown.map(|c| format!(": {}", plain(&c.found))).unwrap_or_default();
         let short =
-            self.exposure_seconds.map_or_else(|| format!("unknown{why}"), |s| format!("{} in all", about(Some(s))));
+            self.exposure_seconds.map_or_else(|| format!("unknown{why}"), |s| format!("{} in total", about(Some(s))));
         [format!("elections: {elections}"), format!("one node out of service at a time: {short}")]
     }
 }
@@ -395,7 +396,7 @@ mod tests {
     use crate::update::event::Window;
 
     fn check(code: &str, outcome: CheckOutcome, severity: Severity) -> PlannedCheck {
-        let (wanted, remedy) = (Some("better".into()), Some("mend it".into()));
+        let (wanted, remedy) = (Some("better".into()), Some("repair it".into()));
         let (outcome, severity) = (Some(outcome), Some(severity));
         PlannedCheck {
             code: code.into(),
@@ -417,7 +418,7 @@ mod tests {
         let mut waived = check("stopProtection", CheckOutcome::Failed, Severity::Refuse);
         (waived.waived_by, waived.why) = (Some("ada".into()), Some("lifted at noon".into()));
         let mut surveyed = check("oneInstanceTwoNodes", CheckOutcome::Passed, Severity::Refuse);
-        surveyed.found = "no instance for two members".into();
+        surveyed.found = "no instance matches two members".into();
         let of = |node: &str, found: &str| PlannedCheck {
             node: Some(node.into()),
             found: found.into(),
@@ -437,39 +438,39 @@ mod tests {
         assert_eq!(
             view.to_string(),
             "\
-READY, with warnings: an update of prod to m6i.xlarge can begin
+READY, with warnings: a resize of prod to m6i.xlarge can start
 warning  vcpuQuota: unknown: x
-         to do: mend it
+         fix: repair it
 warning  creditsLost: esdb-1, esdb-2: t2
          esdb-3 is t2
-         to do: mend it
+         fix: repair it
 WAIVED   stopProtection: x
          waived by ada: lifted at noon
 note     restartPolicy: unknown: x
-         to do: mend it
+         fix: repair it
 "
         );
         let all = view.text(true);
         for line in [
-            "passed   not the worker's own machine: x",
-            "passed   no instance for two members",
-            "         needed: better",
+            "passed   worker runs on a separate machine: x",
+            "passed   no instance matches two members",
+            "         required: better",
         ] {
             assert!(all.lines().any(|l| l == line), "{line} in {all}");
         }
-        // Once something refuses, what could not be asked is named and no more.
+        // After a refusal, unknown checks are listed by code only.
         let refused =
             [check("spotInstance", CheckOutcome::Failed, Severity::Refuse)].into_iter().chain(checks).collect();
         let reason = |code: &str| Reason {
             code: code.into(),
             found: "x".into(),
             wanted: "better".into(),
-            remedy: "mend it".into(),
+            remedy: "repair it".into(),
         };
         let reasons = vec![reason("spotInstance")];
         let view = PlanView::of(&request(), &Assessment { reasons, ..found(refused) }, vec![]);
         let text = view.to_string();
-        let begins = "NOT READY: an update of prod to m6i.xlarge would be refused\nREFUSED  spotInstance: x\n         needed: better\n         to do: mend it\n";
+        let begins = "NOT READY: a resize of prod to m6i.xlarge would be refused\nREFUSED  spotInstance: x\n         required: better\n         fix: repair it\n";
         assert!(text.starts_with(begins), "{text}");
         assert!(text.ends_with("not checked yet: vcpuQuota\n") && !text.contains("restartPolicy"), "{text}");
     }
@@ -479,12 +480,16 @@ note     restartPolicy: unknown: x
         let now: jiff::Timestamp = "2026-12-21T12:00:00Z".parse().unwrap();
         let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 180, time_zone: "Europe/Madrid".into() });
         let at = |text: &str| Some(text.parse::<jiff::Timestamp>().unwrap());
-        let opens = |when: &str| Some(format!("no node is stopped before its window opens: {when}"));
+        let opens = |when: &str| Some(format!("no node is stopped until the maintenance window opens: {when}"));
         let rows = [
             (None, None, None),
             (window("0 * * * *"), None, None),
             (None, at("2026-12-21T11:00:00Z"), None),
-            (None, at("2026-12-22T02:00:00Z"), Some("it begins Tue 22 Dec 02:00 (UTC), in 14 hours".to_owned())),
+            (
+                None,
+                at("2026-12-22T02:00:00Z"),
+                Some("the update starts Tue 22 Dec 02:00 (UTC), in 14 hours".to_owned()),
+            ),
             (window("0 2 * * SAT"), None, opens("Sat 26 Dec 02:00 (Europe/Madrid), in 5 days")),
             (
                 window("0 2 * * SAT"),
@@ -497,7 +502,7 @@ note     restartPolicy: unknown: x
         }
     }
 
-    /// Plans are told apart by what was found.
+    /// The stored finding stays unchanged, because it is hashed into the plan digest.
     #[test]
     fn one_voter_is_told_as_one_and_the_data_stay_as_they_are() {
         let few = check("tooFewVoters", CheckOutcome::Failed, Severity::Refuse);
@@ -512,16 +517,16 @@ note     restartPolicy: unknown: x
         let warned = vec![check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn)];
         assert_eq!(PlanView::of(&request(), &found(passed()), vec![]).verdict, "ready");
         assert_eq!(PlanView::of(&request(), &found(warned), vec![]).verdict, "readyWithWarnings");
-        let unseen = Assessment { missing: vec!["esdb-1 has not answered".into()], ..found(passed()) };
+        let unseen = Assessment { missing: vec!["esdb-1 has not responded".into()], ..found(passed()) };
         let view = PlanView::of(&request(), &unseen, vec![]);
         assert_eq!((view.verdict, view.reasons[0].code.as_str()), ("refused", "clusterNotObservable"));
-        assert!(view.to_string().contains("\nREFUSED  clusterNotObservable: esdb-1 has not answered\n"));
+        assert!(view.to_string().contains("\nREFUSED  clusterNotObservable: esdb-1 has not responded\n"));
         let reason = |code: &str| Reason { code: code.into(), ..view.reasons[0].clone() };
         let codes: Vec<String> = PlanView::of(&request(), &unseen, vec![reason("clusterBusy")])
             .reasons
             .into_iter()
             .map(|r| r.code)
             .collect();
-        assert_eq!(codes, ["clusterBusy", "clusterNotObservable"], "the one does not hide the other");
+        assert_eq!(codes, ["clusterBusy", "clusterNotObservable"], "both reasons are reported");
     }
 }

@@ -1,4 +1,4 @@
-//! A plan with its operation: what is done to each node, the hooks, the probe and the freeze.
+//! Adds the operation's details to a plan: the steps on each node, the hooks, the write probe and the change freeze.
 
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
@@ -13,15 +13,15 @@ use crate::update::plan::Assessment;
 use crate::update::state::FROZEN;
 use crate::update::window;
 
-/// What reserved capacity means, below a plan.
+/// The explanation of `--hold-capacity`, shown below a plan.
 const HELD_CAPACITY: &str = "
-capacity is held for each node, from before its stop until it has caught up:
-  - EC2 keeps a place free for the new type, and one for the old type. Each costs as much as a running instance of that type for that time
-  - so there must be capacity for one more instance of the old type, too. A node for which there is none is not stopped
-  - any launch in the account that fits may still take a free place, up to the last second
+capacity is reserved for each node from before its stop until it has caught up:
+  - EC2 reserves one instance of the new type and one of the old type. Each is billed like a running instance of that type
+  - this needs capacity for one more instance of the old type, too. If there is none, the node is not stopped
+  - the reservations are open, so any matching launch in the account can still use them before the node starts
 ";
 
-/// A freeze of the cluster, as a plan shows it.
+/// A change freeze, as shown in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlannedFreeze {
     until: Timestamp,
@@ -35,7 +35,7 @@ impl PlannedFreeze {
         Self { until, message }
     }
 
-    /// Why the update could not select its first node when it is due.
+    /// Returns the refusal if the freeze is still in effect when the update is due to start.
     fn blocks(&self, request: &UpdateRequested, now: Timestamp) -> Option<Reason> {
         let earliest = request.not_before.map_or(now, |at| at.max(now));
         let closed = request.window.as_ref().filter(|window| !window::is_open(window, earliest));
@@ -44,10 +44,10 @@ impl PlannedFreeze {
         (due < self.until).then(|| Reason {
             code: FROZEN.into(),
             found: self.message.clone(),
-            wanted: "a cluster that is not frozen when the update is due".into(),
-            remedy:
-                "thaw the cluster, or schedule the update with --not-before; `start` accepts it as it is, and it waits"
-                    .into(),
+            wanted: "no change freeze when the update is due to start".into(),
+            remedy: "lift the freeze with `esdb-rollout thaw`, or schedule the update with --not-before; `start` also \
+                 accepts the request as it is, and the update then waits"
+                .into(),
         })
     }
 }
@@ -62,7 +62,7 @@ pub struct OperationPlan {
 }
 
 impl OperationPlan {
-    /// The plan that an assessment amounts to at `now`. `refused`: what else speaks against the request.
+    /// Builds the plan from an assessment at `now`. `refused` lists additional reasons to refuse the request.
     pub fn new(
         (request, spec): (&UpdateRequested, ResolvedSpec),
         found: &Assessment,
@@ -81,7 +81,7 @@ impl OperationPlan {
         &self.view
     }
 
-    /// The plan for people. `verbose`: with every check.
+    /// Formats the plan as text. With `verbose`, shows every check.
     pub fn text(&self, verbose: bool) -> String {
         let (operation, cluster) = (self.spec.operation(), &self.view.cluster);
         let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
@@ -118,7 +118,7 @@ impl OperationPlan {
         ]
     }
 
-    /// What is done to each node, in order.
+    /// The steps performed on each node, in order.
     fn node_steps(&self) -> Vec<String> {
         let operation = self.spec.operation();
         let hook = |hook: Hook| self.hooks.get(hook).map(|name| format!("run hook `{name}`"));
@@ -190,7 +190,7 @@ mod tests {
                 OperationPlan::new(asked, &found, vec![], HookNames::default(), freeze, at("2026-12-21T12:00:00Z"));
             assert_eq!(plan.view().verdict, verdict, "{request:?}");
             assert_eq!(
-                plan.text(false).starts_with("NOT READY: an update of prod to m6i.xlarge would wait"),
+                plan.text(false).starts_with("NOT READY: a resize of prod to m6i.xlarge would wait"),
                 verdict == "refused"
             );
         }

@@ -1,4 +1,4 @@
-//! Rights and quotas of the account.
+//! Preflight checks of the AWS account: IAM permissions and quotas.
 
 use super::check::{CheckInput, CheckVerdict, to_be_done, untold};
 use crate::domain::ids::InstanceType;
@@ -12,8 +12,8 @@ pub(super) fn right(scene: &CheckInput<'_>, verb: IamAction) -> CheckVerdict {
         return CheckVerdict::NotApplicable;
     }
     match scene.survey.inspection.rights.get(&verb) {
-        None => CheckVerdict::Unknown(format!("{verb} was not tried")),
-        Some(Right::Allowed) => CheckVerdict::Passed(format!("a dry run of {verb} is allowed")),
+        None => CheckVerdict::Unknown(format!("the permission for {verb} was not tested")),
+        Some(Right::Allowed) => CheckVerdict::Passed(format!("dry run of {verb} succeeded")),
         Some(Right::Denied(why)) => CheckVerdict::Failed(why.clone()),
         Some(Right::Unknown(error)) => scene.unanswered(error),
     }
@@ -37,8 +37,8 @@ pub(super) fn tag_denied(scene: &CheckInput<'_>) -> CheckVerdict {
     CheckVerdict::worst([right(scene, IamAction::Tag), right(scene, IamAction::Untag)])
 }
 
-/// The quota of running on-demand instances against which a type counts, by the letters of its family: most share one, G and VT share one,
-/// and each of the others has its own.
+/// The On-Demand vCPU quota that a type counts against, derived from its family letters. Most families share the
+/// standard quota, G and VT share one, and every other family has its own.
 fn quota(t: &InstanceType) -> &str {
     let name = t.as_str();
     let letters = name.find(|c: char| !c.is_ascii_alphabetic()).map_or(name, |end| &name[..end]);
@@ -49,7 +49,7 @@ fn quota(t: &InstanceType) -> &str {
     }
 }
 
-/// The quota itself is a matter of another service than EC2; what it must leave room for can be said.
+/// Reports how many additional vCPUs the update needs. The quota itself is in Service Quotas, which is not queried.
 pub(super) fn vcpu_quota(scene: &CheckInput<'_>) -> CheckVerdict {
     let mut more: u64 = 0;
     for node in scene.order.iter().filter_map(|n| scene.planned(n)) {
@@ -62,7 +62,7 @@ pub(super) fn vcpu_quota(scene: &CheckInput<'_>) -> CheckVerdict {
             let wanted = &info.instance_type;
             if quota(wanted) != quota(&node.old_type) {
                 return CheckVerdict::Unknown(format!(
-                    "{wanted} counts against another quota than {}, and the quota cannot be asked of EC2",
+                    "{wanted} counts against a different quota than {}, and the EC2 API does not report quotas",
                     node.old_type
                 ));
             }
@@ -74,9 +74,9 @@ pub(super) fn vcpu_quota(scene: &CheckInput<'_>) -> CheckVerdict {
         more += most;
     }
     if more == 0 {
-        CheckVerdict::Passed("no more vCPUs than now, of the same quota".into())
+        CheckVerdict::Passed("no additional vCPUs are needed".into())
     } else {
         let vcpus = count(usize::try_from(more).unwrap_or(usize::MAX), "vCPU");
-        CheckVerdict::Unknown(format!("up to {vcpus} more than now, and the quota cannot be asked of EC2"))
+        CheckVerdict::Unknown(format!("the update needs up to {vcpus} more, and the EC2 API does not report quotas"))
     }
 }

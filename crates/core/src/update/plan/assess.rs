@@ -1,4 +1,4 @@
-//! Looks at everything, and makes a plan of it.
+//! Runs the preflight checks and builds the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,44 +17,44 @@ use crate::update::limits::SILENT_FOR;
 use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
 
-/// What came of trying to plan.
+/// The result of planning.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Planning {
-    /// The plan, and the canonical id of the cluster.
+    /// The plan and the cluster's canonical ID.
     Ready(Box<UpdatePlanned>, String),
-    /// It cannot be.
+    /// The request is refused for these reasons.
     Refused(Vec<Reason>),
-    /// Something has not been seen yet.
+    /// These observations are still missing.
     Incomplete(Vec<String>),
 }
 
-/// One step, as far as it can be foretold.
+/// The prediction for one node update.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ForetoldStep {
     pub node: NodeName,
     pub elections: u32,
-    /// Predicted time out of service, seconds; absent where nothing is known to predict it from.
+    /// Predicted seconds out of service, or `None` if there is no history to predict from.
     pub out_of_service: Option<f64>,
-    /// Why nothing is to be done to it, if so.
+    /// Why the node is skipped, if it is.
     pub already: Option<String>,
 }
 
-/// All that was found.
+/// The results of all preflight checks, with the plan.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Assessment {
     /// Every check that applies, passed ones included.
     pub checks: Vec<PlannedCheck>,
     pub reasons: Vec<Reason>,
     pub missing: Vec<String>,
-    /// The plan, as far as members have been seen.
+    /// The plan for the members observed so far.
     pub plan: Option<UpdatePlanned>,
     pub steps: Vec<ForetoldStep>,
-    /// Canonical id of the cluster.
+    /// The cluster's canonical ID: its sorted member addresses.
     pub cluster_id: String,
 }
 
 impl Assessment {
-    /// Checks that refuse nothing and yet should be known: failed or unknown, of severity warn, not waived.
+    /// The checks of severity `Warn` that failed or are unknown, and are not waived.
     pub fn warnings(&self) -> impl Iterator<Item = &PlannedCheck> {
         self.checks.iter().filter(|c| {
             c.severity == Some(Severity::Warn) && c.outcome != Some(CheckOutcome::Passed) && c.waived_by.is_none()
@@ -72,7 +72,7 @@ impl Assessment {
     }
 }
 
-/// Plans. `since`: since when the cluster has been looked at.
+/// Plans a resize or a restart. `since` is when observation of the cluster started.
 pub fn plan(
     request: &UpdateRequested,
     survey: &Survey,
@@ -84,7 +84,7 @@ pub fn plan(
     plan_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, since, now)
 }
 
-/// Plans a stored request for this operation.
+/// Plans a stored request for any operation.
 pub(crate) fn plan_for(
     spec: &ResolvedSpec,
     request: &UpdateRequested,
@@ -110,7 +110,7 @@ pub(crate) fn plan_for(
     assess(spec, request).into_planning()
 }
 
-/// Looks at everything there is to check.
+/// Runs all preflight checks for a resize or a restart.
 pub fn assess(
     request: &UpdateRequested,
     survey: &Survey,
@@ -123,7 +123,7 @@ pub fn assess(
 }
 
 impl ResolvedSpec {
-    /// Makes every check that applies, and the plan. `since`: since when the cluster has been observed.
+    /// Runs all applicable checks and builds the plan. `since` is when observation of the cluster started.
     pub fn assess(
         &self,
         request: &UpdateRequested,
@@ -150,7 +150,8 @@ impl ResolvedSpec {
         let digest =
             digest(self.operation(), request, &scene.members, &order::by_role(request, &scene.members), &checks);
         if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
-            checks.push(refused(&reason("planDigestDiffers", format!("digest {digest}, and {wanted} in the request"))));
+            let found = format!("the plan's digest is {digest}, but the request has {wanted}");
+            checks.push(refused(&reason("planDigestDiffers", found)));
         }
         let reasons = checks.iter().filter_map(as_reason).collect();
         let mut cluster: Vec<String> = scene.members.iter().map(|m| m.address.to_string()).collect();
@@ -168,7 +169,8 @@ impl ResolvedSpec {
     }
 }
 
-/// Makes the checks again that may fail while an update runs. What refuses the next node, and what EC2 has yet to answer.
+/// Repeats the checks that can start to fail during an update. Returns the reasons that block the next node, and the
+/// observations that are still missing.
 pub fn check_again(
     request: &UpdateRequested,
     survey: &Survey,
@@ -179,7 +181,7 @@ pub fn check_again(
     check_again_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, now)
 }
 
-/// The same, with the checks of this operation.
+/// Like [`check_again`], for any operation.
 pub(crate) fn check_again_for(
     spec: &ResolvedSpec,
     request: &UpdateRequested,
@@ -189,7 +191,7 @@ pub(crate) fn check_again_for(
     now: Moment,
 ) -> (Vec<Reason>, Vec<String>) {
     let mut missing = survey.missing.clone();
-    // Whether every node answers is looked at before each step.
+    // Missing node responses are ignored here, because every step checks for them.
     let scene = scene(spec, request, survey, observed, now, now, &mut Vec::new());
     let checks = make(|check| check.again, &scene, waivers, &mut missing);
     (checks.iter().filter_map(as_reason).collect(), missing)
@@ -209,7 +211,7 @@ fn scene<'a>(
     CheckInput { spec, request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 
-/// Makes these checks. What the survey found against the update need not be looked for again.
+/// Runs the selected checks. A check that already failed in the survey is not run again.
 fn make(
     these: fn(&Check) -> bool,
     scene: &CheckInput<'_>,
@@ -224,13 +226,13 @@ fn make(
         make_check(check, scene, &mut checks, missing);
     }
     checks.iter_mut().for_each(|check| waive(check, waivers, scene.observed.wall));
-    // Several checks miss the same.
+    // Several checks can be waiting for the same observation.
     let mut told = BTreeSet::new();
     missing.retain(|what| told.insert(what.clone()));
     checks
 }
 
-/// The members that have been seen; those that have not are missing.
+/// Returns the members that have been observed, and adds the others to `missing`.
 fn members(
     request: &UpdateRequested,
     survey: &Survey,
@@ -241,7 +243,7 @@ fn members(
     let mut members = Vec::new();
     for (node, m) in &survey.members {
         let Some(own) = last_word(observed, node, &m.address, now) else {
-            missing.push(format!("{node} has not answered"));
+            missing.push(format!("{node} has not responded"));
             continue;
         };
         let role = if own.state == NodeState::Leader {
@@ -269,7 +271,8 @@ fn members(
     members
 }
 
-/// A member's own entry; one that is down is known by the others' last word of it, once it has been silent for a while.
+/// Returns a member's own gossip entry. Once it has been unresponsive for [`SILENT_FOR`], falls back to another node's
+/// entry for it.
 fn last_word<'a>(
     observed: &'a Observed<'_>,
     node: &NodeName,
@@ -307,15 +310,15 @@ fn request_checks(scene: &CheckInput<'_>) -> Vec<PlannedCheck> {
     let resumed = || scene.request.resumes.iter().flatten();
     let left_lowered = resumed().filter(|r| r.done).filter_map(|r| {
         let (now, was) = (scene.planned(&r.node)?.priority, r.original_priority?);
-        let found = format!("{} has priority {now}, is said to be done, and had priority {was}", r.node);
+        let found = format!("{} is marked as done, but has priority {now} instead of its original {was}", r.node);
         let remedy = format!("set it to {was} (POST /admin/node/priority/{was}), or mark the node as not done");
-        (now != was).then(|| Reason::new("priorityLeftLowered", found, "the priority it had", remedy))
+        (now != was).then(|| Reason::new("priorityLeftLowered", found, "the node's original priority", remedy))
     });
     let known = &scene.survey.members;
     let wanted = scene.request.wanted_types();
     let named = scene.request.nodes.iter().flatten().chain(resumed().map(|r| &r.node));
     let named = named.chain(wanted.iter().filter_map(|(node, _)| node.as_ref()));
-    // Nobody is unknown as long as nobody has been found.
+    // Node names cannot be validated until the survey has found members.
     let unknown: BTreeSet<&NodeName> = named.filter(|node| !known.is_empty() && !known.contains_key(*node)).collect();
     let unknown = unknown.into_iter().map(|node| Reason {
         wanted: format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", ")),
@@ -348,17 +351,17 @@ fn waive(check: &mut PlannedCheck, waivers: &[Waiver], wall: jiff::Timestamp) {
     if check.outcome == Some(CheckOutcome::Passed) {
         return;
     }
-    // Whatever a stream says: what may not be waived is not.
+    // A check that is not waivable stays in force even if the stream contains a waiver for it.
     let waivable = catalogue::find(&check.code).is_some_and(|c| c.waivable);
     let mut covering = waivers.iter().filter(|w| w.covers(&check.code, check.node.as_ref(), wall));
     if let Some(waiver) = covering.next_back().filter(|_| waivable) {
-        check.waived_by = Some(waiver.by.clone().unwrap_or_else(|| "somebody unnamed".into()));
+        check.waived_by = Some(waiver.by.clone().unwrap_or_else(|| "an unnamed operator".into()));
         check.why = waiver.why.clone();
         check.until = waiver.until;
     }
 }
 
-/// Makes one check, of the cluster or of each node.
+/// Runs one check, on the cluster or on each node.
 fn make_check(check: &Check, scene: &CheckInput<'_>, into: &mut Vec<PlannedCheck>, missing: &mut Vec<String>) {
     let found: Vec<(Option<&NodeName>, CheckVerdict)> = match check.find {
         Find::Elsewhere => return,
@@ -407,7 +410,7 @@ fn make_check(check: &Check, scene: &CheckInput<'_>, into: &mut Vec<PlannedCheck
     }
 }
 
-/// What passed, said once for all nodes of which the same is said.
+/// Formats the passed results, grouping nodes that have the same text.
 fn told(passed: &BTreeMap<String, Vec<&NodeName>>) -> String {
     let texts = passed.iter().map(|(text, nodes)| {
         let names: Vec<&str> = nodes.iter().map(|n| n.as_str()).collect();

@@ -1,4 +1,4 @@
-//! What a check is: data, and a function that looks.
+//! The definition of a preflight check, its input and its verdict.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,23 +14,23 @@ use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, Survey, SurveyedMember};
 use crate::update::spec::{Operation, Spec};
 
-/// A cluster that is not healthy is looked at for this long before that is taken for its state: roles settle within seconds of an
-/// election, and a node that fell behind for a moment is level again soon.
+/// How long an unhealthy cluster is observed before a check fails. Roles settle within seconds of an election, and a
+/// node that lags briefly soon catches up.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(30);
 
-/// What a check is about.
+/// The category of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Theme {
     Request,
-    /// The nodes, as a whole.
+    /// The cluster and its nodes.
     Cluster,
-    /// Which instance belongs to which node.
+    /// The mapping of nodes to instances.
     Mapping,
     Instance,
     Type,
-    /// Rights and quotas.
+    /// IAM permissions and quotas.
     Account,
-    /// How long, and what else may come in between.
+    /// The expected duration, and other tools that may interfere.
     Outlook,
 }
 
@@ -43,64 +43,64 @@ impl fmt::Display for Theme {
             Theme::Instance => "Instances",
             Theme::Type => "Types",
             Theme::Account => "Account",
-            Theme::Outlook => "Outlook",
+            Theme::Outlook => "Risks",
         })
     }
 }
 
-/// What came of looking.
+/// The result of one check. Variants are ordered from best to worst.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckVerdict {
-    /// Not to be asked here.
+    /// The check does not apply.
     NotApplicable,
-    /// As wanted.
+    /// The requirement is met.
     Passed(String),
-    /// It could not be told.
+    /// The result could not be determined.
     Unknown(String),
-    /// Not as wanted, but here that refuses nothing.
+    /// The requirement is not met. Reported with at least the severity `Warn`.
     Warned(String),
-    /// Not as wanted.
+    /// The requirement is not met.
     Failed(String),
-    /// Not seen yet: worth another look.
+    /// An observation is still missing, so the check must run again.
     Pending(String),
 }
 
 impl CheckVerdict {
-    /// Failed if so, else passed.
+    /// Returns `Failed` if `bad` is true and `Passed` otherwise, with the same text.
     pub(super) fn failed_if(bad: bool, found: impl Into<String>) -> Self {
         if bad { CheckVerdict::Failed(found.into()) } else { CheckVerdict::Passed(found.into()) }
     }
 
-    /// Failed for what was found, if anything was.
+    /// Returns `Failed` if there is a finding, and `Passed` otherwise.
     pub(super) fn unless(found: Option<String>, passed: &str) -> Self {
         found.map_or_else(|| CheckVerdict::Passed(passed.to_owned()), CheckVerdict::Failed)
     }
 
-    /// The worst of several; what is said alike is said once.
+    /// Returns the worst verdict. Among equally bad ones, the text that sorts last wins.
     pub(super) fn worst(all: impl IntoIterator<Item = CheckVerdict>) -> CheckVerdict {
         all.into_iter().max().unwrap_or(CheckVerdict::NotApplicable)
     }
 }
 
-/// It could not be told, since EC2 leaves it out.
+/// The verdict for a value that is missing from EC2's response.
 pub(super) fn untold(what: String) -> CheckVerdict {
-    CheckVerdict::Unknown(format!("EC2 does not say {what}"))
+    CheckVerdict::Unknown(format!("EC2 does not report {what}"))
 }
 
-/// Who looks.
+/// How a check is evaluated.
 #[derive(Clone, Copy)]
 pub(super) enum Find {
-    /// At the cluster as a whole.
+    /// Once for the whole cluster.
     Cluster(fn(&CheckInput<'_>) -> CheckVerdict),
-    /// At each node that something will be done to ([`to_be_done`]).
+    /// For each node that will be updated ([`to_be_done`]).
     Node(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
-    /// At each of those that may get another type.
+    /// For each node that will be updated and may get another instance type.
     Changed(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
-    /// At every member.
+    /// For every member.
     Member(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
-    /// The survey, which found a reason or else that it holds.
+    /// By the survey. The check passes unless the survey reported a reason with its code.
     Survey,
-    /// Whoever handles the request: where a plan is made, it has passed, and need not be mentioned.
+    /// Outside the catalogue's functions, for example in request validation. It is listed only if it fails.
     Elsewhere,
 }
 
@@ -108,19 +108,19 @@ pub(super) enum Find {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Applies {
     Always,
-    /// Those that restart the server process, alone or with the machine.
+    /// Operations that restart the server process, with or without the machine.
     Restarts,
-    /// Those that restart the process, and a scavenge.
+    /// Operations that restart the server process, and scavenges.
     RestartsOrScavenges,
-    /// Those after which the machine boots.
+    /// Operations that boot the machine.
     Boots,
-    /// Those that stop the instance, and a command that restarts the machine from inside.
+    /// Operations that stop the instance, and commands that restart the machine from its operating system.
     ShutsDown,
-    /// Those that stop the instance.
+    /// Operations that stop the instance.
     Stops,
-    /// Those that do not stop the instance.
+    /// Operations that do not stop the instance.
     Tasks,
-    /// Those that reserve capacity.
+    /// Operations that reserve capacity.
     HeldCapacity,
 }
 
@@ -144,20 +144,21 @@ impl Applies {
     }
 }
 
-/// A check, as data.
+/// A preflight check.
 #[derive(Clone, Copy)]
 pub struct Check {
-    /// Stable code; it names what is wrong if it fails.
+    /// A stable code that names the failure.
     pub code: &'static str,
-    /// What is so if it passes, for people: its code would say the opposite.
+    /// The title shown when the check passes, because the code would suggest the opposite.
     pub holds: &'static str,
     pub theme: Theme,
     pub severity: Severity,
     pub waivable: bool,
     /// Whether its failure is part of the plan's digest.
     pub digested: bool,
-    /// Whether it is made again before each node, and holds the update there.
+    /// Whether the check runs again before each node, where a failure blocks the update.
     pub again: bool,
+    /// The requirement.
     pub wanted: &'static str,
     pub remedy: &'static str,
     pub(super) find: Find,
@@ -165,7 +166,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// The same check, for some operations only.
+    /// Restricts the check to some operations.
     pub(super) const fn only(self, applies: Applies) -> Self {
         Self { applies, ..self }
     }
@@ -177,19 +178,19 @@ impl fmt::Debug for Check {
     }
 }
 
-/// Everything a check may look at.
+/// The data available to a check.
 pub(super) struct CheckInput<'a> {
     pub spec: &'a ResolvedSpec,
     pub request: &'a UpdateRequested,
     pub survey: &'a Survey,
     pub observed: &'a Observed<'a>,
     pub now: Moment,
-    /// Since when the cluster has been looked at.
+    /// When observation of the cluster started.
     pub since: Moment,
     pub voters: Option<Voters>,
-    /// The members that have been seen.
+    /// The members that have been observed.
     pub members: Vec<PlannedMember>,
-    /// Those to be done, in order.
+    /// The selected nodes, in update order.
     pub order: Vec<NodeName>,
 }
 
@@ -198,22 +199,21 @@ impl CheckInput<'_> {
         self.members.iter().find(|m| &m.node == node)
     }
 
-    /// The members that vote.
     pub fn voting(&self) -> impl Iterator<Item = &PlannedMember> {
         self.members.iter().filter(|m| m.role != Role::ReadOnlyReplica)
     }
 
-    /// Whether a cluster that is not healthy is worth another look.
+    /// Whether an unhealthy cluster still has time to recover before checks fail.
     pub fn is_patient(&self) -> bool {
         self.now.since(self.since) <= HEALTHY_WITHIN
     }
 
-    /// What is not healthy yet: worth another look for a while, and then what the check makes of it.
+    /// Returns `Pending` during the grace period, and `verdict` afterwards.
     pub fn unless_patient(&self, found: String, verdict: fn(String) -> CheckVerdict) -> CheckVerdict {
         if self.is_patient() { CheckVerdict::Pending(found) } else { verdict(found) }
     }
 
-    /// What EC2 left unanswered: worth asking again for as long as a survey may take, and then unknown.
+    /// The verdict for a failed EC2 query: `Pending` for a transient error within the survey timeout, else `Unknown`.
     pub fn unanswered(&self, error: &Unanswered) -> CheckVerdict {
         if error.may_pass() && self.now.since(self.since) <= SURVEY_TIMEOUT {
             CheckVerdict::Pending(error.why.clone())
@@ -222,35 +222,36 @@ impl CheckInput<'_> {
         }
     }
 
-    /// Judges an answer of EC2. `who` was asked about, or was not: `i-0abc was`.
+    /// Evaluates an EC2 response. `subject` names what was queried and includes the verb, as in `i-0abc was`.
     pub fn answered<T>(
         &self,
         answer: Option<&Ec2Answer<T>>,
-        who: &str,
+        subject: &str,
         judge: impl FnOnce(&T) -> CheckVerdict,
     ) -> CheckVerdict {
         match answer {
-            None => CheckVerdict::Unknown(format!("{who} not asked about")),
+            None => CheckVerdict::Unknown(format!("{subject} not queried")),
             Some(Err(error)) => self.unanswered(error),
             Some(Ok(said)) => judge(said),
         }
     }
 
-    /// Judges the volumes of a node.
+    /// Evaluates the volumes attached to a node's instance.
     pub fn volumes_of(&self, node: &OneNode<'_>, judge: impl FnOnce(&[&Volume]) -> CheckVerdict) -> CheckVerdict {
         self.answered(self.survey.inspection.volumes.as_ref(), &format!("the volumes of {} were", node.name), |all| {
             judge(&all.iter().filter(|v| v.instance == node.instance.id).collect::<Vec<_>>())
         })
     }
 
-    /// What EC2 offers under the name of the type that an instance has (`None`: no such type any more), if it was asked.
+    /// EC2's response about the instance's current type, if it was queried. `Ok(None)` means that the type is no longer
+    /// offered.
     pub fn offered_as_present(&self, instance: &Instance) -> Option<Result<Option<&TypeInfo>, &Unanswered>> {
         let wanted = || self.survey.types.get(&instance.instance_type).map(|t| Ok(t.as_ref()));
         let present = self.survey.present_types.get(&instance.instance_type);
         present.map(|answer| answer.as_ref().map(Option::as_ref)).or_else(wanted)
     }
 
-    /// What EC2 says of the type that an instance has.
+    /// The description of the instance's current type, if it is known.
     pub fn present_type(&self, instance: &Instance) -> Option<&TypeInfo> {
         self.offered_as_present(instance)?.ok().flatten()
     }
@@ -260,24 +261,24 @@ pub(super) fn chosen(request: &UpdateRequested, node: &NodeName) -> bool {
     request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
 }
 
-/// Whether anything will be done to a node: it is among those asked for, and does not run as it shall already.
+/// Whether a node will be updated: the request selects it, and it is not already running in the desired state.
 pub fn to_be_done(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> bool {
     let change = request.strategy.change(request, node, instance, &instance.instance_type);
     let runs = instance.state == InstanceState::Running;
     chosen(request, node) && !(change.already.is_some() && runs)
 }
 
-/// One member, and what will be done to it.
+/// One member, as the input of a per-node check.
 pub(super) struct OneNode<'a> {
     pub name: &'a NodeName,
     pub member: &'a SurveyedMember,
     pub instance: &'a Instance,
     pub to_be_done: bool,
-    /// Types it may be started with that it does not have.
+    /// The target and fallback types, without the current type.
     pub new_types: Vec<InstanceType>,
 }
 
-/// Its instance, and whose that is.
+/// Formats as `i-0abc of esdb-1`. This text is hashed into the plan digest.
 impl fmt::Display for OneNode<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {}", self.instance.id, self.name)
@@ -285,7 +286,7 @@ impl fmt::Display for OneNode<'_> {
 }
 
 impl OneNode<'_> {
-    /// Judges each type it may be started with that EC2 knows, beside the one it has.
+    /// Evaluates each of `new_types` that EC2 knows, and returns the worst verdict.
     pub fn each_type(&self, scene: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> CheckVerdict) -> CheckVerdict {
         let known = self.new_types.iter().filter_map(|t| scene.survey.types.get(t).and_then(Option::as_ref));
         CheckVerdict::worst(known.map(judge))

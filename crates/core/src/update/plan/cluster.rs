@@ -1,4 +1,4 @@
-//! The nodes as a whole: health, quorum, versions.
+//! Preflight checks of the cluster: health, quorum, server versions and disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,31 +11,30 @@ use crate::domain::words::count;
 use crate::update::event::Role;
 use crate::update::limits::SILENT_FOR;
 
-/// How a member is.
 enum Health {
     Ready,
-    /// It has not been seen for long enough.
+    /// The node has not been observed for long enough.
     Unseen(String),
-    /// It answers, and is not level.
+    /// The node responds but has not caught up.
     NotLevel(String),
-    /// It does not answer.
+    /// The node is unresponsive.
     Down(String),
 }
 
 fn health(scene: &CheckInput<'_>, node: &NodeName) -> Health {
     let Some(track) = scene.observed.watch.node(node) else {
-        return Health::Unseen(format!("{node} has not been asked"));
+        return Health::Unseen(format!("{node} has not been polled"));
     };
     if track.own(scene.now).is_none() {
         let silent = scene.observed.watch.silent_for(node, scene.now);
         return if silent > SILENT_FOR {
-            Health::Down(format!("{node} has not answered for {} s", silent.as_secs()))
+            Health::Down(format!("{node} has not responded for {} s", silent.as_secs()))
         } else {
-            Health::Unseen(format!("{node} has not answered"))
+            Health::Unseen(format!("{node} has not responded"))
         };
     }
     match level(track, scene.observed.watch.samples(), scene.observed.policy.max_replication_delay, scene.now) {
-        // One refresh within the limit is enough to plan on: three are asked for before a node is stopped.
+        // One gossip refresh within the lag limit is enough for planning. The pre-stop checks require three.
         Ok(()) | Err(NotCaughtUp::Confirming { refreshes: 1.., .. }) => Health::Ready,
         Err(why @ NotCaughtUp::Confirming { .. }) => Health::Unseen(format!("{node} {why}")),
         Err(
@@ -48,7 +47,7 @@ fn health(scene: &CheckInput<'_>, node: &NodeName) -> Health {
     }
 }
 
-/// Whether a member is down for others as well, and not just out of this worker's reach.
+/// Whether the other nodes also report a member as down, which rules out a network problem at the worker.
 pub(super) fn is_down_for_all(scene: &CheckInput<'_>, node: &NodeName) -> bool {
     let address = scene.planned(node).map(|m| &m.address);
     let views = || scene.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(scene.now));
@@ -58,8 +57,8 @@ pub(super) fn is_down_for_all(scene: &CheckInput<'_>, node: &NodeName) -> bool {
 
 pub(super) fn member_down(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match health(scene, node.name) {
-        Health::Ready | Health::NotLevel(_) => CheckVerdict::Passed("it answers".into()),
-        // The members must be seen for there to be a plan at all.
+        Health::Ready | Health::NotLevel(_) => CheckVerdict::Passed("responding".into()),
+        // No plan can be built until every member has been observed.
         Health::Unseen(why) => CheckVerdict::Pending(why),
         Health::Down(why) => CheckVerdict::Failed(why),
     }
@@ -67,7 +66,7 @@ pub(super) fn member_down(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVe
 
 pub(super) fn not_caught_up(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match health(scene, node.name) {
-        Health::Ready => CheckVerdict::Passed("level with the leader".into()),
+        Health::Ready => CheckVerdict::Passed("in sync with the leader".into()),
         Health::Unseen(why) => scene.unless_patient(why, CheckVerdict::Unknown),
         Health::NotLevel(why) => scene.unless_patient(why, CheckVerdict::Failed),
         Health::Down(_) => CheckVerdict::NotApplicable,
@@ -76,11 +75,12 @@ pub(super) fn not_caught_up(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Check
 
 pub(super) fn leader_not_agreed(scene: &CheckInput<'_>) -> CheckVerdict {
     let expected: BTreeSet<NodeName> = scene.survey.members.keys().cloned().collect();
-    // A voter that has yet to fetch what the leader holds has no say in who leads, as one that is down.
+    // A voter that is still catching up is excluded from leader agreement, like one that is down.
     let fetches = |n: &NodeName| scene.observed.watch.node(n).is_some_and(|t| t.fetches(scene.now));
     let is_out = |n: &&NodeName| matches!(health(scene, n), Health::Down(_)) || fetches(n);
     let down: BTreeSet<&NodeName> = expected.iter().filter(is_out).collect();
-    // Nothing is stopped while another node is silent. Where voters are to be done the quorum's check tells of those.
+    // No node is stopped while another is unresponsive. If voters will be updated, `quorumMargin` reports the
+    // unresponsive voters, so they are excluded here.
     let is_replica = |n: &NodeName| scene.members.iter().any(|m| m.node == *n && m.role == Role::ReadOnlyReplica);
     let only_replicas = scene.order.iter().all(is_replica);
     let is_taken_first = |n: &NodeName| down.len() == 1 && scene.order.contains(n);
@@ -92,17 +92,18 @@ pub(super) fn leader_not_agreed(scene: &CheckInput<'_>) -> CheckVerdict {
     }
     let agreement = agreement::judge(scene.observed.watch, &expected, &excepted, scene.now);
     match &agreement {
-        Agreement::Yes { node, .. } => CheckVerdict::Passed(format!("every node names {node}")),
+        Agreement::Yes { node, .. } => CheckVerdict::Passed(format!("all nodes agree on {node}")),
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
             let doubts: Vec<String> = doubts.iter().map(ToString::to_string).collect();
-            // Whoever is left out may have been all that could lead.
-            let found = if doubts.is_empty() { "nobody leads".to_owned() } else { doubts.join(", ") };
+            // The excluded nodes may have been the only voters.
+            let found = if doubts.is_empty() { "there is no leader".to_owned() } else { doubts.join(", ") };
             scene.unless_patient(found, CheckVerdict::Failed)
         }
     }
 }
 
-/// Before a voter is stopped every other must be up and level. One that is not is taken first, if it is to be taken at all.
+/// A voter can be stopped only if all other voters are up and caught up. One unhealthy voter is tolerated if the
+/// request selects it, because it is then updated first.
 pub(super) fn quorum_margin(scene: &CheckInput<'_>) -> CheckVerdict {
     let voting: Vec<&NodeName> = scene.voting().map(|m| &m.node).collect();
     if !voting.iter().any(|n| scene.order.contains(*n)) {
@@ -119,18 +120,18 @@ pub(super) fn quorum_margin(scene: &CheckInput<'_>) -> CheckVerdict {
     let others = voting.len().saturating_sub(1);
     match not_ready.as_slice() {
         [] => CheckVerdict::Passed(format!(
-            "{} up and level: {others} stay while one is stopped",
+            "{} up and caught up; {others} remain while one is stopped",
             count(voting.len(), "voter")
         )),
         [(node, _)] if scene.order.contains(node) => {
             let verb = if others == 1 { "is" } else { "are" };
             CheckVerdict::Passed(format!(
-                "{node} is taken first; the other {} {verb} up and level",
+                "{node} is updated first; the other {} {verb} up and caught up",
                 count(others, "voter")
             ))
         }
         [(_, why)] => {
-            CheckVerdict::Failed(format!("{why}, and is not among the nodes to be done: no other voter can be stopped"))
+            CheckVerdict::Failed(format!("{why} and is not selected for this update, so no other voter can be stopped"))
         }
         several => {
             let texts: Vec<&str> = several.iter().map(|(_, why)| why.as_str()).collect();
@@ -166,9 +167,9 @@ pub(super) fn even_voters(scene: &CheckInput<'_>) -> CheckVerdict {
 pub(super) fn unknown_member(scene: &CheckInput<'_>) -> CheckVerdict {
     let expected: BTreeSet<_> = scene.survey.members.values().map(|m| &m.address).collect();
     if let Some((name, address)) = scene.observed.watch.stranger(&expected, scene.now) {
-        return CheckVerdict::Failed(format!("{name} sees a living member {address} that was not found before"));
+        return CheckVerdict::Failed(format!("{name} reports a live member {address} that was not discovered earlier"));
     }
-    CheckVerdict::Passed(format!("{}, no other seen", count(expected.len(), "member")))
+    CheckVerdict::Passed(format!("{}, no others reported", count(expected.len(), "member")))
 }
 
 pub(super) fn missing_member(scene: &CheckInput<'_>) -> CheckVerdict {
@@ -191,11 +192,11 @@ pub(super) fn mixed_versions(scene: &CheckInput<'_>) -> CheckVerdict {
         (None, _) => CheckVerdict::NotApplicable,
         (Some(Some(version)), None) => CheckVerdict::Passed((*version).to_owned()),
         (Some(None), None) => {
-            CheckVerdict::Unknown("the nodes' gossip does not tell their version (before 23.10)".into())
+            CheckVerdict::Unknown("gossip does not include the server version (servers before 23.10)".into())
         }
         (Some(_), Some(_)) => {
             let said = |(version, nodes): (&Option<&str>, &Vec<&str>)| {
-                format!("{} on {}", version.unwrap_or("an untold version"), nodes.join(", "))
+                format!("{} on {}", version.unwrap_or("an unreported version"), nodes.join(", "))
             };
             CheckVerdict::Failed(versions.iter().map(said).collect::<Vec<_>>().join("; "))
         }
@@ -205,13 +206,13 @@ pub(super) fn mixed_versions(scene: &CheckInput<'_>) -> CheckVerdict {
 pub(super) fn scavenge_running(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match scene.survey.scavenges.get(node.name) {
         None => CheckVerdict::NotApplicable,
-        Some(Ok(None)) => CheckVerdict::Passed("no scavenge runs".into()),
-        Some(Ok(Some(id))) => CheckVerdict::Failed(format!("scavenge {id} runs on {}", node.name)),
+        Some(Ok(None)) => CheckVerdict::Passed("none running".into()),
+        Some(Ok(Some(id))) => CheckVerdict::Failed(format!("scavenge {id} is running on {}", node.name)),
         Some(Err(why)) => CheckVerdict::Unknown(why.clone()),
     }
 }
 
-/// The disk on which a node says its database lies.
+/// The database disk that the node reports.
 fn disk<'a>(scene: &CheckInput<'a>, node: &OneNode<'_>) -> Option<&'a Disk> {
     scene.observed.watch.node(node.name)?.disk()
 }
@@ -221,19 +222,19 @@ pub(super) fn disk_nearly_full(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Ch
     if disk.is_nearly_full() {
         CheckVerdict::Failed(format!("{} has {} left on {disk}", node.name, gigabytes(disk.available)))
     } else {
-        CheckVerdict::Passed("a tenth or more is free".into())
+        CheckVerdict::Passed("at least 10% free".into())
     }
 }
 
 pub(super) fn disk_unknown(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let answers = scene.observed.watch.node(node.name).is_some_and(|track| track.own(scene.now).is_some());
     match disk(scene, node) {
-        Some(_) => CheckVerdict::Passed("it says so".into()),
-        None if answers => CheckVerdict::Unknown(format!("{} does not say on which disk its database lies", node.name)),
+        Some(_) => CheckVerdict::Passed("reported in /stats".into()),
+        None if answers => CheckVerdict::Unknown(format!("{} does not report its database disk", node.name)),
         None => CheckVerdict::NotApplicable,
     }
 }
 
 pub(super) fn restart_policy(_: &CheckInput<'_>) -> CheckVerdict {
-    CheckVerdict::Unknown("what restarts the nodes' processes cannot be seen from here".into())
+    CheckVerdict::Unknown("the restart policy of the server processes cannot be checked remotely".into())
 }

@@ -1,20 +1,21 @@
-//! What a plan is told from another by.
+//! The plan digest, which lets `start --plan-digest` detect that a plan has changed since it was reviewed.
 
 use sha2::{Digest, Sha256};
 
-use super::catalogue;
 use super::check::{Applies, Check};
+use super::{catalogue, released_wording};
 use crate::domain::ids::NodeName;
 use crate::update::event::{CheckOutcome, PlannedCheck, PlannedMember, UpdateRequested};
 use crate::update::spec::Operation;
 
-/// Bytes of a digest.
+/// The length of a digest in bytes.
 const LENGTH: usize = 8;
 
-/// The last bytes of a task's digest depend on the operation alone, so that `start` can recognise another operation's digest without a survey.
+/// The length of the suffix of a task's digest. The suffix depends only on the operation, so that `start` can recognise
+/// another operation's digest without a survey.
 const MARK_LENGTH: usize = 2;
 
-/// The operation with its arguments. Resize and restart keep their released words.
+/// The operation and its arguments, as hashed. Resize and restart keep their released names.
 fn describe(operation: &Operation) -> String {
     match operation {
         Operation::Resize => "type".into(),
@@ -27,18 +28,18 @@ fn hex(bytes: impl IntoIterator<Item = u8>, length: usize) -> String {
     bytes.into_iter().take(length).map(|b| format!("{b:02x}")).collect()
 }
 
-/// How every digest of this operation ends.
+/// The suffix that all digests of this operation share.
 fn mark(operation: &Operation) -> String {
     if operation.stops_the_instance() { String::new() } else { hex(Sha256::digest(describe(operation)), MARK_LENGTH) }
 }
 
-/// Whether some plan of this operation can have this digest.
+/// Whether this digest can belong to a plan of this operation.
 pub(super) fn may_be_of(digest: &str, operation: &Operation) -> bool {
     digest.ends_with(&mark(operation))
 }
 
-/// Digest of what is done, with which other types, of members, order, and what was found wrong: the same from wherever one looks, until something changes. Numbers that move by
-/// themselves, and what depends on who asks, are left out.
+/// Hashes the operation, fallback types, members, order and failed checks. Values that change on their own or depend on
+/// the observer are excluded, so `plan` and the worker compute the same digest.
 pub(super) fn digest(
     operation: &Operation,
     request: &UpdateRequested,
@@ -69,7 +70,7 @@ pub(super) fn digest(
     };
     for c in checks.iter().filter(wrong) {
         let node = c.node.as_ref().map_or("-", NodeName::as_str);
-        hash.update(format!("{} {node} {}\n", c.code, c.found));
+        hash.update(format!("{} {node} {}\n", c.code, released_wording::restore(&c.code, &c.found)));
     }
     let mark = mark(operation);
     hex(hash.finalize(), LENGTH - mark.len() / 2) + &mark

@@ -1,4 +1,4 @@
-//! The instances: whether they can be stopped, and come back with their data.
+//! Preflight checks of the instances: whether each can be stopped and will start again with its data.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::update::spec::Operation;
 
-/// An event that AWS may begin within this time, beside the rests that are asked for, is as good as begun: an update of a few nodes takes
-/// hours at most.
+/// A scheduled event within this time, plus the requested delays between nodes, counts as imminent. An update of a few
+/// nodes takes hours at most.
 const EVENT_IS_NEAR: SignedDuration = SignedDuration::from_hours(24);
 
-/// An update of one node has stopped and started it by then.
+/// An update of a single node stops and starts its instance within this time.
 const MOVES_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
 pub(super) fn instance_state(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
@@ -22,7 +22,7 @@ pub(super) fn instance_state(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Chec
     match node.instance.state {
         InstanceState::Stopped | InstanceState::Stopping if needs_it_running => CheckVerdict::Failed(found),
         InstanceState::Running => CheckVerdict::Passed("running".into()),
-        // A node that is down is taken before every other.
+        // Only a warning, because a node that is down is updated first.
         InstanceState::Stopped | InstanceState::Pending | InstanceState::Stopping => CheckVerdict::Warned(found),
         InstanceState::ShuttingDown | InstanceState::Terminated | InstanceState::Unrecognized => {
             CheckVerdict::Failed(found)
@@ -32,7 +32,7 @@ pub(super) fn instance_state(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Chec
 
 pub(super) fn instance_store_root(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     match node.instance.root_device.as_deref() {
-        None => untold(format!("what the root device of {} is", node.instance.id)),
+        None => untold(format!("the root device type of {}", node.instance.id)),
         Some("instance-store") => CheckVerdict::Failed(format!("{node} has an instance-store root")),
         Some(other) => CheckVerdict::Passed(other.to_owned()),
     }
@@ -41,10 +41,10 @@ pub(super) fn instance_store_root(_: &CheckInput<'_>, node: &OneNode<'_>) -> Che
 pub(super) fn instance_store_data(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     match scene.present_type(node.instance).and_then(|t| t.details.instance_storage) {
-        None => untold(format!("whether {present} has disks of its own")),
-        Some(false) => CheckVerdict::Passed("no disks of its own".into()),
+        None => untold(format!("whether {present} has instance store volumes")),
+        Some(false) => CheckVerdict::Passed("none".into()),
         Some(true) => CheckVerdict::Failed(format!(
-            "{present} of {} has disks of its own, which are empty after a stop",
+            "{present} of {} has instance store volumes, which are empty after a stop",
             node.name
         )),
     }
@@ -61,7 +61,9 @@ fn attribute<T>(
 }
 
 pub(super) fn stop_protection(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    let judge = |protected: &bool| CheckVerdict::unless(protected.then(|| format!("{node} is protected")), "off");
+    let judge = |protected: &bool| {
+        CheckVerdict::unless(protected.then(|| format!("{node} has stop protection enabled")), "off")
+    };
     attribute(scene, node, |a| &a.stop_protected, judge)
 }
 
@@ -89,7 +91,7 @@ pub(super) fn auto_scaling_group(_: &CheckInput<'_>, node: &OneNode<'_>) -> Chec
     )
 }
 
-/// How the keys of tags begin that a manager of machines puts on its own.
+/// Prefixes of the tag keys that cluster managers put on their instances.
 const MANAGER_TAGS: [(&str, &str); 9] = [
     ("kubernetes.io/cluster/", "Kubernetes"),
     ("KubernetesCluster", "Kubernetes"),
@@ -105,11 +107,12 @@ const MANAGER_TAGS: [(&str, &str); 9] = [
 pub(super) fn cluster_manager(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let manager = |key: &String| MANAGER_TAGS.iter().find(|(begins, _)| key.starts_with(begins)).map(|(_, by)| *by);
     let mut tags = node.instance.details.tags.keys();
-    let found = tags.find_map(|key| Some(format!("{node} is managed by {}, as its tag {key} says", manager(key)?)));
-    CheckVerdict::unless(found, "no tag of one")
+    let found =
+        tags.find_map(|key| Some(format!("{node} is managed by {}, according to its tag {key}", manager(key)?)));
+    CheckVerdict::unless(found, "no matching tag")
 }
 
-/// Until when the update may go on; `None` where a window or a gate may hold it for any time.
+/// The latest expected end of the update. `None` if a maintenance window or approval gate can delay it indefinitely.
 fn may_last_until(scene: &CheckInput<'_>) -> Option<jiff::Timestamp> {
     let request = scene.request;
     if request.window.is_some() || request.gates.as_ref().is_some_and(|gates| !gates.is_empty()) {
@@ -121,16 +124,16 @@ fn may_last_until(scene: &CheckInput<'_>) -> Option<jiff::Timestamp> {
     begins.checked_add(lasts).ok()
 }
 
-/// Of every member: what AWS does to another voter than the one in hand costs the quorum as well.
+/// Checks every member, because an event on another voter while the current node is down also costs the quorum.
 pub(super) fn scheduled_event(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let is_alone = node.to_be_done && scene.order.len() == 1;
     let judge = |e: &ScheduledEvent| {
-        let when = e.not_before.map_or("at a time not told".into(), |at| format!("not before {at}"));
-        let left_alone = if node.to_be_done { "" } else { ", to which nothing is to be done" };
+        let when = e.not_before.map_or("at an unspecified time".into(), |at| format!("not before {at}"));
+        let left_alone = if node.to_be_done { "" } else { "; this node is not being updated" };
         let found = format!("{node}: {} {when}{left_alone}", e.code);
         match (e.not_before, may_last_until(scene)) {
             (Some(at), Some(until)) if at > until => CheckVerdict::Warned(found),
-            // Its stop and start move it to another host before, and no other node is touched meanwhile.
+            // The stop and start move the instance to another host before the event, and no other node is affected.
             (Some(at), Some(_)) if is_alone && at.duration_since(scene.observed.wall) > MOVES_WITHIN => {
                 CheckVerdict::Warned(found)
             }
@@ -148,17 +151,14 @@ pub(super) fn fence(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict 
         return CheckVerdict::NotApplicable;
     }
     let anothers = node.instance.fence().filter(|_| node.instance.fenced_by_another(scene.observed.update));
-    CheckVerdict::unless(
-        anothers.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")),
-        "no tag of another update",
-    )
+    CheckVerdict::unless(anothers.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")), "none")
 }
 
 pub(super) fn hold_tag(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let (name, id) = (node.name, &node.instance.id);
-    let stays = "so it stays stopped for ten minutes, or until you remove the tag";
-    let found = node.instance.is_held().then(|| format!("{name} ({id}) carries the tag {HOLD_TAG}, {stays}"));
-    CheckVerdict::unless(found, "no such tag")
+    let stays = "so it will stay stopped for ten minutes, or until you remove the tag";
+    let found = node.instance.is_held().then(|| format!("{name} ({id}) has the tag {HOLD_TAG}, {stays}"));
+    CheckVerdict::unless(found, "none")
 }
 
 pub(super) fn placement_group(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
@@ -185,15 +185,15 @@ pub(super) fn capacity_reservation(_: &CheckInput<'_>, node: &OneNode<'_>) -> Ch
     CheckVerdict::unless(target.map(|target| format!("{node} is bound to {target}")), "none")
 }
 
-/// Credits of T3 and later are kept for a week.
+/// Only T2 instances lose their CPU credits at a stop. T3 and later keep them for a week.
 pub(super) fn credits_lost(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     let loses = present.as_str().starts_with("t2.");
-    let found = loses.then(|| format!("{} is {present}: a stop takes the credits that it has earned", node.name));
-    CheckVerdict::unless(found, "none that a stop takes")
+    let found = loses.then(|| format!("{} is {present}: a stop discards its accrued CPU credits", node.name));
+    CheckVerdict::unless(found, "not a T2 instance")
 }
 
-/// A change of the type sets CPU options to what the new one has, and so does the way back.
+/// A type change resets the CPU options to the new type's defaults, and so does a rollback.
 pub(super) fn cpu_options(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     let details = &node.instance.details;
@@ -203,12 +203,13 @@ pub(super) fn cpu_options(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVe
     match (cores, threads) {
         (Some((cores, usual_cores)), Some((threads, usual_threads))) => {
             let found = format!(
-                "{} has {cores} cores with {threads} threads each, {present} by itself {usual_cores} with {usual_threads}",
+                "{} has {cores} cores with {threads} threads each, {present} defaults to {usual_cores} with \
+                 {usual_threads}",
                 node.name
             );
             CheckVerdict::failed_if((cores, threads) != (usual_cores, usual_threads), found)
         }
-        (None, _) | (_, None) => untold(format!("the processor cores of {} and {present}", node.instance.id)),
+        (None, _) | (_, None) => untold(format!("the CPU cores of {} and {present}", node.instance.id)),
     }
 }
 

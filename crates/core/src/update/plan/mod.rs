@@ -1,6 +1,6 @@
-//! From a request and a survey to a plan, or to the reasons why not.
+//! Preflight checks and planning: turns a request and a survey of the cluster into a plan or a refusal.
 //!
-//! [`CATALOGUE`] is every check there is, as data; the modules beside it look, by theme.
+//! [`CATALOGUE`] lists all checks. The submodules implement them, grouped by [`Theme`].
 
 mod account;
 mod assess;
@@ -13,6 +13,7 @@ mod mapping;
 mod order;
 mod outlook;
 mod recovery;
+mod released_wording;
 mod remedy;
 mod request;
 pub(crate) mod resolved;
@@ -32,6 +33,6 @@ pub use request::{check_request, matches_pattern};
 pub(crate) use resolved::ResolvedSpec;
 pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::ForetoldStep as Step;

@@ -11,7 +11,8 @@ use crate::update::event::{PlannedMember, Role, UpdateRequested};
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
 use crate::update::observed::Observed;
 
-/// Order of roles: replicas never endanger the quorum, the leader costs an election.
+/// A role's position in the update order. Replicas come first because they cannot endanger the quorum. The leader comes
+/// last because it costs an election.
 pub fn rank(role: Role) -> u8 {
     match role {
         Role::ReadOnlyReplica => 0,
@@ -20,11 +21,11 @@ pub fn rank(role: Role) -> u8 {
     }
 }
 
-/// What decides a node's position in the order.
+/// The properties that determine a node's position in the order.
 pub(crate) struct Standing {
     pub role: Role,
     pub level: Result<(), NotCaughtUp>,
-    /// Whether it is a follower that recently restarted, and no update caused that.
+    /// Whether the node is a follower that recently restarted outside of any update.
     pub restarted: bool,
     is_down: bool,
 }
@@ -38,19 +39,20 @@ impl Standing {
         Self {
             role,
             level: level(track, watch.samples(), max_delay, now),
-            // A leader that restarted no longer leads, and one that was elected since still costs an election.
+            // Leaders are excluded: one that restarted no longer leads, and one elected since still costs an election.
             restarted: role == Role::Follower && is_young && !track.is_begun_by_the_update(),
             is_down: watch.polls_failed_for(node, now) >= SILENT_FOR,
         }
     }
 
-    /// Whether the quorum already lacks it: selecting it costs nothing more, selecting another voter might cost the quorum.
+    /// Whether the node is a voter that already does not count towards the quorum. Selecting it costs nothing, whereas
+    /// selecting another voter could lose the quorum.
     pub fn is_ill(&self) -> bool {
         let settles = matches!(self.level, Err(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
         self.role != Role::ReadOnlyReplica && self.level.is_err() && !settles
     }
 
-    /// The node with the lowest key goes first; equal keys go by name.
+    /// Nodes are updated in ascending order of this key, then by name.
     pub fn sort_key(&self) -> (bool, bool, u8, bool) {
         // A replica that is down would block the other replicas.
         (!self.is_ill(), !self.is_ill() && !self.restarted, rank(self.role), !self.is_down)
@@ -68,7 +70,7 @@ pub(super) fn current(
     sorted(request, members, |m| Standing::of(&m.node, m.role, observed.watch, max_delay, now).sort_key())
 }
 
-/// The order in a healthy cluster. The digest uses it, because lag and recent restarts pass by themselves.
+/// The order in a healthy cluster. The digest uses it, because lag and recent restarts are transient.
 pub(super) fn by_role(request: &UpdateRequested, members: &[PlannedMember]) -> Vec<NodeName> {
     sorted(request, members, |m| rank(m.role))
 }

@@ -1,4 +1,4 @@
-//! How long nodes will be out of service, and what else may come in between.
+//! Estimates of the time out of service, and preflight checks for other tools that may interfere with an update.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use crate::update::event::UpdatePlanned;
 use crate::update::observed::{PastChange, Survey};
 use crate::update::state::round_ms;
 
-/// Predicted seconds out of service of each node, from past updates of the cluster: the median of its own, else of all nodes'.
+/// Predicts each node's seconds out of service from the cluster's past updates: the node's own median, or the median of
+/// all nodes if it has no history.
 pub fn exposure(survey: &Survey, nodes: &[NodeName]) -> BTreeMap<NodeName, f64> {
     let Ok(past) = &survey.past else { return BTreeMap::new() };
     let of = |keep: &dyn Fn(&PastChange) -> bool| {
@@ -28,15 +29,20 @@ pub(crate) fn seconds_per_node(survey: &Survey, nodes: &[NodeName]) -> Option<f6
     (!predicted.is_empty()).then(|| round_ms(predicted.values().sum::<f64>() / predicted.len() as f64))
 }
 
-/// How a prediction begins, as it is recorded.
-const SHORT_FOR: &str = "one node short for ";
+/// The prefix of the estimate in a check's text.
+const ESTIMATE_PREFIX: &str = "one node out of service for ";
 
-/// Predicted seconds out of service of each node on average, read from the text of a check. This is for plans that lack `secondsPerNode`.
+/// The same prefix in plans that earlier releases stored.
+const RELEASED_ESTIMATE_PREFIX: &str = "one node short for ";
+
+/// The predicted mean seconds out of service per node, parsed from a check's text, for plans that lack
+/// `secondsPerNode`.
 pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
-    let mut minutes = plan
-        .checks
-        .iter()
-        .filter_map(|check| check.found.strip_prefix(SHORT_FOR)?.split(' ').next()?.parse::<f64>().ok());
+    let mut minutes = plan.checks.iter().filter_map(|check| {
+        let estimate =
+            [ESTIMATE_PREFIX, RELEASED_ESTIMATE_PREFIX].iter().find_map(|prefix| check.found.strip_prefix(prefix))?;
+        estimate.split(' ').next()?.parse::<f64>().ok()
+    });
     minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
 }
 
@@ -46,7 +52,7 @@ pub(super) fn exposure_unknown(scene: &CheckInput<'_>) -> CheckVerdict {
     let past = match &scene.survey.past {
         Err(why) => return CheckVerdict::Unknown(why.clone()),
         Ok(past) if past.is_empty() => {
-            return CheckVerdict::Unknown(format!("no past {kind} of this cluster in the store"));
+            return CheckVerdict::Unknown(format!("no previous {kind} of this cluster in the event store"));
         }
         Ok(past) => past,
     };
@@ -54,20 +60,20 @@ pub(super) fn exposure_unknown(scene: &CheckInput<'_>) -> CheckVerdict {
     let all: f64 = predicted.values().sum();
     let longest = predicted.values().copied().fold(0.0, f64::max);
     CheckVerdict::Passed(format!(
-        "{SHORT_FOR}{:.1} minutes in all, {:.1} at the longest, as in {} before",
+        "{ESTIMATE_PREFIX}{:.1} minutes in total, at most {:.1} at a time, based on {}",
         all / 60.0,
         longest / 60.0,
-        count(past.len(), "change")
+        count(past.len(), "previous node update")
     ))
 }
 
-/// Names of tags by which people say what made an instance.
+/// Normalized keys of tags that commonly name the tool that provisioned an instance.
 const MAKER_TAGS: [&str; 7] = ["managedby", "createdby", "provisioner", "provisionedby", "deployedby", "iac", "tool"];
 
-/// What makes instances from a description.
+/// Known infrastructure-as-code tools.
 const MAKERS: [&str; 6] = ["terraform", "opentofu", "pulumi", "cloudformation", "crossplane", "cdk"];
 
-/// The tool that a tag names.
+/// The infrastructure-as-code tool that a tag names, if any.
 fn maker(key: &str, value: &str) -> Option<String> {
     if key.starts_with("aws:cloudformation:") {
         return Some("CloudFormation".into());
@@ -81,7 +87,7 @@ fn maker(key: &str, value: &str) -> Option<String> {
     named.filter(|_| MAKER_TAGS.contains(&plain.as_str())).map(|m| (*m).to_owned())
 }
 
-/// What a tag says of members, with their names; `none` where no tag does.
+/// Fails if `describe` matches a tag of any member, grouping members by its result. Otherwise passes with `none`.
 fn tagged(scene: &CheckInput<'_>, says: impl Fn(&str, &str) -> Option<String>, none: &str) -> CheckVerdict {
     let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (name, member) in &scene.survey.members {
@@ -94,15 +100,15 @@ fn tagged(scene: &CheckInput<'_>, says: impl Fn(&str, &str) -> Option<String>, n
 }
 
 pub(super) fn infrastructure_as_code(scene: &CheckInput<'_>) -> CheckVerdict {
-    tagged(scene, |key, value| Some(format!("by {}", maker(key, value)?)), "no tag names any")
+    tagged(scene, |key, value| Some(format!("managed by {}", maker(key, value)?)), "no matching tag")
 }
 
-/// Keys of tags by which schedulers of instances find theirs, in small letters without anything between: AWS Instance Scheduler's, Cloud
-/// Custodian's, and what people call their own.
+/// Keys of tags that instance schedulers use, in lower case without punctuation. Covers AWS Instance Scheduler, Cloud
+/// Custodian and common custom names.
 const SCHEDULE_TAGS: &str = "schedule scheduler instanceschedule ec2schedule powerschedule startschedule stopschedule shutdownschedule startstop \
     startstopschedule autostart autostop autostartstop autoshutdown officehours maidoffhours custodianoffhours";
 
-/// Whether a tag hands its instance to a scheduler.
+/// Whether a tag puts its instance under a scheduler's control.
 fn schedules(key: &str, value: &str) -> bool {
     let plain: String = key.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
     let off =
@@ -110,10 +116,11 @@ fn schedules(key: &str, value: &str) -> bool {
     !off && (SCHEDULE_TAGS.split(' ').any(|tag| tag == plain) || plain.starts_with("instancescheduler"))
 }
 
-/// Of every member: one that is stopped by a schedule costs the quorum beside the node in hand, and one that is started is not changed.
+/// Checks every member. A scheduled stop of another voter loses the quorum, and a scheduled start of the current node
+/// prevents its type change.
 pub(super) fn instance_scheduler(scene: &CheckInput<'_>) -> CheckVerdict {
     let says = |key: &str, value: &str| schedules(key, value).then(|| format!("tagged {key} = {value}"));
-    tagged(scene, says, "no tag of a scheduler")
+    tagged(scene, says, "no matching tag")
 }
 
 #[cfg(test)]

@@ -1,15 +1,16 @@
-//! The stop and start with which the worker recovers a node that does not return from a reboot, a command or a scavenge. These operations are not
-//! refused for what makes a stop unsafe, so the plan records it, and the worker then does not stop that node.
+//! Decides whether the worker may stop and start an instance whose node does not rejoin after a reboot, command or
+//! scavenge. Conditions that make a stop unsafe do not refuse these operations. The plan records them instead, and the
+//! worker then never stops that instance.
 
 use super::catalogue::CATALOGUE;
 use super::check::{CheckInput, CheckVerdict, Find, OneNode};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Severity, UpdatePlanned};
 
-/// Code of the check.
 pub(super) const STOP_UNSAFE: &str = "recoveryStopUnsafe";
 
-/// Makes the checks that would refuse a restart and do not apply to this operation. Waivers do not count, and unknown is unsafe.
+/// Runs the checks that would refuse a restart but do not apply to this operation. Waivers are ignored, and an unknown
+/// result counts as unsafe.
 pub(super) fn stop_unsafe(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let skipped = CATALOGUE.iter().filter(|check| check.severity == Severity::Refuse && !check.applies.to(scene.spec));
     let mut verdicts = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
@@ -22,7 +23,7 @@ pub(super) fn stop_unsafe(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVe
         CheckVerdict::Unknown(why) | CheckVerdict::Pending(why) => Some(CheckVerdict::Unknown(why)),
         CheckVerdict::NotApplicable | CheckVerdict::Passed(_) | CheckVerdict::Warned(_) => None,
     });
-    first.unwrap_or_else(|| CheckVerdict::Passed("it may be stopped and started".into()))
+    first.unwrap_or_else(|| CheckVerdict::Passed("can be stopped and started".into()))
 }
 
 /// Whether the plan allows the node's instance to be stopped.

@@ -1,4 +1,4 @@
-//! What to do about a finding, where that depends on what was found: with the command to copy, where there is one.
+//! Remedies that depend on the finding, with a command to copy where one exists.
 
 use super::check::{Check, CheckInput};
 use super::cluster::is_down_for_all;
@@ -6,13 +6,13 @@ use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG};
 use crate::update::event::PlannedMember;
 
-/// The remedy of a check that has not passed, of the cluster or of one node.
+/// The remedy for a check that did not pass, for the cluster or for one node.
 pub(super) fn of(check: &Check, scene: &CheckInput<'_>, node: Option<&NodeName>) -> String {
     let instance = node.and_then(|node| scene.survey.members.get(node)).map(|member| &member.instance.id);
     let found = match check.code {
         "quorumMargin" => without_quorum(scene),
         "leaderNotAgreed" => without_quorum(scene)
-            .map(|_| "no leader is elected while most voters are down: bring them back first".into()),
+            .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
         "votersDiffer" => too_many_voters(scene),
         _ => node
             .zip(instance)
@@ -21,11 +21,11 @@ pub(super) fn of(check: &Check, scene: &CheckInput<'_>, node: Option<&NodeName>)
     found.unwrap_or_else(|| check.remedy.to_owned())
 }
 
-/// The command that does what a check's remedy says.
+/// The command that applies a check's remedy.
 fn command(code: &str, scene: &CheckInput<'_>, node: &NodeName, id: &InstanceId) -> Option<String> {
     let modify = format!("aws ec2 modify-instance-attribute --instance-id {id}");
     let untag = |tag| format!("aws ec2 delete-tags --resources {id} --tags Key={tag}");
-    // What EC2 changes of a stopped instance alone is changed while a restart by this program keeps it stopped.
+    // EC2 changes some attributes only on a stopped instance, so run a restart with the hold tag set.
     let while_stopped = |change| {
         format!(
             "aws ec2 create-tags --resources {id} --tags Key={HOLD_TAG},Value=1 && \
@@ -46,7 +46,8 @@ fn command(code: &str, scene: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
     })
 }
 
-/// So many voters are down that the cluster serves nobody: then there is nothing to protect, and what is to cure them is done by hand.
+/// The remedy for a cluster that has lost its quorum. It has no availability left to protect, so the operator updates
+/// the failed nodes manually.
 fn without_quorum(scene: &CheckInput<'_>) -> Option<String> {
     let down: Vec<&PlannedMember> = scene.voting().filter(|m| is_down_for_all(scene, &m.node)).collect();
     let up = scene.voting().count() - down.len();
@@ -64,19 +65,19 @@ fn without_quorum(scene: &CheckInput<'_>) -> Option<String> {
     let start = format!("aws ec2 start-instances --instance-ids {ids}");
     let calls: Vec<String> = stop.into_iter().chain(changes).chain([start]).collect();
     Some(format!(
-        "the cluster has lost its quorum, so that nothing is left to protect: change the nodes that are down by hand, all at once, and leave the others \
-         running: {}",
+        "the cluster has lost its quorum, so a rolling update cannot keep it available; update all nodes that are \
+         down manually at the same time, and leave the others running: {}",
         calls.join(" && ")
     ))
 }
 
-/// More vote than are configured: whoever is too many may be a stranger, and is not to be adopted unseen.
+/// The remedy for more voters than configured. The extra one may belong elsewhere, so it must be identified first.
 fn too_many_voters(scene: &CheckInput<'_>) -> Option<String> {
     let addresses: Vec<String> = scene.voting().map(|m| m.address.to_string()).collect();
     (addresses.len() > scene.voters?.0 as usize).then(|| {
         format!(
-            "find out which of these does not belong to the cluster, and restart no node before you know, since it votes: {}; only if all of them \
-             belong, correct `voters` of the cluster in the worker's configuration",
+            "identify which of these voters does not belong to the cluster before you restart any node: {}; only if \
+             all of them belong, correct the cluster's `voters` in the worker's configuration",
             addresses.join(", ")
         )
     })

@@ -1,4 +1,4 @@
-//! What is wrong with a request itself, whatever the cluster.
+//! Validation of a request, independent of the cluster's state.
 
 use super::catalogue::reason;
 use super::check::{CheckInput, CheckVerdict};
@@ -6,7 +6,7 @@ use crate::update::event::*;
 use crate::update::spec::Operation;
 use crate::update::window;
 
-/// What is wrong with the request itself, whatever the cluster.
+/// Returns the reasons why a request is invalid regardless of the cluster's state.
 pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
     let mut reasons = request.strategy.check(request);
     for t in &request.types_to_try() {
@@ -18,12 +18,12 @@ pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec
         }
     }
     if request.replicas_together == Some(true) {
-        let wanted = "a request this worker can obey to the letter";
+        let wanted = "only fields that this worker supports";
         reasons.push(Reason::new(
             "unsupportedField",
             "replicasTogether",
             wanted,
-            "leave it out: replicas go one at a time",
+            "remove the field; replicas are updated one at a time",
         ));
     }
     reasons.extend(request.window.iter().flat_map(window::check));
@@ -31,7 +31,7 @@ pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec
     let spent = request.resumes.iter().flatten().map(|r| ("spentSeconds", r.spent_seconds));
     let numbers = given.into_iter().chain(spent).filter_map(|(name, value)| Some((name, value?)));
     for (name, value) in numbers.filter(|(_, value)| !(0.0..=1e7).contains(value)) {
-        let again = "ask again with such a number (`start --node-timeout-seconds`, `--dwell-seconds`)";
+        let again = "try again with a number in that range (`start --node-timeout-seconds`, `--dwell-seconds`)";
         reasons.push(Reason::new("badNumber", format!("{name} {value}"), "seconds, from 0 to 10000000", again));
     }
     reasons
@@ -43,14 +43,14 @@ pub(super) fn command_not_checked(scene: &CheckInput<'_>) -> CheckVerdict {
             "command `{}` and its arguments could not be checked, because this configuration has no [commands]; it is planned as if it restarts the machine",
             run.command
         )),
-        // A command that is refused is one of the reasons of `validate`.
+        // `ResolvedSpec::validate` reports a command that the configuration does not allow.
         Operation::Resize | Operation::Restart | Operation::Reboot | Operation::Run(_) | Operation::Scavenge(_) => {
             CheckVerdict::NotApplicable
         }
     }
 }
 
-/// Whether a type matches a pattern in which `*` stands for anything.
+/// Whether `text` matches a pattern in which `*` matches any sequence of characters.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,

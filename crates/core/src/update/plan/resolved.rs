@@ -1,4 +1,4 @@
-//! A spec together with what the configuration says about its command: all that validation, checks and digest know of an operation.
+//! A spec combined with the configuration of its command. Validation, checks and the digest all use this type.
 
 use super::catalogue::reason;
 use super::digest;
@@ -6,7 +6,7 @@ use super::request::check_request;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::spec::{Operation, Spec};
 
-/// What an operation does to a node, from the least to the most.
+/// How much an operation disrupts a node, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Disruption {
@@ -24,7 +24,7 @@ pub enum Disruption {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ResolvedSpec {
     spec: Spec,
-    /// What the command restarts, or why it may not run. `None`: it was not looked up.
+    /// The disruption that the command declares, or why it is not allowed. `None` if it was not looked up.
     command: Option<Result<Disruption, Reason>>,
 }
 
@@ -35,7 +35,7 @@ impl From<Spec> for ResolvedSpec {
 }
 
 impl ResolvedSpec {
-    /// The same, with what the configuration says about the command.
+    /// Adds the result of looking up the command in the configuration.
     #[must_use]
     pub fn with_command(self, command: Result<Disruption, Reason>) -> Self {
         Self { command: Some(command), ..self }
@@ -54,12 +54,12 @@ impl ResolvedSpec {
         &self.spec.operation
     }
 
-    /// Whether it runs a command that was not looked up.
+    /// Whether the operation runs a command that was not looked up.
     pub fn is_unchecked(&self) -> bool {
         matches!(self.operation(), Operation::Run(_)) && self.command.is_none()
     }
 
-    /// What it does to each node. A command of which nothing is known counts as restarting the machine.
+    /// The disruption to each node. An unknown command is assumed to restart the machine.
     pub fn disruption(&self) -> Disruption {
         match (self.operation(), &self.command) {
             (Operation::Resize | Operation::Restart, _) => Disruption::Stop,
@@ -69,17 +69,21 @@ impl ResolvedSpec {
         }
     }
 
-    /// What is wrong with the request, whatever state the cluster is in. `plan`, `start`, the API and the worker all call this.
+    /// Validates the request independently of the cluster's state. `plan`, `start`, the API and the worker all call
+    /// this.
     pub fn validate(&self, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
         let mut reasons = check_request(request, allowed_types);
         reasons.extend(self.command.clone().and_then(Result::err));
         reasons
     }
 
-    /// Refuses a new request whose digest belongs to another operation. The worker cannot: it accepts the digest of a restart for a task, because
-    /// stored requests of earlier releases have it.
+    /// Refuses a new request whose digest belongs to another operation. The worker cannot do so, because stored task
+    /// requests of earlier releases carry the digest of a restart.
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
         let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
-        Some(reason("planDigestDiffers", format!("digest {foreign} is not of this operation with these arguments")))
+        Some(reason(
+            "digest {foreign} belongs to a different operation or different arguments",
+            format!("digest {foreign} is not of this operation with these arguments"),
+        ))
     }
 }

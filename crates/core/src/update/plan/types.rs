@@ -1,4 +1,4 @@
-//! The wanted types: whether each instance will start with them, and serve as well as before.
+//! Preflight checks of the target types: whether each instance will start with them and perform as well as before.
 
 use super::check::{CheckInput, CheckVerdict, OneNode, untold};
 use crate::domain::ids::InstanceType;
@@ -11,7 +11,7 @@ pub(super) fn unknown_type(scene: &CheckInput<'_>) -> CheckVerdict {
         |of: &[(&InstanceType, &Option<TypeInfo>)]| of.iter().map(|(t, _)| t.as_str()).collect::<Vec<_>>().join(", ");
     match (known.is_empty(), unknown.is_empty()) {
         (true, true) => CheckVerdict::NotApplicable,
-        (_, false) => CheckVerdict::Failed(format!("EC2 knows no type {} here", names(&unknown))),
+        (_, false) => CheckVerdict::Failed(format!("EC2 has no instance type {} in this region", names(&unknown))),
         (false, true) => CheckVerdict::Passed(names(&known)),
     }
 }
@@ -19,14 +19,14 @@ pub(super) fn unknown_type(scene: &CheckInput<'_>) -> CheckVerdict {
 /// Whether a type is offered in the zone of a node.
 fn offered(node: &OneNode<'_>, t: &TypeInfo) -> CheckVerdict {
     let Some(zone) = &node.instance.zone else {
-        return untold(format!("in which zone {} is", node.name));
+        return untold(format!("the Availability Zone of {}", node.name));
     };
     if t.zones.is_empty() {
         untold(format!("where {} is offered", t.instance_type))
     } else if t.zones.contains(zone) {
         CheckVerdict::Passed(format!("{} in {zone}", t.instance_type))
     } else {
-        CheckVerdict::Failed(format!("{} is not offered in {zone}, where {} is", t.instance_type, node.name))
+        CheckVerdict::Failed(format!("{} is not offered in {zone}, where {} runs", t.instance_type, node.name))
     }
 }
 
@@ -34,18 +34,18 @@ pub(super) fn not_offered(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVe
     node.each_type(scene, |t| offered(node, t))
 }
 
-/// The type it has is what an instance is started with in the end, and all that one which is only restarted is started with.
+/// The current type must still be offered: it is the last fallback of a resize, and the only type of a restart.
 pub(super) fn present_not_offered(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
     match scene.offered_as_present(node.instance) {
-        None => CheckVerdict::Unknown(format!("{present} of {} was not asked about", node.name)),
+        None => CheckVerdict::Unknown(format!("{present} of {} was not queried", node.name)),
         Some(Err(error)) => scene.unanswered(error),
-        Some(Ok(None)) => CheckVerdict::Failed(format!("EC2 offers no {present} any more, which {} has", node.name)),
+        Some(Ok(None)) => CheckVerdict::Failed(format!("EC2 no longer offers {present}, which {} uses", node.name)),
         Some(Ok(Some(t))) => offered(node, t),
     }
 }
 
-/// A property of the instance that the type must list.
+/// Checks that each target type lists a property of the instance as supported.
 fn must_list(
     scene: &CheckInput<'_>,
     node: &OneNode<'_>,
@@ -78,7 +78,7 @@ pub(super) fn virtualization(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Chec
 
 pub(super) fn boot_mode(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let mode = node.instance.details.boot_mode.as_deref();
-    // An image that only prefers UEFI boots either way; one that says nothing boots as x86 always did.
+    // A `uefi-preferred` image boots in either mode. Without a boot mode, the architecture's default applies.
     if mode == Some(UEFI_PREFERRED) {
         return node.each_type(scene, |_| CheckVerdict::Passed(UEFI_PREFERRED.into()));
     }
@@ -89,13 +89,13 @@ pub(super) fn boot_mode(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerd
 
 pub(super) fn ena(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     node.each_type(scene, |t| match (t.details.ena.as_deref(), node.instance.details.ena) {
-        (None, _) => untold(format!("whether {} needs ENA", t.instance_type)),
+        (None, _) => untold(format!("whether {} requires ENA", t.instance_type)),
         (Some("required"), Some(true)) => CheckVerdict::Passed("enabled".into()),
         (Some("required"), Some(false)) => {
-            CheckVerdict::Failed(format!("{} needs ENA, {node} has it not", t.instance_type))
+            CheckVerdict::Failed(format!("{} requires ENA, but {node} does not have it enabled", t.instance_type))
         }
         (Some("required"), None) => untold(format!("whether ENA is enabled for {}", node.instance.id)),
-        (Some(_), _) => CheckVerdict::Passed(format!("{} needs none", t.instance_type)),
+        (Some(_), _) => CheckVerdict::Passed(format!("not required by {}", t.instance_type)),
     })
 }
 
@@ -113,13 +113,13 @@ pub(super) fn ebs_optimized(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Check
     })
 }
 
-/// As whose the disks of a type are named: bare metal has no hypervisor, and names them as nitro does.
+/// The hypervisor whose device naming a type uses. Bare metal has no hypervisor and names devices like Nitro.
 fn names_disks_as(t: &TypeInfo) -> Option<&str> {
     let bare = || Some("nitro").filter(|_| t.details.bare_metal == Some(true));
     t.details.hypervisor.as_deref().or_else(bare)
 }
 
-/// Another hypervisor names disks otherwise, and disks of the type's own are counted among the others'.
+/// Device names change with the hypervisor, and when instance store volumes are added or removed.
 pub(super) fn hypervisor(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let present = scene.present_type(node.instance);
     node.each_type(scene, |t| {
@@ -127,38 +127,39 @@ pub(super) fn hypervisor(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVer
         let own_disks = |t: &TypeInfo| t.details.instance_storage;
         match (present.and_then(names_disks_as), names_disks_as(t)) {
             (Some(from), Some(to)) if from != to => CheckVerdict::Failed(format!(
-                "{types} name disks as {from} and {to}: those of {} change their names",
+                "{types} name disks as {from} and {to}: the device names on {} will change",
                 node.name
             )),
             (Some(_), Some(to)) => match (present.and_then(own_disks), own_disks(t)) {
                 (Some(before), Some(after)) if before != after => CheckVerdict::Failed(format!(
-                    "one of {types} has disks of its own: names of those of {} may change",
+                    "one of {types} has instance store volumes: the device names on {} may change",
                     node.name
                 )),
-                (Some(_), Some(_)) => CheckVerdict::Passed(format!("as {to}")),
-                (None, _) | (_, None) => untold(format!("which of {types} has disks of its own")),
+                (Some(_), Some(_)) => CheckVerdict::Passed(to.to_owned()),
+                (None, _) | (_, None) => untold(format!("which of {types} has instance store volumes")),
             },
             (None, _) | (_, None) => untold(format!("the hypervisors of {types}")),
         }
     })
 }
 
-/// NVMe names disks in the order in which they answer, anew at each start: with another type as with the same. Where that is so already, each
-/// start up to now has shown that they are found.
+/// NVMe assigns device names in the order in which devices respond, at every boot. If the current type already uses
+/// NVMe, earlier boots have shown that the mounts tolerate this.
 pub(super) fn disk_names(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     let disks = node.instance.details.volumes.len();
     let present = scene.present_type(node.instance);
     let judge = |t: &TypeInfo| match (names_disks_as(t), present.and_then(names_disks_as)) {
-        _ if disks < 2 => CheckVerdict::Passed("a single one".into()),
-        (Some("xen"), _) => CheckVerdict::Passed("as attached".into()),
+        _ if disks < 2 => CheckVerdict::Passed("single volume".into()),
+        (Some("xen"), _) => CheckVerdict::Passed("names follow the attachments".into()),
         (Some(as_nvme), Some(now)) if as_nvme == now => {
-            CheckVerdict::Passed("their names may swap at any start, as up to now: mount them by UUID or label".into())
+            CheckVerdict::Passed("names can already swap at any boot; mount volumes by UUID or label".into())
         }
         (Some(_), _) => CheckVerdict::Unknown(format!(
-            "{} has {disks} disks, whose names may swap at any start from now on; how they are mounted cannot be seen from here",
+            "{} has {disks} volumes whose device names may swap at any boot after the update; their mounts cannot \
+             be checked remotely",
             node.name
         )),
-        (None, _) => untold(format!("how {} names its disks", t.instance_type)),
+        (None, _) => untold(format!("how {} names its devices", t.instance_type)),
     };
     match present.filter(|_| node.new_types.is_empty()) {
         Some(present) => judge(present),
@@ -166,13 +167,13 @@ pub(super) fn disk_names(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVer
     }
 }
 
-/// Whether a type takes all that is attached to a node: `what` it counts, and what the node has of that.
+/// Checks an attachment limit of a type. `what` names the limit, and `has` is the node's count and its unit.
 fn takes_all(node: &OneNode<'_>, t: &TypeInfo, most: Option<u32>, what: &str, has: (u32, &str)) -> CheckVerdict {
     let (has, attached) = has;
     match most {
-        None => untold(format!("how many {what} {} takes", t.instance_type)),
+        None => untold(format!("how many {what} {} supports", t.instance_type)),
         Some(most) => {
-            let found = || format!("{} has {has} {attached}, {} takes {most}", node.name, t.instance_type);
+            let found = || format!("{} has {has} {attached}, but {} supports {most}", node.name, t.instance_type);
             CheckVerdict::unless((has > most).then(found), &format!("{has} of {most}"))
         }
     }
@@ -206,7 +207,7 @@ pub(super) fn ebs_iops(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdi
     })
 }
 
-/// Whether a type sustains what the volumes of a node are provisioned with, or at least what the present type does.
+/// Checks that a type sustains the provisioned performance of a node's volumes, or at least that of the current type.
 fn sustained(
     scene: &CheckInput<'_>,
     node: &OneNode<'_>,
@@ -235,8 +236,8 @@ fn sustained(
 pub(super) fn burstable(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
     node.each_type(scene, |t| match t.details.burstable {
         None => untold(format!("whether {} is burstable", t.instance_type)),
-        Some(true) => CheckVerdict::Failed(format!("{} earns and spends processor credits", t.instance_type)),
-        Some(false) => CheckVerdict::Passed("no".into()),
+        Some(true) => CheckVerdict::Failed(format!("{} is burstable and depends on CPU credits", t.instance_type)),
+        Some(false) => CheckVerdict::Passed("fixed performance".into()),
     })
 }
 

@@ -1,16 +1,16 @@
-//! Waivers: a person takes a named check upon themselves, for one node or all, for a time.
+//! Waivers: an operator accepts the risk of a failed check, for one node or all, optionally until a given time.
 
 use super::catalogue;
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{CheckWaived, CommandRef, CommandRefused, Event, Reason};
 
-/// A waiver that stands in the stream.
+/// A waiver recorded in the update's stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiver {
-    /// Revision of the command.
+    /// The revision of the `CheckWaived` command.
     pub revision: Revision,
     pub check: String,
-    /// The node; absent: every one.
+    /// The node that it applies to, or `None` for all nodes.
     pub node: Option<NodeName>,
     pub until: Option<jiff::Timestamp>,
     pub by: Option<String>,
@@ -18,7 +18,7 @@ pub struct Waiver {
 }
 
 impl Waiver {
-    /// The waiver that a command asks for, if the plan can take it.
+    /// Converts a command to a waiver. Returns `None` if the command is invalid.
     pub fn of(revision: Revision, command: &CheckWaived) -> Option<Self> {
         refusal(command).is_none().then(|| Self {
             revision,
@@ -30,7 +30,7 @@ impl Waiver {
         })
     }
 
-    /// Whether it is about this finding, and holds now.
+    /// Whether the waiver applies to this finding and has not expired.
     pub(super) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
         self.check == check
             && (self.node.is_none() || self.node.as_ref() == node)
@@ -38,34 +38,36 @@ impl Waiver {
     }
 }
 
-/// Why a waiver cannot be taken, whatever the cluster.
+/// Returns why a waiver is invalid regardless of the cluster's state.
 pub fn refusal(command: &CheckWaived) -> Option<Reason> {
     let reason = |code: &str, found: String, remedy: &str| Some(Reason::new(code, found, "", remedy));
     let code = command.check.as_deref().unwrap_or_default();
     if command.answers != Revision(0) {
-        let found = format!("only checks of the plan can be waived, and this answers revision {}", command.answers);
+        let found =
+            format!("only preflight checks can be waived, but this waiver refers to revision {}", command.answers);
         return reason("notSupported", found, "start a new update with the waiver");
     }
     match catalogue::find(code) {
         None => reason(
             "unknownCheck",
             format!("there is no check `{code}`"),
-            "take the code from `esdb-rollout plan --verbose`",
+            "use a code from `esdb-rollout plan --verbose`",
         ),
         Some(check) if !check.waivable => reason("notWaivable", format!("{code} cannot be waived"), check.remedy),
         Some(_) if command.why.as_deref().is_none_or(|why| why.trim().is_empty()) => reason(
             "whyMissing",
-            format!("no reason is given to waive {code}"),
-            "say why, for whoever reads the history",
+            format!("no reason was given for waiving {code}"),
+            "add --why with the reason, which is recorded in the history",
         ),
         Some(_) => None,
     }
 }
 
-/// The answer to a waiver, if it needs one of its own: one that the plan takes is answered by the plan.
+/// Returns the event that refuses a waiver, if it is invalid or too late. An accepted waiver needs no event, because
+/// the plan records it.
 pub fn answer(command: &CheckWaived, of: CommandRef, planned: bool) -> Option<Event> {
     let late = || {
-        let found = "the plan is made already, and a check can be waived only before that";
+        let found = "the update is already planned, and checks can only be waived before planning";
         Reason::new("planned", found, "", "cancel the update, and start a new one with the waiver")
     };
     let reason = if planned { Some(late()) } else { refusal(command) };
