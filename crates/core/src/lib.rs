@@ -1,7 +1,7 @@
-//! The rules of `esdb-rollout`, without I/O: what a cluster is seen to be, what an update comes to, what comes next, and the ports through which it
-//! happens.
+//! The core logic of `esdb-rollout`, without I/O: the model of a cluster, the state of an update, the decision of its
+//! next step, and the ports through which a worker executes that step.
 
-#![expect(missing_docs, reason = "a comment says what a name does not")]
+#![expect(missing_docs, reason = "items whose name is self-explanatory have no comment")]
 
 pub mod aggregate;
 pub mod codec;

@@ -1,4 +1,4 @@
-//! Between the aggregate's events and what the store holds: the released encoding, with the added fields and types.
+//! Converts between the aggregate's entries and stored events: the released encoding plus the added fields and types.
 
 use serde_json::Value;
 
@@ -11,25 +11,27 @@ use crate::update::event::Event;
 use crate::update::state::{Body, Recorded};
 
 impl Entry {
-    /// Reads an event of an update's stream, first seen at `seen`. Never fails: what cannot be read is told apart in [`Body`].
+    /// Decodes an event of an update's stream that was first read at `seen`. Never fails: [`Body`] marks an event that
+    /// cannot be decoded.
     pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
         let mut recorded = decode(stored, seen);
         let (mut extension, mut spec) = (None, None);
         if !matches!(recorded.body, Body::Unreadable { .. }) {
             match Extension::read(&stored.event_type, &stored.data) {
                 Ok(read) => extension = read,
-                Err(_) => recorded.body = Body::Newer { type_name: format!("a form of {}", stored.event_type) },
+                Err(_) => recorded.body = Body::Newer { type_name: format!("a variant of {}", stored.event_type) },
             }
         }
         let is_request = matches!(&recorded.body, Body::Event(event) if matches!(**event, Event::UpdateRequested(_)));
         if is_request && stored.revision == Revision(0) {
-            // `decode` has read it the same way.
+            // This cannot fail, because `decode` has already parsed the same data.
             spec = Spec::take(&mut stored.data.clone()).ok();
         }
         Self { recorded, extension, spec }
     }
 
-    /// An event that the released `decode` has read: the added fields and types, and every operation but a resize or a restart, are lost.
+    /// Wraps an event from the released `decode`. The added fields and types are lost, as is every operation other than
+    /// a resize or a restart.
     pub fn from_recorded(recorded: Recorded) -> Self {
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let spec = match event {
@@ -39,7 +41,7 @@ impl Entry {
         Self { recorded, extension: None, spec }
     }
 
-    /// A fact that this process has just appended.
+    /// Creates the entry for a fact that this process has just appended.
     pub fn appended(fact: NewEntry, revision: Revision, id: uuid::Uuid, at: jiff::Timestamp, seen: Moment) -> Self {
         let (body, extension) = match fact {
             NewEntry::Released(event, extension) => (Body::Event(event), extension),
@@ -50,10 +52,10 @@ impl Entry {
 }
 
 impl NewEntry {
-    /// Its data, as stored.
+    /// Returns the entry's data in its stored form.
     ///
     /// # Errors
-    /// It has no JSON form.
+    /// Fails if the entry cannot be serialized as JSON.
     pub fn data(&self) -> Result<Value, EncodeError> {
         let mut data = self.event().map_or_else(|| Ok(Value::Object(Default::default())), event_data)?;
         let Some(extension) = self.extension() else { return Ok(data) };
@@ -70,7 +72,7 @@ impl NewEntry {
     /// Encodes facts for the revisions that follow `last`.
     ///
     /// # Errors
-    /// One has no JSON form.
+    /// Fails if a fact cannot be serialized as JSON.
     pub fn encode_all(
         update: UpdateId,
         facts: &[NewEntry],

@@ -1,5 +1,5 @@
-//! Commands as people write them: spaces around a name, a type in capital letters, a number in quotes. They mean the same as those written
-//! properly; and where they don't, the field is named.
+//! Lenient parsing of handwritten commands. It accepts surrounding whitespace, upper-case instance types, quoted
+//! numbers and similar variations. If a value is still invalid, the error names its field.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -8,27 +8,27 @@ use crate::domain::ids::UPDATE_PREFIX;
 use crate::update::event::Event;
 use crate::update::strategy::Strategy;
 
-/// Text of people, and names that may begin or end with anything, since a tag in EC2 may.
+/// Fields that are not normalized: free text, and node names, which come from EC2 tags and may contain anything.
 const AS_WRITTEN: [&str; 5] = ["by", "why", "node", "nodes", "resumes"];
 
-/// Instance types: EC2 knows them in small letters.
+/// Fields that hold instance types, which EC2 spells in lower case.
 const TYPES: [&str; 3] = ["targetInstanceType", "fallbackTypes", "TargetInstanceType"];
 
-/// Words that a field may take, strategies aside.
+/// The enumerated values of all fields other than `strategy`.
 const WORDS: [&str; 7] = ["rollBackNode", "rollBackAll", "hold", "reboot", "beforeLeader", "afterFirst", "eachNode"];
 
-/// The most that is quoted of a value.
+/// The most characters of a value that an error quotes.
 const QUOTED_MAX: usize = 60;
 
-/// Reads a document of a command's fields as it was meant.
+/// Parses a command's JSON document leniently.
 ///
 /// # Errors
-/// Which field cannot be read, what it says, and what it should.
+/// Returns a message with the invalid field, its value and the expected type.
 pub fn read_meant<T: DeserializeOwned>(document: Value) -> Result<T, String> {
     read(document, serde_json::from_value)
 }
 
-/// Reads the data of a command of this type.
+/// Parses the data of a stored command leniently.
 pub(super) fn command(type_name: &str, data: Value) -> Result<Event, String> {
     read(data, |data| Event::read(type_name, data))
 }
@@ -43,7 +43,7 @@ fn read<T>(document: Value, as_is: impl Fn(Value) -> Result<T, serde_json::Error
         Err(error) => error.to_string(),
     };
     let alone = |fields: Map<String, Value>| as_is(Value::Object(fields)).err().map(|e| e.to_string());
-    // What is missing beside a field is no fault of its own.
+    // Each field is tested alone, so ignore the error about the other fields being missing.
     let missing = alone(Map::new());
     let objection = |name: &str, value: &Value| {
         alone(Map::from_iter([(name.to_owned(), value.clone())])).filter(|found| Some(found) != missing.as_ref())
@@ -62,7 +62,7 @@ fn tidy(name: &str, value: &mut Value) {
     match value {
         _ if AS_WRITTEN.contains(&name) => {}
         Value::String(text) => {
-            // What a page that was copied from may have left: it is no white space, and is not seen.
+            // Text copied from a web page can contain these invisible characters, which are not whitespace.
             let trimmed = text.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&c));
             *text = if TYPES.contains(&name) { small(trimmed) } else { trimmed.to_owned() };
             if text.is_empty() && TYPES.contains(&name) {
@@ -74,7 +74,7 @@ fn tidy(name: &str, value: &mut Value) {
     }
 }
 
-/// Types in small letters; the names of nodes beside them (`m6i.xlarge,ESDB-4=m6i.large`) as they are.
+/// Converts instance types to lower case and preserves node names, as in `m6i.xlarge,ESDB-4=m6i.large`.
 fn small(types: &str) -> String {
     let each = types.split(',').map(|part| match part.rsplit_once('=') {
         Some((node, of_node)) => format!("{node}={}", of_node.to_lowercase()),
@@ -83,7 +83,7 @@ fn small(types: &str) -> String {
     each.collect::<Vec<_>>().join(",")
 }
 
-/// What else a value may have been meant as.
+/// The alternative interpretations of a value.
 fn others(value: &Value) -> Vec<Value> {
     match value {
         Value::String(text) => {
@@ -103,7 +103,7 @@ fn others(value: &Value) -> Vec<Value> {
     }
 }
 
-/// A word that a field may take, whatever its case and the signs between its parts.
+/// Finds the enumerated value that matches `text`, ignoring case and separators.
 fn word(text: &str) -> Option<Value> {
     let plain = |text: &str| text.replace(['-', '_', ' '], "").to_lowercase();
     let mut words = Strategy::NAMES.iter().chain(&WORDS);
@@ -114,14 +114,13 @@ fn quoted(value: &Value) -> String {
     super::cut(&value.to_string(), QUOTED_MAX)
 }
 
-/// What a field should say, in words for people.
+/// Rewrites serde's "expected ..." message without Rust type names.
 fn expected(error: &str) -> String {
     let Some((_, wanted)) = error.rsplit_once("expected ") else { return error.to_owned() };
     let wanted = match wanted {
         "f64" => "a number",
         "u32" | "u64" | "i32" => "a whole number",
         "a boolean" => "true or false",
-        "a string" => "a text",
         "a sequence" => "a list",
         "struct Window" => "an object with cron, minutes and timeZone",
         other => other,
@@ -158,7 +157,7 @@ mod tests {
         for (typed, proper) in table {
             assert_eq!(request(typed.clone()), request(proper), "{typed}");
         }
-        assert_eq!(request(json!({ "why": " M6I " })).unwrap()["why"], " M6I ", "people's text stays as it is");
+        assert_eq!(request(json!({ "why": " M6I " })).unwrap()["why"], " M6I ", "free text is preserved");
         assert_eq!(request(json!({ "targetInstanceType": " " })).unwrap().get("targetInstanceType"), None);
     }
 
@@ -166,7 +165,7 @@ mod tests {
     fn a_field_that_cannot_be_read_is_named() {
         let table = [
             (json!({ "dwellSeconds": "soon" }), "`dwellSeconds` is \"soon\": expected a number"),
-            (json!({ "cluster": 7 }), "`cluster` is 7: expected a text"),
+            (json!({ "cluster": 7 }), "`cluster` is 7: expected a string"),
             (json!({ "gates": "never" }), "`gates` is \"never\": expected a list"),
             (json!({ "gates": ["never"] }), "`gates` is [\"never\"]: expected one of `beforeLeader`, "),
             (json!({ "nodes": "" }), "`nodes` is \"\": expected a list"),

@@ -1,4 +1,4 @@
-//! Between events and what the store holds: type, JSON data, JSON metadata, and ids that are derived from all of it.
+//! Converts between events and their stored form: type, JSON data, JSON metadata and a derived ID.
 
 mod entry;
 mod meant;
@@ -20,67 +20,66 @@ use crate::update::task::Task;
 
 pub use meant::read_meant;
 
-/// Namespace of the ids that this program derives.
+/// The UUIDv5 namespace of derived event IDs.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0001);
 
-/// Who writes, and why.
+/// The worker process that writes an event.
 #[derive(Clone, Debug)]
 pub struct Writer {
     pub worker: WorkerName,
     pub incarnation: Incarnation,
 }
 
-/// A worker's sign of life.
+/// A worker's heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkerHeartbeat {
     pub worker: WorkerName,
     pub incarnation: Incarnation,
-    /// Clusters it knows.
+    /// The clusters in the worker's configuration.
     pub clusters: Vec<ClusterName>,
     pub tool_version: String,
-    /// How many updates it has in hand; absent in those of older workers.
+    /// The number of updates whose lease the worker holds. Older workers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates_in_hand: Option<u32>,
-    /// Updates that this process, or one of its name before it, held and will not touch again: whoever wants may take them at once.
+    /// Updates whose lease this or a previous incarnation has released. Any worker may take them over immediately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub handed_over: Vec<HandedOver>,
 }
 
-/// An update that a worker has handed over.
+/// A lease that a worker has released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HandedOver {
     pub update: UpdateId,
-    /// The incarnation that held it.
+    /// The incarnation that held the lease.
     pub incarnation: Incarnation,
 }
 
-/// A [`WorkerHeartbeat`] as it is written, with what it carries on from the processes before.
+/// A stored heartbeat: a [`WorkerHeartbeat`] plus the record of the worker's previous incarnations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Heartbeat {
-    /// The sign of life.
     #[serde(flatten)]
     pub beat: WorkerHeartbeat,
-    /// Earlier processes of the worker's name, and for how long none of them has given a sign of life.
+    /// The worker's previous incarnations, with the time since each one's last heartbeat.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<SilentFor>,
-    /// When the store wrote the heartbeat before this one, whosever it was: the time since then is not counted in `silent` yet.
+    /// When the store wrote the previous heartbeat, from any incarnation. `silent` excludes the time since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<jiff::Timestamp>,
 }
 
-/// For how long a process has given no sign of life, as far as its successors know.
+/// The time since an incarnation's last heartbeat, as counted by its successors.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SilentFor {
     pub incarnation: Incarnation,
-    /// Seconds, of which each gap between two heartbeats gives ten at most.
+    /// Each gap between two heartbeats adds at most ten seconds.
     pub seconds: f64,
 }
 
-/// Every command up to this position of the whole log has been admitted or answered.
+/// The discovery checkpoint: every command up to this position of the global log has been admitted or responded to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CheckpointMoved {
@@ -100,17 +99,18 @@ impl From<CheckpointMoved> for Position {
     }
 }
 
-/// Why an event could not be written down.
+/// The error for an event that cannot be serialized.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot write {what} as JSON")]
+#[error("cannot serialize {what} as JSON")]
 pub struct EncodeError {
     what: String,
     #[source]
     source: serde_json::Error,
 }
 
-/// Id of a fact: UUIDv5 of stream, revision, type, incarnation and the SHA-256 of the data. The incarnation keeps two workers at one
-/// revision from sending the *same* id, which the server, being idempotent, would acknowledge to both.
+/// Derives a fact's ID as the UUIDv5 of its stream, revision, type, incarnation and the SHA-256 of its data. Without
+/// the incarnation, two workers at the same revision could send the *same* ID, and the server's idempotency handling
+/// would acknowledge both.
 pub fn fact_id(
     stream: &StreamName,
     revision: Revision,
@@ -122,7 +122,7 @@ pub fn fact_id(
     Uuid::new_v5(&NAMESPACE, format!("{stream}\n{revision}\n{type_name}\n{incarnation}\n{digest}").as_bytes())
 }
 
-/// Writes facts down, for the revisions that follow `last` (`None`: a stream that does not exist yet).
+/// Encodes facts for the revisions that follow `last`, which is `None` for a new stream.
 pub fn encode_facts(
     update: UpdateId,
     facts: &[Event],
@@ -133,7 +133,7 @@ pub fn encode_facts(
     encode_chain(update, facts.iter().map(|fact| (fact.type_name(), event_data(fact))), last, writer, at)
 }
 
-/// Gives each type and data its id, and makes each the cause of the next.
+/// Assigns each event its ID, and uses that as the causation ID of the next.
 fn encode_chain(
     update: UpdateId,
     facts: impl Iterator<Item = (&'static str, Result<Value, EncodeError>)>,
@@ -156,7 +156,7 @@ fn encode_chain(
     Ok(events)
 }
 
-/// Metadata of what this program writes.
+/// Builds the metadata of an event that a worker writes.
 pub fn metadata(update: Option<UpdateId>, cause: Option<Uuid>, writer: &Writer, at: jiff::Timestamp) -> Value {
     let mut map = Map::new();
     if let Some(update) = update {
@@ -176,7 +176,7 @@ fn round_to_ms(at: jiff::Timestamp) -> jiff::Timestamp {
     jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at)
 }
 
-/// The data of an event, as stored.
+/// Returns an event's data in its stored form.
 pub fn event_data(event: &Event) -> Result<Value, EncodeError> {
     let fail = |source| EncodeError { what: event.type_name().to_owned(), source };
     match serde_json::to_value(event).map_err(fail)? {
@@ -185,13 +185,14 @@ pub fn event_data(event: &Event) -> Result<Value, EncodeError> {
     }
 }
 
-/// A command of this program's own command line, ready to append. Its id is random by nature: two people may ask for the same.
+/// Encodes an operator's command. The ID should be random, because two operators may send identical commands.
 pub fn encode_command(command: &Event, id: Uuid, metadata: Value) -> Result<NewEvent, EncodeError> {
     Ok(NewEvent { id, event_type: command.type_name().to_owned(), data: event_data(command)?, metadata })
 }
 
-/// The command by which a worker asks an update to end in favour of another. It is a command and no fact: whoever holds the update may be
-/// another worker. Its id is derived from the two updates alone, so that it stands once, whoever sends it and however often.
+/// Encodes the command that cancels update `old` in favour of `new`. It is a command instead of a fact, because another
+/// worker may hold the old update's lease. Its ID depends only on the two updates, so it is stored once regardless of
+/// who sends it and how often.
 pub fn encode_supersession(
     old: UpdateId,
     new: UpdateId,
@@ -205,39 +206,40 @@ pub fn encode_supersession(
     let id = Uuid::new_v5(&NAMESPACE, format!("{stream}\n{}\n{new}", command.type_name()).as_bytes());
     let mut metadata = metadata(Some(old), cause, writer, at);
     if let Value::Object(map) = &mut metadata {
-        // What tells a worker's facts apart.
+        // This key marks an event as a worker's fact.
         map.remove("incarnation");
     }
     encode_command(&command, id, metadata)
 }
 
-/// Reads an event of an update's stream, first seen at `seen`. Never fails: what cannot be read is told apart in [`Body`].
+/// Decodes an event of an update's stream that was first read at `seen`. Never fails: [`Body`] marks an event that
+/// cannot be decoded.
 pub fn decode(stored: &StoredEvent, seen: Moment) -> Recorded {
     Recorded { revision: stored.revision, id: stored.id, at: written_at(stored), seen, body: body(stored) }
 }
 
-/// What a request asks to be done to each node in place of a stop, if the event is such a request. [`decode`] reads it as one for a restart.
+/// Returns the task of a reboot, command or scavenge request. [`decode`] reads such a request as a restart.
 pub fn task_of(stored: &StoredEvent) -> Option<Task> {
     let is_request = stored.event_type == "UpdateRequested" && stored.revision == Revision(0);
     Task::take(&mut stored.data.clone()).ok().flatten().filter(|_| is_request)
 }
 
-/// When an event was written, by its writer's calendar, else by the store's.
+/// When an event was written, by the writer's clock if the metadata has it, else by the store's.
 pub fn written_at(stored: &StoredEvent) -> jiff::Timestamp {
     stored.metadata.get("at").and_then(Value::as_str).and_then(|t| t.parse().ok()).unwrap_or(stored.created)
 }
 
-/// What is quoted of a text that anybody may have written, however long.
+/// The most characters of untrusted text that a message quotes.
 const QUOTED_MAX: usize = 300;
 
-/// What is taken of who asked for something and why, in characters: it is written down again with the answer, which must be no larger than
-/// the store takes.
+/// The most characters kept of a command's `by` and `why`. The response repeats them, and must fit the store's size
+/// limit.
 const SAID_MAX: usize = 2_000;
 
-/// The largest request that is obeyed, bytes of JSON without who and why. One with a hundred nodes has a tenth of it.
+/// The size limit of a request, in bytes of JSON without `by` and `why`. A request for 100 nodes needs a tenth of it.
 const REQUEST_MAX: usize = 64 * 1024;
 
-/// The same of any later command: it names a check and a node at most, and thousands of them are held.
+/// The size limit of any later command. A command names at most a check and a node, and thousands may be in memory.
 const COMMAND_MAX: usize = 4 * 1024;
 
 fn cut(text: &str, max: usize) -> String {
@@ -256,10 +258,10 @@ fn body(stored: &StoredEvent) -> Body {
     let type_name = shortened(&stored.event_type);
     let unreadable = |problem: String| Body::Unreadable { type_name: type_name.clone(), problem: shortened(&problem) };
     let Some(kind) = Event::kind_of(&stored.event_type) else {
-        return if ours { Body::Newer { type_name } } else { unreadable("no type of this contract".into()) };
+        return if ours { Body::Newer { type_name } } else { unreadable("unknown event type".into()) };
     };
     if !stored.is_json {
-        return unreadable("its data is no JSON, or of more parts than are read".into());
+        return unreadable("the data is not JSON, or has too many elements".into());
     }
     let mut data = stored.data.clone();
     if let (Kind::Command, Value::Object(map)) = (kind, &mut data) {
@@ -275,7 +277,7 @@ fn body(stored: &StoredEvent) -> Body {
         let size: usize = counted.map(|(key, value)| key.len() + value.to_string().len()).sum();
         let most = if stored.revision == Revision(0) { REQUEST_MAX } else { COMMAND_MAX };
         if size > most {
-            return unreadable(format!("it has {size} bytes, and {most} are the most that is read"));
+            return unreadable(format!("the data has {size} bytes, and the limit is {most}"));
         }
     }
     let request = match stored.event_type.as_str() {
@@ -299,7 +301,7 @@ fn body(stored: &StoredEvent) -> Body {
     }
 }
 
-/// Writes an admission event down for the revision after `last`.
+/// Encodes an admission event for the revision after `last`.
 pub fn encode_admission(
     cluster: &ClusterName,
     event: &AdmissionEvent,
@@ -322,12 +324,12 @@ pub fn encode_admission(
     })
 }
 
-/// Reads an admission event; `None` for anything else.
+/// Decodes an admission event. Returns `None` for any other event.
 pub fn decode_admission(stored: &StoredEvent) -> Option<AdmissionEvent> {
     serde_json::from_value(json!({ "type": stored.event_type, "data": stored.data })).ok()
 }
 
-/// Writes one of the worker's own records (heartbeat, checkpoint) down for the revision after `last`.
+/// Encodes a worker's heartbeat or checkpoint for the revision after `last`.
 pub fn encode_record<T: Serialize>(
     stream: &StreamName,
     type_name: &str,
@@ -342,29 +344,29 @@ pub fn encode_record<T: Serialize>(
     Ok(NewEvent { id, event_type: type_name.into(), data, metadata: metadata(None, None, writer, at) })
 }
 
-/// Stored type of [`WorkerHeartbeat`].
+/// The event type of [`WorkerHeartbeat`].
 pub const HEARTBEAT: &str = "WorkerHeartbeat";
-/// Stored type of [`CheckpointMoved`].
+/// The event type of [`CheckpointMoved`].
 pub const CHECKPOINT: &str = "CheckpointMoved";
 
-/// Which update of a cluster is active, by its admission stream.
+/// The state of a cluster's admission stream, which records the active update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Admissions {
     pub last: Option<Revision>,
     pub active: Option<UpdateId>,
-    /// Updates that were admitted at any time, each once.
+    /// Every update that was ever admitted, without duplicates.
     pub ever: Vec<UpdateId>,
 }
 
 impl Admissions {
-    /// Folds an admission stream. Events that are not ours are passed over.
+    /// Folds an admission stream, skipping unknown events.
     pub fn fold(events: &[StoredEvent]) -> Self {
         let mut folded = Self::default();
         folded.read_on(events);
         folded
     }
 
-    /// Takes the events that came since.
+    /// Applies the events that were appended since the last call.
     pub fn read_on(&mut self, events: &[StoredEvent]) {
         for stored in events {
             self.last = Some(stored.revision);

@@ -1,4 +1,5 @@
-//! The stored events as JSON Schema and as the tables of `docs/events.md`: both are made from the types, and this holds them to it.
+//! Generates the JSON Schema of the stored events and the tables of `docs/events.md` from the Rust types, and tests
+//! that both files are current.
 
 mod added;
 
@@ -16,12 +17,12 @@ use crate::update::strategy::Strategy;
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
 const SCHEMA: &str = "docs/events.schema.json";
 const PAGE: &str = "docs/events.md";
-/// The page's line below which it is generated.
+/// The marker in the page below which the content is generated.
 const BELOW: &str = "<!-- below here: refreshed by crates/core/src/codec/schema.rs -->\n";
 
 type Definitions = BTreeMap<String, Value>;
 
-/// The schemas of all types that are stored, by name.
+/// The schemas of all stored types, by name.
 fn definitions() -> Definitions {
     let mut generator = SchemaSettings::draft2020_12().into_generator();
     let events = generator.subschema_for::<Event>();
@@ -34,14 +35,15 @@ fn schema(definitions: &Definitions) -> String {
     let whole = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Events of esdb-rollout",
-        "description": "Type and data of a stored event. The data alone: #/$defs and its type.",
+        "description": "The type and data of a stored event. For the data alone, see the event type under #/$defs.",
         "anyOf": [{ "$ref": "#/$defs/Event" }, { "$ref": "#/$defs/AdmissionEvent" }],
         "$defs": definitions,
     });
     serde_json::to_string_pretty(&whole).expect("JSON") + "\n"
 }
 
-/// The stored types of an enumeration of events, each with its sentence and the definition of its data, which says what the event does where that does not.
+/// Lists the variants of an event enum as (event type, description, name of the data's definition). A variant without a
+/// description uses that of its data.
 fn stored_types<'a>(definitions: &'a Definitions, events: &str) -> Vec<(&'a str, &'a str, &'a str)> {
     let variants = definitions[events]["oneOf"].as_array().expect("variants").iter();
     let parts = variants.map(|variant| {
@@ -53,14 +55,14 @@ fn stored_types<'a>(definitions: &'a Definitions, events: &str) -> Vec<(&'a str,
     parts.collect()
 }
 
-/// The words of an enumeration, each with its sentence; nothing, if it is none.
+/// The values of an enum with their descriptions. Empty for any other type.
 fn words(definition: &Value) -> Vec<(&str, &str)> {
     let variants = definition["oneOf"].as_array().into_iter().flatten();
     variants.filter_map(|v| Some((v["const"].as_str()?, sentence(v)))).collect()
 }
 
 fn sentence(schema: &Value) -> &str {
-    schema["description"].as_str().expect("everything that is stored is described")
+    schema["description"].as_str().expect("every stored type and field has a description")
 }
 
 /// The definition that a schema refers to.
@@ -68,14 +70,14 @@ fn referred(schema: &Value) -> Option<&str> {
     schema["$ref"].as_str().and_then(|r| r.strip_prefix("#/$defs/"))
 }
 
-/// A field's type in words; what may be `null` is told by the column beside it.
+/// Describes a field's type. Nullability is omitted, because the table marks required fields instead.
 fn type_in_words(definitions: &Definitions, schema: &Value) -> String {
     if let Some(name) = referred(schema) {
         let definition = &definitions[name];
         let words: Vec<String> = words(definition).iter().map(|(word, _)| format!("`{word}`")).collect();
         return match fields(definition) {
             Some(_) => "object".into(),
-            None if name == "Strategy" => "text, [see above](#operations-and-options)".into(),
+            None if name == "Strategy" => "string, [see above](#operations-and-options)".into(),
             None if words.is_empty() => type_in_words(definitions, definition),
             None => words.join(", "),
         };
@@ -93,9 +95,9 @@ fn type_in_words(definitions: &Definitions, schema: &Value) -> String {
     };
     match (name, schema["format"].as_str()) {
         ("array", _) => format!("list: {}", type_in_words(definitions, &schema["items"])),
-        ("string", Some(format)) => format!("text, {format}"),
-        ("string", None) => "text".into(),
-        ("integer", _) => "whole number".into(),
+        ("string", Some(format)) => format!("string, {format}"),
+        ("string", None) => "string".into(),
+        ("integer", _) => "integer".into(),
         (plain, _) => plain.to_owned(),
     }
 }
@@ -108,17 +110,17 @@ fn required(definition: &Value) -> BTreeSet<&str> {
     definition["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
 }
 
-/// The sentence of a field, or that of the type of which it is.
+/// A field's description, on one line.
 fn meaning(schema: &Value) -> String {
     sentence(schema).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The fields of a type, those first that must be there.
+/// A Markdown table of a type's fields, required ones first.
 fn table(definitions: &Definitions, definition: &Value) -> String {
     let required = required(definition);
     let all = fields(definition).into_iter().flatten();
     let (first, then): (Vec<_>, Vec<_>) = all.partition(|(name, _)| required.contains(name.as_str()));
-    let mut page = "\n| field | type | says |\n| --- | --- | --- |\n".to_owned();
+    let mut page = "\n| field | type | description |\n| --- | --- | --- |\n".to_owned();
     for (name, schema) in first.into_iter().chain(then) {
         let must = if required.contains(name.as_str()) { ", required" } else { "" };
         let is = type_in_words(definitions, schema);
@@ -127,13 +129,13 @@ fn table(definitions: &Definitions, definition: &Value) -> String {
     page
 }
 
-/// What the page says below its mark: the fields of a request, and each event in a line.
+/// The generated part of the page: the fields of a request, and one row per event.
 fn tables(definitions: &Definitions) -> String {
     let mut page = format!("\n## Fields of a request\n{}", table(definitions, &definitions["UpdateRequested"]));
     let mut section = |title: &str, types: &[(&str, &str, &str)]| {
-        write!(page, "\n## {title}\n\n| event | says |\n| --- | --- |\n").expect("text");
+        write!(page, "\n## {title}\n\n| event | description |\n| --- | --- |\n").expect("text");
         for (name, sentence, _) in types {
-            // Each had a heading once, to which people may have linked.
+            // The anchor keeps links to the event's former heading working.
             writeln!(page, "| <a id=\"{}\"></a>`{name}` | {sentence} |", name.to_lowercase()).expect("text");
         }
     };
@@ -151,12 +153,12 @@ fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
-/// The file says what was made, or is made to.
+/// Asserts that the file has the generated content, or rewrites it if `ESDB_ROLLOUT_REFRESH_DOCS` is set.
 fn current(file: &str, made: &str, kept: &str) {
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_DOCS").is_some() {
         std::fs::write(root().join(file), made).expect("the file is written");
     } else {
-        assert!(kept == made, "{file} is not what the types give; refresh it: {REFRESH}");
+        assert!(kept == made, "{file} is out of date; refresh it: {REFRESH}");
     }
 }
 
@@ -177,7 +179,7 @@ fn every_type_has_its_schema() {
     assert_eq!(types, [Event::TYPES, Extension::TYPES].concat());
 }
 
-/// What a schema says against a value: types, words, what must be there.
+/// Validates a value against a schema: types, enumerated values and required fields.
 fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str) -> Vec<String> {
     if let Some(name) = referred(schema) {
         return objections(definitions, &definitions[name], value, at);
@@ -201,7 +203,7 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
     };
     let fits = schema["type"].as_array().map_or_else(|| named(&schema["type"]), |names| names.iter().any(named));
     if !fits {
-        return vec![format!("{at}: {value} is no {}", schema["type"])];
+        return vec![format!("{at}: {value} is not of type {}", schema["type"])];
     }
     let mut found = Vec::new();
     if let Value::Array(items) = value {
@@ -214,7 +216,7 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
         for (name, within) in map {
             match schema["properties"].get(name).or(others) {
                 Some(schema) => found.extend(objections(definitions, schema, within, &format!("{at}.{name}"))),
-                None => found.push(format!("{at}.{name} is of no schema")),
+                None => found.push(format!("{at}.{name} is not in the schema")),
             }
         }
     }
@@ -228,7 +230,7 @@ fn assert_valid(definitions: &Definitions, type_name: &str, data: &Value, source
     assert!(found.is_empty(), "{source}: {found:#?}");
 }
 
-/// Name and text of each file in a folder of the repository that ends like this.
+/// The name and content of each file with this extension in a folder of the repository.
 fn files(folder: &str, extension: &str) -> Vec<(String, String)> {
     let paths = std::fs::read_dir(root().join(folder)).expect(folder).map(|entry| entry.expect(folder).path());
     let read = |path: std::path::PathBuf| {
@@ -247,7 +249,7 @@ fn the_frozen_events_are_as_their_schemas_say() {
         let of_type = released.iter().chain(&added).filter(|(file, _)| file.split('.').next() == Some(name));
         let examples: Vec<Value> = of_type.map(|(_, text)| serde_json::from_str(text).expect("JSON")).collect();
         examples.iter().for_each(|example| assert_valid(&definitions, name, example, "tests/fixtures/events"));
-        // Every field has an example; and what the schema asks for cannot be left out.
+        // Every field has an example, and exactly the required fields cannot be omitted.
         let schema = &definitions[data];
         for field in fields(schema).into_iter().flat_map(Map::keys) {
             let example = examples.iter().find(|example| example.get(field).is_some());
@@ -257,7 +259,7 @@ fn the_frozen_events_are_as_their_schemas_say() {
             let reads = if Extension::TYPES.contains(&name) {
                 Extension::read(name, &without).map(drop)
             } else if Event::TYPES.contains(&name) {
-                // The released type reads no other operation.
+                // The released type can only parse a resize or a restart.
                 without.get_mut("request").map(Spec::take).transpose().expect("a request");
                 if name == "UpdateRequested" {
                     without["strategy"] = json!(Strategy::default());
@@ -316,7 +318,7 @@ fn the_requests_in_the_manual_are_valid_and_show_every_operation() {
         for source in objects.filter(|source| source[1..].trim_start().starts_with("\"cluster\"")) {
             let request = serde_json::Deserializer::from_str(source).into_iter::<Value>().next();
             let mut request =
-                request.and_then(Result::ok).unwrap_or_else(|| panic!("{page} has a request that is no JSON"));
+                request.and_then(Result::ok).unwrap_or_else(|| panic!("{page} has a request that is not valid JSON"));
             assert_valid(&definitions, "UpdateRequested", &request, &page);
             operations.insert(Spec::take(&mut request).expect(&page).operation.name());
         }

@@ -1,7 +1,8 @@
-//! Whether a cluster agrees on who leads it: one three-valued answer that stop, resign and caught-up all rest on.
+//! Decides whether a cluster agrees on its leader. Stopping a node, resigning and catching up all depend on this.
 //!
-//! Each voter's own word about itself decides. It is right within 1.5 s of a change of leader, while what nodes say of *others* lags by up to
-//! 6.4 s at a voter and 9.4 s at a read-only replica (recorded on 23.10.5). So a replica has no vote, and second-hand entries settle nothing.
+//! Only each voter's own gossip entry counts. It is correct within 1.5 s of a leader change, whereas entries about
+//! *other* nodes lag by up to 6.4 s on a voter and 9.4 s on a read-only replica (measured on 23.10.5). Read-only
+//! replicas and second-hand entries are therefore ignored.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,51 +15,51 @@ use super::watch::ClusterWatch;
 /// Whether all expected members agree on one leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Agreement {
-    /// They do: on that process of that node, by its own word in that epoch.
+    /// All members agree. The fields come from the leader's own entry.
     Yes { leader: ProcessId, node: NodeName, epoch: i32 },
-    /// They do not: who says what.
+    /// The members disagree, for these reasons.
     No(Vec<Doubt>),
-    /// Not known yet, or not from everybody: who is missing.
+    /// Responses are missing from these members.
     Unknown(Vec<Doubt>),
 }
 
-/// One reason why agreement is not *yes*.
+/// One reason why the result is not [`Agreement::Yes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The node gives no fresh answer.
+    /// There is no recent response from the node.
     Silent(NodeName),
     /// The node's view has no entry for itself.
     NoOwnEntry(NodeName),
-    /// The voter neither leads nor follows.
+    /// The voter is neither leader nor follower.
     NamesNobody(NodeName),
-    /// The voter says that it leads, and so does another.
+    /// The voter is one of several that claim to be the leader.
     NamesSeveral(NodeName),
-    /// The voter follows in another epoch than the leader's.
+    /// The follower's epoch differs from the leader's.
     NamesAnother(NodeName),
-    /// Of use when views of others counted; not told any more.
+    /// No longer produced. Kept for API compatibility.
     SecondRefreshAwaited(NodeName),
-    /// Of use when views of others counted; not told any more.
+    /// No longer produced. Kept for API compatibility.
     LeaderNotExpected(ProcessId),
-    /// The node is to lead, and does not say that it does.
+    /// No voter claims to be the leader, and this one reports that it is a follower.
     LeaderDenies(NodeName),
 }
 
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Doubt::Silent(n) => write!(f, "{n} does not answer"),
-            Doubt::NoOwnEntry(n) => write!(f, "{n} does not list itself"),
-            Doubt::NamesNobody(n) => write!(f, "{n} neither leads nor follows yet"),
-            Doubt::NamesSeveral(n) => write!(f, "{n} says that it leads, and is not the only one"),
+            Doubt::Silent(n) => write!(f, "{n} is not responding"),
+            Doubt::NoOwnEntry(n) => write!(f, "{n} is missing from its own gossip"),
+            Doubt::NamesNobody(n) => write!(f, "{n} is not yet a leader or follower"),
+            Doubt::NamesSeveral(n) => write!(f, "{n} is one of several nodes that claim to be the leader"),
             Doubt::NamesAnother(n) => write!(f, "{n} is not in the leader's epoch yet"),
             Doubt::SecondRefreshAwaited(n) => write!(f, "{n} has yet to confirm the leader"),
-            Doubt::LeaderNotExpected(p) => write!(f, "the leader {p} is no expected member"),
-            Doubt::LeaderDenies(n) => write!(f, "{n} does not say that it leads"),
+            Doubt::LeaderNotExpected(p) => write!(f, "the leader {p} is not an expected member"),
+            Doubt::LeaderDenies(n) => write!(f, "{n} does not report itself as the leader"),
         }
     }
 }
 
-/// Doubts in words, for people.
+/// Formats the reasons as a comma-separated list.
 pub fn in_words(doubts: &[Doubt]) -> String {
     doubts.iter().map(Doubt::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -71,7 +72,7 @@ impl Agreement {
         }
     }
 
-    /// The doubts, none if they agree.
+    /// The reasons against agreement. Empty if the members agree.
     pub fn doubts(&self) -> &[Doubt] {
         match self {
             Agreement::Yes { .. } => &[],
@@ -80,8 +81,9 @@ impl Agreement {
     }
 }
 
-/// Judges agreement among `expected`, leaving out `excepted` (only the node in hand while it does not serve, and members missing by waiver):
-/// everybody answers, exactly one voter says that it leads, and every other says that it follows, in the same epoch.
+/// Evaluates agreement among `expected`, ignoring `excepted` (the current node while it is out of service, and members
+/// whose absence is waived). Agreement requires that every member responds, exactly one voter is the leader, and all
+/// other voters follow in the same epoch.
 pub fn judge(
     watch: &ClusterWatch,
     expected: &BTreeSet<NodeName>,
@@ -136,8 +138,8 @@ mod tests {
         NodeName::from(format!("esdb-{n}").as_str())
     }
 
-    /// What is made of one answer of each node, by its own state and epoch. The fourth is a read-only replica; every view says besides that the
-    /// second node leads, which proves nothing.
+    /// Evaluates one response per node, given its state and epoch. The fourth node is a read-only replica. Every view
+    /// also lists the second node as leader, which must be ignored.
     fn judged(said: &[(NodeState, i32)], excepted: &[u16]) -> Agreement {
         let expected: BTreeSet<NodeName> = (1..=4).map(name).collect();
         let mut watch = ClusterWatch::new(expected.iter().cloned());
@@ -158,10 +160,10 @@ mod tests {
         let agreed = judged(&[(Leader, 4), (Follower, 4), (Follower, 4), replica], &[]);
         assert_eq!(agreed, Agreement::Yes { leader: ProcessId(Uuid::from_u128(1)), node: name(1), epoch: 4 });
         assert_eq!((agreed.leader_node(), agreed.doubts()), (Some(&name(1)), &[][..]));
-        // Without the one in hand, which does not serve.
+        // The current node is out of service and is excluded.
         let agreed = judged(&[(Leader, 4), (Follower, 4), (Unknown, 4), replica], &[3]);
         assert_eq!(agreed.leader_node(), Some(&name(1)));
-        // A replica has no vote, but it has to answer.
+        // A replica has no vote, but must still respond.
         let silent = judged(&[(Leader, 4), (Follower, 4), (Follower, 4)], &[]);
         assert_eq!(silent, Agreement::Unknown(vec![Doubt::Silent(name(4))]));
     }

@@ -1,53 +1,51 @@
-//! Places that EC2 keeps free for instances of one type in one zone: its On-Demand Capacity Reservations, each of one place.
+//! EC2 On-Demand Capacity Reservations, each for one instance of one type in one Availability Zone.
 //!
-//! They are open: every instance with the same type, zone, platform and tenancy takes a free place by itself, those that run already as well. So free
-//! places are counted, and never reservations.
+//! The reservations are open: any instance with the same type, zone, platform and tenancy uses one automatically, even
+//! if it is already running. Callers must therefore count unused reservations, not all of them.
 
 use super::ids::{InstanceId, InstanceType, Revision, UpdateId};
 
-/// How many places of one type may be reserved at a time, where nothing else is configured.
+/// The default limit on simultaneous reservations for one instance type.
 pub const RESERVED_PLACES: u32 = 10;
 
-/// A place that is to be reserved.
+/// A request for a capacity reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WantedPlace {
-    /// The instance that is to be started there: the reservation has its zone, platform and tenancy.
+    /// The instance that needs the capacity. The reservation uses its zone, platform and tenancy.
     pub instance: InstanceId,
-    /// The type that it is to be started with.
+    /// The instance type to reserve.
     pub instance_type: InstanceType,
-    /// When the reservation ends by itself.
+    /// When the reservation expires.
     pub until: jiff::Timestamp,
-    /// The update and the revision of the fact that asks for it: the reservation's tag, and the token that makes a repeated call harmless.
+    /// The update and revision of the event that requested it. Used as the reservation's tag and idempotency token.
     pub tag: String,
 }
 
 impl WantedPlace {
-    /// The place that a fact asks for.
     pub fn new(instance: InstanceId, instance_type: InstanceType, until: jiff::Timestamp, tag: String) -> Self {
         Self { instance, instance_type, until, tag }
     }
 }
 
-/// The tag of a reservation that the fact at this revision asks for.
+/// The tag of the reservation requested by the event at this revision.
 pub fn tag_of(update: UpdateId, revision: Revision) -> String {
     format!("{update}@{revision}")
 }
 
-/// A reservation that is there.
+/// An existing capacity reservation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reservation {
     pub id: String,
     pub instance_type: InstanceType,
     pub zone: Option<String>,
-    /// Whether no instance has taken its place.
+    /// Whether no instance is using the reservation.
     pub is_free: bool,
     pub tag: String,
 }
 
 impl Reservation {
-    /// A reservation as EC2 describes it.
     pub fn new(id: String, instance_type: InstanceType, zone: Option<String>, is_free: bool, tag: String) -> Self {
         Self { id, instance_type, zone, is_free, tag }
     }

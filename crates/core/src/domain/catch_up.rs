@@ -1,8 +1,9 @@
-//! How far a node is behind its leader, in seconds, and whether it brought its data back.
+//! Measures a node's replication lag in seconds, and determines whether it kept its data across a restart.
 //!
-//! Bytes cannot tell: at 8 MB/s a healthy follower's own entry lies up to 16 MB behind, or ahead of, the leader's, because each is
-//! a snapshot up to 2 s old (recorded). So the leader's positions are kept with the moment at which each was first seen; a node
-//! whose value is `w`, refreshed at `t`, is behind by `t` − (the last moment at which the leader's known value was ≤ `w`).
+//! Lag cannot be measured in bytes. Each gossip entry is a snapshot up to 2 s old, so at 8 MB/s a healthy follower
+//! appears up to 16 MB behind or ahead of the leader (measured). Instead, each leader position is stored with the time
+//! it was first observed. A node that reports position `w` at time `t` lags by `t` minus the last time at which the
+//! leader's known position was at most `w`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -13,33 +14,37 @@ use super::ids::ProcessId;
 use super::stored::stored;
 use super::time::Moment;
 use super::watch::{ANSWER_MAX_AGE, FirstSeen, NodeTrack, Sent, keep};
+use super::words::size;
 
-/// Samples kept of a leader: 15 minutes at the 2 s of its gossip. A node further behind than that is "at least" so far behind.
+/// The number of leader samples kept: 15 minutes at the 2 s gossip interval. A longer lag is reported as a lower bound.
 const SAMPLES_KEPT: usize = 450;
 
-/// A leader that has not been heard leading for so long may have taken its epoch with it: no other node need have got that.
+/// A leader that has not been observed leading for this long is forgotten, because its epoch may never have reached
+/// another node.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// Refreshes in a row within the limit that make "caught up": one may be luck, two may be one gossip round.
+/// The number of consecutive gossip refreshes within the lag limit that count as caught up. One may be luck, and two
+/// may come from the same gossip round.
 pub const REFRESHES_NEEDED: usize = 3;
 
-/// The refreshes must span this much: a starting node gossips every 100 ms, and three of those prove little.
+/// The minimum time that those refreshes must span. A starting node gossips every 100 ms, so three refreshes alone
+/// prove little.
 pub const SPAN_NEEDED: Duration = Duration::from_secs(2);
 
-/// Truncation by a server is refused beyond this (`MaxTruncation`, 256 MiB): more than that going backwards is loss of data.
+/// The most that a server truncates (`MaxTruncation`, 256 MiB). A log that shrinks by more has lost data.
 pub const MAX_TRUNCATION: i64 = 256 * 1024 * 1024;
 
-/// A time by which a node is behind.
+/// A node's lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Behind {
-    /// By this much.
+    /// The measured lag.
     By(Duration),
-    /// By more than could be measured: at least this much.
+    /// A lower bound, because the lag exceeds the available samples.
     AtLeast(Duration),
 }
 
 impl Behind {
-    /// Whether it is surely at most `max`.
+    /// Whether the lag is known to be at most `max`.
     pub fn within(self, max: Duration) -> bool {
         match self {
             Behind::By(d) => d <= max,
@@ -64,16 +69,16 @@ impl fmt::Display for Behind {
     }
 }
 
-/// Replication and index delay at one refresh.
+/// The replication and index lag at one gossip refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delay {
-    /// Of the log (`writerCheckpoint`).
+    /// The lag of the log (`writerCheckpoint`).
     pub replication: Behind,
-    /// Of the index (`lastCommitPosition`).
+    /// The lag of the index (`lastCommitPosition`).
     pub index: Behind,
 }
 
-/// In one number. What the log lacks the index lacks as well, which is told of where it lacks more.
+/// Shows one number. Index lag includes log lag, so it is shown only if it is more than twice as large.
 impl fmt::Display for Delay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (log, index) = (self.replication, self.index);
@@ -82,7 +87,7 @@ impl fmt::Display for Delay {
         match lacks {
             Behind::By(by) => write!(f, "is {:.1} s behind{of}", by.as_secs_f64()),
             Behind::AtLeast(by) => {
-                write!(f, "is at least {:.1} s behind{of}, and it is not known yet by how much", by.as_secs_f64())
+                write!(f, "is at least {:.1} s behind{of} (the exact lag is not known yet)", by.as_secs_f64())
             }
         }
     }
@@ -90,13 +95,13 @@ impl fmt::Display for Delay {
 
 #[derive(Clone, Copy, Debug)]
 struct Sample {
-    /// When it was first heard, and when last.
+    /// When the position was first observed. `until` is when it was last observed.
     at: Moment,
     until: Moment,
     value: i64,
 }
 
-/// A leader's positions with the moments at which each was first seen.
+/// A leader's positions, with the time at which each was first observed.
 #[derive(Clone, Debug, Default)]
 pub struct LeaderSamples {
     of: Option<(ProcessId, i32)>,
@@ -105,7 +110,7 @@ pub struct LeaderSamples {
 }
 
 impl LeaderSamples {
-    /// The leader and epoch they belong to.
+    /// The leader process and epoch that the samples belong to.
     pub fn leader(&self) -> Option<(ProcessId, i32)> {
         self.of
     }
@@ -120,8 +125,9 @@ impl LeaderSamples {
         self.commit.back().map(|s| s.value)
     }
 
-    /// Takes the own entry of a node that says it leads. True if it is another leader or epoch: older samples are forgotten.
-    /// A leader of an older epoch (one that woke up, and does not know yet) is ignored, unless the newer one has not led for a minute.
+    /// Records the own entry of a node that claims to be the leader. Returns true if the leader or epoch changed, which
+    /// discards the older samples. A stale leader from an older epoch is ignored, unless the newer leader has not been
+    /// observed for a minute.
     pub fn absorb(&mut self, own: &MemberEntry, at: Moment) -> bool {
         let of = (own.process, own.epoch);
         let is_recent = self.writer.back().is_some_and(|last| at.since(last.until) <= FORGOTTEN_AFTER);
@@ -132,13 +138,13 @@ impl LeaderSamples {
         if reset {
             let before = std::mem::replace(self, Self { of: Some(of), ..Self::default() });
             let heard = before.writer.back().map(|s| s.until);
-            // An epoch that began since the leader before was last heard.
+            // The epoch started after the previous leader was last observed.
             if let Some(heard) = heard.filter(|_| before.of.is_some_and(|(_, epoch)| epoch < own.epoch)) {
-                // No log was longer then than where it begins.
+                // At that time, no log extended beyond the start of the new epoch.
                 if (0..=own.writer).contains(&own.epoch_position) {
                     push(&mut self.writer, own.epoch_position, heard);
                 }
-                // What was committed stays where it is: whoever had indexed so much then is measured by when that was.
+                // Committed positions survive an election, so the previous leader's samples still date a node's index.
                 self.commit = before.commit;
             }
         }
@@ -147,8 +153,8 @@ impl LeaderSamples {
         reset
     }
 
-    /// How far an entry refreshed at `at` is behind; `None` without samples, and where the leader has not been heard for a while: against where
-    /// it was then, everybody looks level.
+    /// The lag of an entry that was refreshed at `at`. Returns `None` without recent leader samples, because every node
+    /// would appear caught up with a stale position.
     pub fn delay_of(&self, own: &MemberEntry, at: Moment) -> Option<Delay> {
         if at.since(self.writer.back()?.until) > ANSWER_MAX_AGE {
             return None;
@@ -172,8 +178,8 @@ fn behind(samples: &VecDeque<Sample>, value: i64, at: Moment) -> Option<Behind> 
     if oldest.value > value {
         return Some(Behind::AtLeast(at.since(oldest.at)));
     }
-    // The leader's known value was ≤ `value` until the first greater one was seen; where it was not heard for a while before that, nobody knows
-    // for how long it was so.
+    // The leader's known position was at most `value` until a greater one was first observed. After a gap in the
+    // observations, assume that it advanced at the start of the gap.
     let passed = samples.iter().zip(samples.iter().skip(1)).find(|(_, next)| next.value > value);
     let since = |(last, next): (&Sample, &Sample)| {
         let unheard = next.at.since(last.until) > ANSWER_MAX_AGE;
@@ -182,52 +188,52 @@ fn behind(samples: &VecDeque<Sample>, value: i64, at: Moment) -> Option<Behind> 
     Some(Behind::By(passed.map_or(Duration::ZERO, |pair| at.since(since(pair)))))
 }
 
-/// Why a node does not count as caught up yet. Agreement on the leader is judged apart.
+/// Why a node does not count as caught up yet. Leader agreement is evaluated separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotCaughtUp {
-    /// It gives no fresh answer.
+    /// There is no recent response from the node.
     Silent,
-    /// It is not yet what it has to be.
+    /// The node is not yet a follower or a read-only replica.
     State(NodeState),
-    /// Another epoch than the leader's.
+    /// The node's epoch differs from the leader's.
     Epoch { node: i32, leader: i32 },
     /// No leader has been sampled.
     NoLeader,
-    /// It is behind.
+    /// The lag exceeds the limit.
     Behind(Delay),
-    /// Within the limit, but not for long enough: so many refreshes in a row, over that time.
+    /// The lag is within the limit, but only for this many consecutive refreshes over this time.
     Confirming { refreshes: usize, span: Duration },
 }
 
 impl fmt::Display for NotCaughtUp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            NotCaughtUp::Silent => write!(f, "does not answer"),
+            NotCaughtUp::Silent => write!(f, "is not responding"),
             NotCaughtUp::State(state) => write!(f, "is {state}"),
-            NotCaughtUp::Epoch { node, leader } => write!(f, "is in epoch {node}, the leader in {leader}"),
-            NotCaughtUp::NoLeader => write!(f, "has no leader to be compared with yet"),
+            NotCaughtUp::Epoch { node, leader } => write!(f, "is in epoch {node}, but the leader is in epoch {leader}"),
+            NotCaughtUp::NoLeader => write!(f, "has no leader to compare with yet"),
             NotCaughtUp::Behind(delay) => write!(f, "{delay}"),
             NotCaughtUp::Confirming { refreshes, span } => {
                 let span = span.as_secs_f64();
                 write!(
                     f,
-                    "is level with the leader, seen {refreshes} of {REFRESHES_NEEDED} times so far, over {span:.1} s"
+                    "is in sync with the leader (confirmed {refreshes} of {REFRESHES_NEEDED} times over {span:.1} s)"
                 )
             }
         }
     }
 }
 
-/// Between two refreshes in a row. A node refreshes its entry every two seconds or less: where more than three are missing nobody looked, and
-/// what was measured before, against a leader as it was then, proves nothing of now.
+/// The longest gap between refreshes that still count as consecutive. A node refreshes its entry at least every 2 s, so
+/// a longer gap means that it was not polled, and the earlier measurements are stale.
 const REFRESH_GAP_MAX: Duration = Duration::from_secs(8);
 
-/// Whether a node's log and index are level with its leader's: right state, the leader's epoch, and [`REFRESHES_NEEDED`] refreshes in a
-/// row within `max` that span [`SPAN_NEEDED`], all of a node that the leader feeds. The leader itself is.
+/// Checks whether a node's log and index have caught up with the leader. The node needs the right state, the leader's
+/// epoch, and [`REFRESHES_NEEDED`] consecutive refreshes within `max` that span [`SPAN_NEEDED`], all while it
+/// replicates from the leader. The leader itself always passes.
 ///
-/// A change of leader does not begin the row anew: who is in the new epoch holds all that the new leader held when it was elected, so the
-/// newest refresh is measured against that one, and those of before against the leader they had. What a node goes through in between counts
-/// for nothing.
+/// A leader change does not reset the count, because a node in the new epoch has everything that the new leader had at
+/// its election. Each refresh is measured against the leader of its time, and transitional states are ignored.
 pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Moment) -> Result<(), NotCaughtUp> {
     let own = track.own(now).ok_or(NotCaughtUp::Silent)?;
     let (leader, epoch) = samples.leader().ok_or(NotCaughtUp::NoLeader)?;
@@ -252,7 +258,7 @@ pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Mom
         if before && r.own.state != wanted {
             continue;
         }
-        // A clone has everything, and waits for its role.
+        // A clone has all the data and is only waiting for its role.
         let fed = r.own.state == wanted || matches!(r.own.state, NodeState::CatchingUp | NodeState::Clone);
         let sound = fed && (r.own.epoch == epoch || before);
         if !(sound && r.delay.as_ref().is_some_and(good))
@@ -271,7 +277,7 @@ pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Mom
 }
 
 stored! {
-    /// Positions of a node and of its leader before the node was stopped, bytes.
+    /// The positions of a node and its leader before the node was stopped, in bytes.
     #[derive(Copy, Eq)]
     struct Baseline {
         /// The node's writer position.
@@ -284,32 +290,33 @@ stored! {
         leader_commit: i64,
     }
 
-    /// Whether a node that was restarted still has its data.
+    /// Whether a restarted node still has its data.
     enum DataKept {
-        /// It has.
+        /// The node kept its data.
         Yes,
-        /// It lost it, and was filled again by the leader.
+        /// The node lost its data and replicated it from the leader again.
         No,
-        /// It cannot be told.
+        /// There is not enough evidence to decide.
         Unknown,
     }
 
-    /// A judgement and what it rests on.
+    /// Whether a node kept its data, with the evidence.
     #[derive(Eq)]
     struct DataJudgement {
-        /// The judgement.
+        /// The result.
         kept: DataKept,
-        /// In words, with the numbers.
+        /// The evidence, as text.
         how: String,
     }
 }
 
-/// Judges whether the data came back with the node, by two witnesses: where its log ended when its process was first heard, and what the
-/// leader sent it since. How far it is indexed proves nothing: a starting server counts that up anew from its last index table, which may lie
-/// hundreds of megabytes back.
+/// Determines whether a node kept its data, from the end of its log when its process was first observed and from how
+/// much the leader has sent it since. The index position is ignored, because a starting server rebuilds it from its
+/// last index table, which may be hundreds of megabytes behind.
 ///
-/// *Missed* = leader's writer now − node's writer then; the leader may have sent 2 × missed + min(256 MiB, half of its log). Measured on
-/// 23.10.5: 0.85–1.07 × *missed* where the data was kept, the whole log where it was gone.
+/// Let *missed* be the leader's current writer position minus the node's before the stop. The leader may have sent up
+/// to 2 × *missed* + min(256 MiB, half of its log). On 23.10.5 it sent 0.85–1.07 × *missed* if the data was kept, and
+/// the whole log if the data was lost.
 pub fn judge_data(
     baseline: Option<&Baseline>,
     first: Option<&FirstSeen>,
@@ -318,18 +325,18 @@ pub fn judge_data(
 ) -> DataJudgement {
     let told = |kept, how: String| DataJudgement { kept, how };
     let Some(first) = first else {
-        return told(DataKept::Unknown, "the node's first entry was not seen".into());
+        return told(DataKept::Unknown, "the node was not observed right after its start".into());
     };
     if first.epoch_missing_seen {
-        return told(DataKept::No, "an entry without an epoch was seen".into());
+        return told(DataKept::No, "the node reported no epoch after its start".into());
     }
     let Some(base) = baseline else {
         return told(DataKept::Unknown, "no position was recorded before the stop".into());
     };
     let lower_by = base.node_writer - first.writer;
-    // Of a small log, half.
+    // For a small log, the limit is half its size.
     if lower_by > MAX_TRUNCATION.min(base.node_writer / 2) {
-        return told(DataKept::No, format!("its log ended {lower_by} bytes lower than before the stop"));
+        return told(DataKept::No, format!("the node's log is {} shorter than before the stop", size(lower_by)));
     }
     let sent = sent.zip(leader_writer_now).map(|(sent, leader_now)| {
         let missed = (leader_now - base.node_writer).max(0);
@@ -340,16 +347,16 @@ pub fn judge_data(
         Some((bytes, most)) if bytes > most => {
             return told(
                 DataKept::No,
-                format!("the leader sent {bytes} bytes, at most {most} would have been missing"),
+                format!("the leader sent {}, but at most {} was expected", size(bytes), size(most)),
             );
         }
-        Some((bytes, most)) => format!("the leader sent {bytes} of at most {most} bytes"),
-        None => "the leader did not say how much it sent".to_owned(),
+        Some((bytes, most)) => format!("the leader sent {} (limit {})", size(bytes), size(most)),
+        None => "the leader did not report how much it sent".to_owned(),
     };
     let log = if lower_by > 0 {
-        format!("truncated by {lower_by} bytes")
+        format!("the log was truncated by {}", size(lower_by))
     } else {
-        "its log ended no lower than before the stop".to_owned()
+        "the log was not truncated".to_owned()
     };
     told(DataKept::Yes, format!("{log}; {by_leader}"))
 }
@@ -364,7 +371,7 @@ mod tests {
     use crate::domain::ids::NodeName;
     use crate::domain::watch::{Answer, ClusterWatch};
 
-    /// A leader that writes 1000 bytes a second, and a follower, both refreshed once a second. `lag` in seconds.
+    /// A leader that writes 1000 bytes per second and a follower that lags by `lag` seconds, both polled every second.
     fn watched(follower_state: NodeState, follower_epoch: i32, lag: u64) -> (ClusterWatch, NodeName, Moment) {
         let (leader, follower) = (NodeName::from("leader"), NodeName::from("follower"));
         let mut watch = ClusterWatch::new([leader.clone(), follower.clone()]);
@@ -400,11 +407,11 @@ mod tests {
         assert_eq!(
             level(watch.node(&node).unwrap(), watch.samples(), max, late),
             Err(NotCaughtUp::Silent),
-            "an old answer"
+            "the response is stale"
         );
     }
 
-    /// Whoever did not run for a while hears the node first, and measures it against a leader as it was then.
+    /// A worker that was suspended may poll the node first, when its leader samples are still stale.
     #[test]
     fn what_was_measured_before_nobody_looked_does_not_count() {
         let (mut watch, node, now) = watched(NodeState::Follower, 4, 0);
@@ -414,8 +421,8 @@ mod tests {
         watch.absorb(&node, later, Answer::View { view, live: Some(true) });
         let found = level(watch.node(&node).unwrap(), watch.samples(), Duration::from_secs(5), later);
         assert_eq!(found, Err(NotCaughtUp::Confirming { refreshes: 0, span: Duration::ZERO }));
-        // Once the leader is heard again, the node is measured; refreshes of before the gap are none in a row. What the leader held meanwhile is
-        // not known: a node that is not as far as it is now may have been there for as long.
+        // Once the leader responds again, the node is measured, but refreshes from before the gap do not count. The
+        // leader's positions during the gap are unknown, so a lagging node may have lagged for the whole gap.
         let (leader, name) = (entry(1, NodeState::Leader, 4, 100_000, 99), NodeName::from("leader"));
         let view = View { server: leader.address.clone(), members: vec![leader] };
         watch.absorb(&name, later, Answer::View { view, live: Some(true) });
@@ -443,8 +450,8 @@ mod tests {
         assert_eq!(watch.samples().leader(), Some((ProcessId(Uuid::from_u128(9)), 3)));
     }
 
-    /// A follower that was level goes on being it under the next leader, as soon as it is measured against that one; what it goes through in between
-    /// counts for nothing. One that was not level before, or is not now, is not.
+    /// A follower that had caught up passes as soon as it is measured against the new leader, whatever states it went
+    /// through. One that lagged before or lags now does not.
     #[test]
     fn a_change_of_leader_does_not_begin_the_row_anew() {
         let max = Duration::from_secs(5);
@@ -465,11 +472,12 @@ mod tests {
             see(node.as_str(), entry(2, NodeState::Follower, 6, told, 101), 900)
         };
         assert_eq!(after(0, 20_100), Ok(()));
-        assert!(matches!(after(0, 19_000), Err(NotCaughtUp::Behind(_))), "it has not what the leader began with");
+        assert!(matches!(after(0, 19_000), Err(NotCaughtUp::Behind(_))), "it lacks data from before the new epoch");
         assert!(matches!(after(8, 20_100), Err(NotCaughtUp::Confirming { refreshes: 1, .. })));
     }
 
-    /// Under load a follower's word of its index is a moment older than the new leader's first. What the leader before had indexed tells how old.
+    /// Under load, a follower's index position is slightly older than the new leader's first sample. The previous
+    /// leader's samples date it.
     #[test]
     fn an_index_is_measured_over_a_change_of_leader() {
         let max = Duration::from_secs(5);
@@ -503,14 +511,14 @@ mod tests {
         for (replication, index, told) in [
             (by(28.0), by(30.0), "is 28.0 s behind"),
             (by(0.0), by(7.5), "is 7.5 s behind in its index"),
-            (at_least(754.0), by(754.0), "is at least 754.0 s behind, and it is not known yet by how much"),
-            (by(0.0), at_least(0.154), "is at least 0.2 s behind in its index, and it is not known yet by how much"),
+            (at_least(754.0), by(754.0), "is at least 754.0 s behind (the exact lag is not known yet)"),
+            (by(0.0), at_least(0.154), "is at least 0.2 s behind in its index (the exact lag is not known yet)"),
         ] {
             assert_eq!(NotCaughtUp::Behind(Delay { replication, index }).to_string(), told);
         }
     }
 
-    /// In one epoch there is one leader: another process that says it leads has won an election since.
+    /// An epoch has one leader, so another process that claims to lead must have won an election since.
     #[test]
     fn another_leader_of_the_same_epoch_is_believed_and_positions_never_go_back() {
         let mut samples = LeaderSamples::default();
@@ -534,7 +542,7 @@ mod tests {
         assert_eq!(behind(&samples, 0, now), Some(Behind::By(since(1))));
         push(&mut samples, SAMPLES_KEPT as i64, now);
         assert_eq!(behind(&samples, 0, now), Some(Behind::AtLeast(since(1))));
-        // A leader that was not heard for as long as an answer is believed may have gone on right after it was last heard.
+        // After a gap longer than `ANSWER_MAX_AGE`, the leader may have advanced right after its last response.
         for (apart, known) in [(ANSWER_MAX_AGE, ANSWER_MAX_AGE), (ANSWER_MAX_AGE * 2, Duration::ZERO)] {
             let mut samples = VecDeque::new();
             push(&mut samples, 1, Moment::default());
@@ -544,7 +552,7 @@ mod tests {
         }
     }
 
-    /// The leader is level with itself; who was named leader and does not lead, and who says so beside it, is not.
+    /// Neither a leader that is resigning nor a second process that claims to lead counts as caught up.
     #[test]
     fn only_the_leader_itself_is_level_without_a_measurement() {
         let (watch, _, now) = watched(NodeState::Follower, 4, 0);
@@ -603,7 +611,7 @@ mod tests {
             state: NodeState::PreReplica,
             epoch: 1,
             writer,
-            // Counted up anew: it proves nothing.
+            // The index is rebuilt at startup, so this must be ignored.
             commit: writer / 3,
             epoch_missing_seen,
         };
@@ -622,7 +630,7 @@ mod tests {
             (Some(base), Some(first(700 * MIB, false)), Some(sent(105, true)), DataKept::No),
             (Some(base), Some(first(1000 * MIB, false)), Some(sent(456, true)), DataKept::Yes),
             (Some(base), Some(first(1000 * MIB, false)), Some(sent(457, true)), DataKept::No),
-            // However often it connects, and whatever the leader does not say.
+            // Reconnections and missing leader statistics do not change the result.
             (Some(base), Some(first(1000 * MIB, false)), Some(sent(105, false)), DataKept::Yes),
             (Some(base), Some(first(1000 * MIB, false)), Some(sent(457, false)), DataKept::No),
             (Some(base), Some(first(1000 * MIB, false)), None, DataKept::Yes),
@@ -634,21 +642,22 @@ mod tests {
             let told = judge_data(base.as_ref(), first.as_ref(), sent.as_ref(), now);
             assert_eq!(told.kept, kept, "{first:?} {sent:?}: {}", told.how);
         }
-        // To the byte: 256 MiB lower are a truncation, one more is another log.
+        // The limit is exact: 256 MiB is a truncation, and one byte more is data loss.
         for (lower_by, kept, how) in [
-            (0, DataKept::Yes, "its log ended no lower"),
-            (1, DataKept::Yes, "truncated by 1 bytes"),
-            (MAX_TRUNCATION, DataKept::Yes, "truncated by 268435456 bytes"),
-            (MAX_TRUNCATION + 1, DataKept::No, "268435457 bytes lower"),
+            (0, DataKept::Yes, "the log was not truncated"),
+            (1, DataKept::Yes, "truncated by 1 B"),
+            (MAX_TRUNCATION, DataKept::Yes, "truncated by 268.4 MB"),
+            (MAX_TRUNCATION + 1, DataKept::No, "268.4 MB shorter"),
         ] {
             let first = first(1000 * MIB - lower_by, false);
             let told = judge_data(Some(&base), Some(&first), Some(&sent(105, true)), now);
             assert!(told.kept == kept && told.how.contains(how), "{lower_by}: {told:?}");
         }
-        // Of a small log half is the most that may be sent without doubt: all of it was sent to a node that lost it.
+        // For a small log the leader may send at most half, because a node that lost its data receives all of it.
         let small =
             Baseline { node_writer: 4 * MIB, node_commit: 4 * MIB, leader_writer: 4 * MIB, leader_commit: 4 * MIB };
-        // And half the most that may be missing: its process may have been filled again, and have ended once, before anybody looked.
+        // At most half may be missing, because the node may have been refilled and restarted before it was first
+        // polled.
         for (mib, kept) in [(2, DataKept::Yes), (1, DataKept::No), (0, DataKept::No)] {
             let told = judge_data(Some(&small), Some(&first(mib * MIB, false)), Some(&sent(0, true)), Some(4 * MIB));
             assert_eq!(told.kept, kept, "{mib} MiB left: {}", told.how);

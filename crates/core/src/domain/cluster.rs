@@ -1,4 +1,4 @@
-//! A cluster as it was seen: what each node says of itself and of the others.
+//! Gossip and replication data, as the nodes of a cluster report it.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -6,62 +6,63 @@ use uuid::Uuid;
 use super::ids::{Address, ProcessId};
 use super::stored::shown_as_stored;
 
-/// State of a node's process, as gossip spells it (`VNodeState`, the same from 22.10 to 26.1).
+/// The state of a server process in gossip (`VNodeState`, unchanged from 22.10 to 26.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum NodeState {
     /// Storage services are starting.
     Initializing,
-    /// Looks for an existing leader.
+    /// The node is looking for an existing leader.
     DiscoverLeader,
-    /// Knows no leader; an election is on. Also what other views call a node whose state they do not know yet.
+    /// The node knows no leader, and an election is in progress. Also reported for a member whose state is not known
+    /// yet.
     Unknown,
-    /// Connects to the leader.
+    /// The node is connecting to the leader.
     PreReplica,
-    /// Receives the log.
+    /// The node is replicating the log from the leader.
     CatchingUp,
-    /// Nearly caught up, awaits its role.
+    /// The node has nearly caught up and is waiting for its role.
     Clone,
-    /// Follows; counts for the quorum.
+    /// The node follows the leader and counts towards the quorum.
     Follower,
-    /// Won an election, is being inaugurated.
+    /// The node won an election and is about to become the leader.
     PreLeader,
-    /// Leads.
+    /// The node is the leader.
     Leader,
-    /// Stands for a seed that was not reached yet.
+    /// A placeholder for a seed that has not been reached yet.
     Manager,
-    /// Shuts down.
+    /// The node is shutting down.
     ShuttingDown,
-    /// Is shut down.
+    /// The node has shut down.
     Shutdown,
-    /// Read-only replica without a leader.
+    /// A read-only replica without a leader.
     ReadOnlyLeaderless,
-    /// Read-only replica that connects to the leader.
+    /// A read-only replica that is connecting to the leader.
     PreReadOnlyReplica,
-    /// Read-only replica, subscribed; it may be far behind.
+    /// A read-only replica that is subscribed to the leader. It may still lag far behind.
     ReadOnlyReplica,
-    /// Leader on its way out.
+    /// The leader is resigning.
     ResigningLeader,
-    /// A word that this program does not know. Never taken for anything good.
+    /// A state that this version does not know. It is never treated as healthy.
     #[serde(other)]
     Unrecognized,
 }
 
 shown_as_stored!(NodeState);
 
-/// One entry of a gossip view: what the answering node believes of one member.
+/// One entry of a gossip view: the responding node's information about one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEntry {
-    /// Life of the process; the zero id for a seed that was not reached yet.
+    /// The ID of the member's process. Nil for a seed that has not been reached yet.
     pub process: ProcessId,
     /// When the entry was last refreshed, by the member's own clock. Compared for inequality only.
     pub time_stamp: String,
     pub state: NodeState,
-    /// Whether the answering node believes it alive. An entry that is not alive keeps its last state.
+    /// Whether the responding node considers the member alive. A dead member keeps its last state.
     pub is_alive: bool,
     /// HTTP and gRPC address, as advertised.
     pub address: Address,
-    /// Host of the replication endpoint (`internalTcpIp`), to find the node in the leader's replication statistics.
+    /// The replication endpoint (`internalTcpIp`), which identifies the node in the leader's replication statistics.
     pub replication: Address,
     /// Position of the last *indexed* record (`lastCommitPosition`), bytes; −1 if unknown.
     pub last_commit: i64,
@@ -74,24 +75,24 @@ pub struct MemberEntry {
     /// Number of the epoch; −1 on a node without data.
     pub epoch: i32,
     pub epoch_id: Uuid,
-    /// Priority in elections, as the process holds it now.
+    /// The process's current election priority.
     pub priority: i32,
     pub is_read_only_replica: bool,
     /// Server version, such as `23.10.5.0`; absent before 23.10.
     pub version: Option<String>,
 }
 
-/// The answer of one node to `GET /gossip`.
+/// One node's response to `GET /gossip`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// The answering node's own advertised address: names its own entry.
+    /// The responding node's advertised address, which identifies its own entry.
     pub server: Address,
-    /// All members it knows, dead ones and unreached seeds included.
+    /// All members that the node knows, including dead ones and unreached seeds.
     pub members: Vec<MemberEntry>,
 }
 
 impl View {
-    /// The answering node's entry of itself.
+    /// The responding node's own entry.
     pub fn own(&self) -> Option<&MemberEntry> {
         self.members.iter().find(|m| m.address == self.server)
     }
@@ -105,7 +106,7 @@ impl View {
 /// One replica's subscription, as the leader's `/stats/replication` lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSubscription {
-    /// Id of the subscription: a new one means the connection was made anew.
+    /// The subscription ID, which changes when the replica reconnects.
     pub subscription: Uuid,
     /// The replica's replication endpoint (`Unspecified/` removed).
     pub endpoint: Address,
@@ -117,7 +118,7 @@ pub struct ReplicaSubscription {
 pub(crate) mod tests {
     use super::*;
 
-    /// An entry of a node that listens on 10.0.0.1:`n`, as its process `n` serves it. All its positions are the writer's.
+    /// The entry of process `n`, which listens on 10.0.0.1:`n`. All its positions equal `writer`.
     pub fn entry(n: u16, state: NodeState, epoch: i32, writer: i64, stamp: u64) -> MemberEntry {
         MemberEntry {
             process: ProcessId(Uuid::from_u128(u128::from(n))),

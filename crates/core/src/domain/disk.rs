@@ -1,42 +1,44 @@
-//! The disk on which a node's database lies, as the node itself tells it (`/stats`).
+//! The disk that holds a node's database, as the node reports it in `/stats`.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A disk, by the place at which it is mounted.
+/// A disk, identified by its mount point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Disk {
     pub mount: String,
-    /// Its size, bytes.
+    /// The size in bytes.
     pub total: u64,
-    /// What is free of that, bytes.
+    /// The free space in bytes.
     pub available: u64,
 }
 
-/// How [`Disk::told`] begins.
+/// The prefix of [`Disk::told`]. Stored events contain this text and it is parsed, so it must not change.
 const LIES_ON: &str = "its database lies on ";
 
 impl Disk {
-    /// A disk; `None` where the sizes say that the server could not tell.
+    /// Returns `None` if the values show that the server could not determine the disk.
     pub fn new(mount: impl Into<String>, total: u64, available: u64) -> Option<Self> {
         let mount = mount.into();
         (total > 0 && available <= total && !mount.is_empty()).then_some(Self { mount, total, available })
     }
 
+    /// Whether less than 10% is free.
     pub fn is_nearly_full(&self) -> bool {
         self.available < self.total / 10
     }
 
-    /// Whether a database that lay here and lies on `now` is without its volume. Where that is not mounted, its place belongs to the disk above it;
-    /// where another one is mounted instead, a much smaller one tells it. One that grew, or that is counted otherwise, is the same.
+    /// Whether a database that was on this disk and is now on `now` has lost its volume. That is the case if `now` is
+    /// mounted at a parent directory, which means that the volume is not mounted, or if it is less than half the size.
+    /// A disk that grew or reports a slightly different size counts as the same.
     pub fn is_missing_from(&self, now: &Disk) -> bool {
         let below = self.mount.strip_prefix(now.mount.as_str()).filter(|rest| !rest.is_empty());
         let is_above = below.is_some_and(|rest| now.mount.ends_with(['/', '\\']) || rest.starts_with(['/', '\\']));
         is_above || now.total < self.total / 2
     }
 
-    /// The same as text that [`Disk::from_str`] reads: so it stands in the history, as evidence.
+    /// Serializes the disk for the evidence of a stored event. [`Disk::from_str`] parses it.
     pub fn told(&self) -> String {
         format!("{LIES_ON}{}, {} of {} bytes free", self.mount, self.available, self.total)
     }
@@ -53,14 +55,14 @@ impl FromStr for Disk {
     }
 }
 
-/// `/var/lib/eventstore (500 GB)`.
+/// Formats as `/var/lib/eventstore (500 GB)`.
 impl fmt::Display for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.mount, gigabytes(self.total))
     }
 }
 
-/// As volumes are ordered, and `df -h` counts them: `500 GB`, `2.9 GB`.
+/// Formats a volume size in units of 2^30 bytes, as EBS and `df -h` do: `500 GB`, `2.9 GB`.
 pub fn gigabytes(bytes: u64) -> String {
     let tenths = (bytes as f64 / f64::from(1 << 30) * 10.0).round();
     if tenths < 100.0 && tenths % 10.0 != 0.0 {
@@ -85,21 +87,21 @@ mod tests {
         let before = disk("/var/lib/eventstore", 500);
         for (now, missing) in [
             (disk("/", 8), true),
-            // As large as the volume, or larger.
+            // A parent mount counts even if it is at least as large as the volume.
             (disk("/", 500), true),
             (disk("/var/lib", 2000), true),
             (disk("/var/lib/eventstore", 20), true),
             (disk("/var/lib/eventstore", 500), false),
             (disk("/var/lib/eventstore", 1000), false),
             (disk("/var/lib/eventstore", 490), false),
-            // No disk above it: somebody mounted it elsewhere.
+            // These are not parent directories, so the volume was mounted elsewhere.
             (disk("/var/lib/event", 500), false),
             (disk("/data", 500), false),
         ] {
             assert_eq!(before.is_missing_from(&now), missing, "{now}");
         }
         let root = disk("/", 100);
-        assert!(!root.is_missing_from(&root) && !root.is_missing_from(&before), "a root disk is missed by nobody");
+        assert!(!root.is_missing_from(&root) && !root.is_missing_from(&before), "a root disk is never missing");
         assert!(disk(r"D:\data", 500).is_missing_from(&disk(r"D:\", 500)));
     }
 

@@ -1,24 +1,24 @@
-//! EC2's words: what each code asks for, and who stopped an instance. No type of AWS: the simulation, the decisions and the adapter read the
-//! same list, and `docs/troubleshooting.md` has an entry for each of its codes.
+//! EC2 error codes and state reasons: how to handle each, and what it means. The module uses no AWS SDK types, so the
+//! simulator, the decision logic and the adapter share it. `docs/troubleshooting.md` covers every code.
 
 use super::instance::Instance;
 
-/// What an EC2 error asks for. Decided by code, never by text.
+/// How to handle an EC2 error. The class depends on the error code, never on the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallClass {
-    /// Transient, and nothing was done: throttling, an instance not known yet. The same call may succeed.
+    /// A transient error without effect, such as throttling or an instance that is not visible yet. Retry the call.
     Retry,
-    /// A fault on the server's side, or no answer that can be read: the call may have been carried out.
+    /// A server error, or no readable response. The call may have taken effect.
     Unknown,
-    /// The instance is not in the state the call needs: describe it again, and wait.
+    /// The instance is in the wrong state for the call. Describe it again and wait.
     Wait,
-    /// No capacity for the type now: it may come, or another type may do.
+    /// EC2 has no capacity for the type. Capacity may become available, or another type may work.
     Capacity,
-    /// This call with these arguments will not succeed.
+    /// The call will not succeed with these arguments.
     Terminal,
-    /// The call is not allowed: a person must grant the right.
+    /// The call is not authorized. An operator must grant the permission.
     Denied,
-    /// Credentials that are missing, expired or not accepted: every call fails until they are renewed, and none for another reason.
+    /// The credentials are missing, expired or invalid. Every call fails this way until they are renewed.
     Unauthenticated,
 }
 
@@ -26,16 +26,17 @@ macro_rules! codes {
     ($( $class:ident: $($code:literal)* ; )*) => { &[$($( ($code, CallClass::$class), )*)*] };
 }
 
-/// Every code that is known by name: of a call, as an instance's state reason (with a dot), or one of our own for a call without an answer.
+/// All known codes: API errors, instance state reasons (these contain a dot), and this program's own codes for calls
+/// without a response.
 pub const CODES: &[(&str, CallClass)] = codes! {
     Retry: "RequestLimitExceeded" "Throttling" "ThrottlingException" "ThrottledException" "RequestThrottled"
         "RequestThrottledException" "EC2ThrottledException" "TooManyRequestsException" "SlowDown"
         "BandwidthLimitExceeded"
         "PriorRequestNotComplete" "TransactionInProgressException" "Server.InternalError" "RequestTimeTooSkewed"
         "startDidNotHappen"
-        // Somebody else changes tags of the same instance at this moment.
+        // Another client is changing the same instance's tags.
         "ConcurrentTagAccess"
-        // EC2 is eventually consistent: one "not found" is no proof that an instance is gone.
+        // EC2 is eventually consistent, so one "not found" does not prove that an instance is gone.
         "InvalidInstanceID.NotFound";
     Unknown: "InternalError" "InternalFailure" "InternalServerError" "InternalException" "ServerInternal"
         "ServiceUnavailable"
@@ -49,13 +50,13 @@ pub const CODES: &[(&str, CallClass)] = codes! {
         "InsufficientAddressCapacity"
         "ReservationCapacityExceeded";
     Denied: "UnauthorizedOperation" "AccessDenied" "AccessDeniedException" "NotAuthorized"
-        // What the owner of the account must settle with AWS.
+        // The account owner must resolve these with AWS.
         "OptInRequired" "PendingVerification" "Blocked";
     Unauthenticated: "AuthFailure" "ExpiredToken" "ExpiredTokenException" "RequestExpired" "InvalidClientTokenId"
         "InvalidAccessKeyId"
         "UnrecognizedClientException" "SignatureDoesNotMatch" "IncompleteSignature" "MissingAuthenticationToken"
         "NoCredentials" "NoRegion";
-    // What is not listed is terminal, too; these were thought of.
+    // Unlisted codes are terminal too. These are the ones that were considered explicitly.
     Terminal: "VcpuLimitExceeded" "InstanceLimitExceeded" "MaxSpotInstanceCountExceeded"
         "InsufficientFreeAddressesInSubnet" "Unsupported"
         "UnsupportedOperation" "InvalidParameterValue" "InvalidParameterCombination" "InvalidInstanceAttributeValue"
@@ -66,98 +67,105 @@ pub const CODES: &[(&str, CallClass)] = codes! {
         "Client.InvalidSnapshot.NotFound";
 };
 
-/// State reasons of an instance that somebody stopped or ended, and what they tell of whom. EC2 names no person: that only CloudTrail does.
+/// The state reasons of a stopped or terminated instance, with their causes. Only CloudTrail identifies the user.
 pub const STOPPED_BY: &[(&str, &str)] = &[
-    ("Client.UserInitiatedShutdown", "somebody with rights in the account stopped it, by the API or the console"),
-    ("Client.UserInitiatedHibernate", "somebody with rights in the account hibernated it"),
-    ("Client.InstanceInitiatedShutdown", "its operating system was shut down from inside"),
-    ("Client.InstanceTerminated", "it was terminated: instanceInitiatedShutdownBehavior, or a program of its own"),
+    ("Client.UserInitiatedShutdown", "a user or role in the account stopped it through the API or the console"),
+    ("Client.UserInitiatedHibernate", "a user or role in the account hibernated it"),
+    ("Client.InstanceInitiatedShutdown", "its operating system was shut down"),
+    (
+        "Client.InstanceTerminated",
+        "it was terminated by instanceInitiatedShutdownBehavior or by software on the instance",
+    ),
     ("Server.ScheduledStop", "AWS stopped it for a scheduled event"),
-    ("Server.SpotInstanceShutdown", "AWS took the Spot instance back"),
-    ("Server.SpotInstanceTermination", "AWS took the Spot instance back"),
+    ("Server.SpotInstanceShutdown", "AWS reclaimed the Spot Instance"),
+    ("Server.SpotInstanceTermination", "AWS reclaimed the Spot Instance"),
 ];
 
-/// What the code of a start that failed means, for whoever reads it at night; and, where no other type would start either, what to repair.
+/// The codes of failed starts, as (code, explanation, remedy). A remedy is given if no other type would start either.
 const STARTS: &[(&str, &str, Option<&str>)] = &[
     (
         "Client.InternalError",
-        "as a rule, whoever starts it may not use the key of its volumes",
-        Some("let the worker's role use that key, in the key's own policy as well, and see that the key is enabled"),
+        "the caller probably lacks permission to use the KMS key of the instance's volumes",
+        Some("allow the worker's role to use that key, also in the key policy, and make sure that the key is enabled"),
     ),
     (
         "Client.VolumeLimitExceeded",
-        "the account may have no more or no larger volumes",
-        Some("raise that quota, or delete volumes that nobody needs"),
+        "the account's EBS volume quota is exceeded",
+        Some("raise the quota, or delete unused volumes"),
     ),
     (
         "Client.InvalidSnapshot.NotFound",
-        "the snapshot from which a volume is made is gone",
-        Some("look at the instance's volumes, and replace the one that cannot be attached"),
+        "the snapshot of one of the volumes no longer exists",
+        Some("check the instance's volumes, and replace the one that cannot be attached"),
     ),
-    ("VcpuLimitExceeded", "the account's quota of vCPUs has no room for this type", None),
-    ("InstanceLimitExceeded", "the account may run no more instances of this type", None),
-    ("Unsupported", "its zone does not offer this type, or not with this instance's settings", None),
-    ("InsufficientFreeAddressesInSubnet", "its subnet has no free address", Some("free an address in the subnet")),
-    ("startDidNotHappen", "EC2 took the start, and the instance is stopped still", None),
+    ("VcpuLimitExceeded", "this type would exceed the account's vCPU quota", None),
+    ("InstanceLimitExceeded", "the account's instance quota for this type is exceeded", None),
+    ("Unsupported", "the Availability Zone does not support this type, or not with this instance's settings", None),
+    (
+        "InsufficientFreeAddressesInSubnet",
+        "the subnet has no free IP address",
+        Some("free an IP address in the subnet"),
+    ),
+    ("startDidNotHappen", "EC2 accepted the start, but the instance is still stopped", None),
     (
         "OptInRequired",
-        "the account has to accept the terms of the image's product",
+        "the account must accept the terms of the image's product",
         Some("accept them in AWS Marketplace, with the account that owns the instance"),
     ),
     (
         "PendingVerification",
-        "AWS is still checking the account",
-        Some("wait for AWS's mail, or open a case with AWS support"),
+        "AWS is still verifying the account",
+        Some("wait for the email from AWS, or open a case with AWS Support"),
     ),
-    ("Blocked", "AWS has blocked the account", Some("open a case with AWS support")),
+    ("Blocked", "AWS has blocked the account", Some("open a case with AWS Support")),
 ];
 
-/// What the code of a start that failed means; nothing is said of one that is not known.
+/// Explains the code of a failed start. Returns `None` for an unknown code.
 fn meaning_of_start(code: &str) -> Option<&'static str> {
     let listed = STARTS.iter().find(|(known, ..)| *known == code).map(|(_, meaning, _)| *meaning);
     listed.or_else(|| match classify(code) {
-        CallClass::Capacity => Some("EC2 has no room for this type in its zone now"),
-        CallClass::Denied => Some("whoever starts it may not do so"),
-        CallClass::Retry if code.starts_with("Server.") => Some("it failed inside EC2"),
+        CallClass::Capacity => Some("EC2 currently has no capacity for this type in the Availability Zone"),
+        CallClass::Denied => Some("the caller lacks permission to start the instance"),
+        CallClass::Retry if code.starts_with("Server.") => Some("an internal EC2 error occurred"),
         CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Terminal | CallClass::Unauthenticated => {
             None
         }
     })
 }
 
-/// The code of a start that failed, in plain words where its meaning is known.
+/// Formats the code of a failed start, with an explanation if there is one.
 pub fn why_no_start(code: &str) -> String {
     meaning_of_start(code).map_or_else(|| code.to_owned(), |meaning| format!("{meaning} ({code})"))
 }
 
-/// What to repair after a start that failed, where no other type would start either.
+/// The remedy for a failed start, if no other type would start either.
 pub fn repair_of_start(code: &str) -> Option<&'static str> {
     let listed = STARTS.iter().find(|(known, ..)| *known == code).and_then(|(.., repair)| *repair);
     let denied = || classify(code) == CallClass::Denied;
-    listed.or_else(|| denied().then_some("allow the worker's role ec2:StartInstances on this instance"))
+    listed.or_else(|| denied().then_some("grant the worker's role ec2:StartInstances on this instance"))
 }
 
-/// The class of a code. One that is not listed is [`CallClass::Terminal`]: repeating what is not understood is no cure. A state reason of the
-/// server's side that is not listed is what its code is of a call.
+/// Classifies a code. An unlisted `Server.` state reason has the class of the API error with the same name. Any other
+/// unlisted code is [`CallClass::Terminal`], because retrying an unknown error is unlikely to help.
 pub fn classify(code: &str) -> CallClass {
     let listed = |code: &str| CODES.iter().find(|(known, _)| *known == code).map(|(_, class)| *class);
     let of_server = || code.strip_prefix("Server.").and_then(listed);
     listed(code).or_else(of_server).unwrap_or(CallClass::Terminal)
 }
 
-/// A code and EC2's own sentence, which says why, where there is one: as much of it as a person can read.
+/// Formats `code: message`, without the encoded authorization details and with at most 400 characters of the message.
 pub fn in_its_words(code: &str, message: &str) -> String {
     let readable = message.split("Encoded authorization failure message").next().unwrap_or_default().trim();
     let sentence: String = readable.chars().take(400).collect();
     if sentence.is_empty() || sentence == code { code.to_owned() } else { format!("{code}: {sentence}") }
 }
 
-/// Whether a code says that there is no capacity for the type now.
+/// Whether the code means that EC2 has no capacity for the type.
 pub fn lacks_capacity(code: &str) -> bool {
     classify(code) == CallClass::Capacity
 }
 
-/// Whether what a code says may be over in a while, without anybody's doing.
+/// Whether the error is transient, that is, may clear without intervention.
 pub fn may_pass(code: &str) -> bool {
     match classify(code) {
         CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity => true,
@@ -165,15 +173,15 @@ pub fn may_pass(code: &str) -> bool {
     }
 }
 
-/// Who stopped an instance, as far as its state reason tells.
+/// Describes what stopped an instance, based on its state reason.
 pub fn stopped_by(reason: &str) -> Option<&'static str> {
     STOPPED_BY.iter().find(|(code, _)| *code == reason).map(|(_, who)| *who)
 }
 
-/// State of an instance that nobody of ours stopped, and everything that EC2 itself tells about who did.
+/// Describes the state of an instance that was stopped externally, with everything that EC2 reports about the cause.
 pub fn attributed(instance: &Instance) -> String {
     let reason = instance.state_reason.as_deref();
-    let who = reason.and_then(stopped_by).unwrap_or("EC2 does not say by whom");
+    let who = reason.and_then(stopped_by).unwrap_or("EC2 does not report the cause");
     let words: Vec<&str> = reason.into_iter().chain(instance.transition_reason.as_deref()).collect();
     let words = if words.is_empty() { String::new() } else { format!(" ({})", words.join("; ")) };
     format!("{}: {who}{words}", instance.state)
@@ -193,7 +201,7 @@ mod tests {
             assert_eq!(classify(unknown), CallClass::Terminal, "{unknown}");
         }
         assert_eq!(classify("Server.InsufficientHostCapacity"), CallClass::Capacity);
-        // The same word on the other side is another thing: a key that may not be used, and EC2's own fault.
+        // Despite the similar names, the first means an unusable KMS key and the second a fault in EC2.
         assert_eq!(
             (classify("Client.InternalError"), classify("InternalError")),
             (CallClass::Terminal, CallClass::Unknown)
@@ -202,9 +210,10 @@ mod tests {
 
     #[test]
     fn a_start_that_fails_is_told_in_plain_words_and_another_type_is_named_only_where_it_helps() {
-        let key = "as a rule, whoever starts it may not use the key of its volumes (Client.InternalError)";
+        let key =
+            "the caller probably lacks permission to use the KMS key of the instance's volumes (Client.InternalError)";
         assert_eq!(why_no_start("Client.InternalError"), key);
-        assert!(STARTS.iter().all(|(code, ..)| CODES.iter().any(|(known, _)| known == code)), "each is a code of EC2");
+        assert!(STARTS.iter().all(|(code, ..)| CODES.iter().any(|(known, _)| known == code)), "every code is in CODES");
         let repaired =
             ["Client.InternalError", "UnauthorizedOperation", "InsufficientInstanceCapacity", "SomethingNew"]
                 .map(|code| repair_of_start(code).is_some());
@@ -245,11 +254,11 @@ mod tests {
                 ..stopped_instance()
             })
         };
-        assert_eq!(said(None, None), "stopped: EC2 does not say by whom");
+        assert_eq!(said(None, None), "stopped: EC2 does not report the cause");
         assert_eq!(
             said(Some("Server.ScheduledStop"), Some("at night")),
             "stopped: AWS stopped it for a scheduled event (Server.ScheduledStop; at night)"
         );
-        assert_eq!(said(Some("New.Reason"), None), "stopped: EC2 does not say by whom (New.Reason)");
+        assert_eq!(said(Some("New.Reason"), None), "stopped: EC2 does not report the cause (New.Reason)");
     }
 }

@@ -1,4 +1,4 @@
-//! Names and ids. Each is a type of its own, so that one cannot be given for another.
+//! Names and IDs. Each has its own type, so that they cannot be mixed up.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -16,7 +16,7 @@ macro_rules! text_ids {
         pub struct $name(pub String);
 
         impl $name {
-            /// The text itself.
+            /// Returns the value as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -53,34 +53,34 @@ macro_rules! uuid_ids {
 }
 
 text_ids! {
-    /// A cluster, by the name the configuration gives it.
+    /// The name of a cluster in the configuration.
     ClusterName;
-    /// A node of a cluster, by its configured name, its instance's `Name` tag, or its host and port.
+    /// The name of a node: its configured name, its instance's `Name` tag, or its host and port.
     NodeName;
     /// An EC2 instance id, such as `i-0abc`.
     InstanceId;
     /// An EC2 instance type, such as `m6i.large`.
     InstanceType;
-    /// A worker, by the name its owner gave it.
+    /// The name of a worker, chosen by the operator.
     WorkerName;
-    /// A stream of the store.
+    /// The name of a stream in the event store.
     StreamName;
 }
 
 uuid_ids! {
-    /// One update: one run of a rolling change over one cluster.
+    /// The ID of an update, which is one rolling change of one cluster.
     UpdateId;
-    /// One life of a node's process: the `instanceId` of its gossip entry, new at every start.
+    /// The ID of a server process: the `instanceId` of its gossip entry, which changes at every start.
     ProcessId;
-    /// One life of a worker process.
+    /// The ID of one run of a worker process, which changes at every start.
     Incarnation;
 }
 
-/// Prefix of the streams that hold one update each.
+/// The prefix of the update streams, one per update.
 pub const UPDATE_PREFIX: &str = "clusterUpdate-";
-/// Prefix of the streams that admit updates, one stream a cluster.
+/// The prefix of the admission streams, one per cluster.
 pub const ADMISSION_PREFIX: &str = "updatedCluster-";
-/// Prefix of the streams of the workers' heartbeats.
+/// The prefix of the heartbeat streams, one per worker.
 pub const WORKER_PREFIX: &str = "updateWorker-";
 /// The stream of the discovery checkpoint.
 pub const CHECKPOINT_STREAM: &str = "updateWorkerCheckpoint";
@@ -91,7 +91,8 @@ impl UpdateId {
         StreamName(format!("{UPDATE_PREFIX}{}", self.0))
     }
 
-    /// The update whose stream this is, if it is one: names of streams are told apart by each letter, so there is one form.
+    /// Parses the name of an update stream. Stream names are case-sensitive, so only the canonical UUID form is
+    /// accepted.
     pub fn from_stream(stream: &StreamName) -> Option<UpdateId> {
         let id = stream.0.strip_prefix(UPDATE_PREFIX)?;
         Uuid::parse_str(id).ok().map(UpdateId).filter(|update| update.stream() == *stream)
@@ -99,7 +100,7 @@ impl UpdateId {
 }
 
 impl ClusterName {
-    /// The stream that admits updates of this cluster.
+    /// The cluster's admission stream, which records the active update.
     pub fn admission_stream(&self) -> StreamName {
         StreamName(format!("{ADMISSION_PREFIX}{}", self.0))
     }
@@ -112,7 +113,7 @@ impl WorkerName {
     }
 }
 
-/// A position in a stream: the number of an event, from 0.
+/// The zero-based number of an event in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(transparent)]
@@ -145,13 +146,13 @@ impl Address {
         Self { host: host.into(), port }
     }
 
-    /// What it is told from others by.
+    /// The key for ordering and hashing.
     fn key(&self) -> (String, u16) {
         (self.host.to_ascii_lowercase(), self.port)
     }
 }
 
-/// Names of hosts are the same in capital and in small letters: what a person writes may differ so from what the node says of itself.
+/// Host names are compared case-insensitively, because the configuration and gossip may differ in case.
 impl PartialEq for Address {
     fn eq(&self, other: &Self) -> bool {
         self.port == other.port && self.host.eq_ignore_ascii_case(&other.host)
@@ -218,7 +219,7 @@ mod tests {
         assert_eq!(BTreeSet::from([typed.clone(), gossiped.clone()]).len(), 1);
         let hash = |address: &Address| BuildHasherDefault::<DefaultHasher>::default().hash_one(address);
         assert_eq!(hash(&typed), hash(&gossiped));
-        assert_eq!(typed.to_string(), "ESDB-1.Example.com:2113", "it is shown as it was written");
+        assert_eq!(typed.to_string(), "ESDB-1.Example.com:2113", "the original case is preserved");
         for other in [Address::new("esdb-1.example.com", 2114), Address::new("esdb-1.example.co", 2113)] {
             assert!(typed != other && typed.cmp(&other) != Ordering::Equal, "{other}");
         }

@@ -1,5 +1,5 @@
-//! What else can be asked of EC2 before anything is touched. Each answer stands for itself: what could not be asked says so, and is
-//! never taken for a good one.
+//! The results of the additional EC2 queries for the preflight checks. Each result is independent, and a failed query
+//! is recorded as an error instead of being treated as a pass.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,18 +7,18 @@ use std::fmt;
 use super::ec2::CallClass;
 use super::ids::InstanceId;
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::Ec2Answer as Answer;
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::IamAction as Verb;
 
-/// An answer, or why there is none.
+/// A query result, or an error message.
 pub type Asked<T> = Result<T, String>;
 
-/// Why EC2 gave no answer.
+/// The error of a failed EC2 query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {
     pub class: CallClass,
@@ -26,12 +26,12 @@ pub struct Unanswered {
 }
 
 impl Unanswered {
-    /// An answer without what was asked for: it will not be another one for asking again.
+    /// The error for a response that lacks the requested value. Retrying will not help.
     pub fn silent(why: String) -> Self {
         Unanswered { class: CallClass::Terminal, why }
     }
 
-    /// Whether the same question may be answered in a while, without anybody's doing.
+    /// Whether the error is transient, so that a retry may succeed.
     pub fn may_pass(&self) -> bool {
         match self.class {
             CallClass::Retry | CallClass::Unknown => true,
@@ -44,10 +44,10 @@ impl Unanswered {
     }
 }
 
-/// An answer of EC2, or why there is none.
+/// The result of an EC2 query.
 pub type Ec2Answer<T> = Result<T, Unanswered>;
 
-/// A call that an update makes, as IAM names it.
+/// An IAM action that an update needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IamAction {
     Stop,
@@ -63,7 +63,7 @@ impl IamAction {
     pub const ALL: [IamAction; 6] =
         [IamAction::Stop, IamAction::Start, IamAction::Modify, IamAction::Reboot, IamAction::Tag, IamAction::Untag];
 
-    /// The API's name of the call.
+    /// The action's name in the EC2 API.
     pub fn action(self) -> &'static str {
         match self {
             IamAction::Stop => "StopInstances",
@@ -82,19 +82,19 @@ impl fmt::Display for IamAction {
     }
 }
 
-/// What came of a dry run, which proves permission and nothing else.
+/// Whether a permission is granted, according to a dry run. A dry run proves nothing else.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// `DryRunOperation`: the call would have been made.
+    /// EC2 returned `DryRunOperation`: the call is authorized.
     Allowed,
-    /// It would have been refused, with EC2's words: for want of the right, or of credentials.
+    /// The permission or the credentials are missing. Contains EC2's message.
     Denied(String),
-    /// Any other answer.
+    /// Any other response.
     Unknown(Unanswered),
 }
 
 impl From<Unanswered> for Right {
-    /// What an error of a dry run proves; `DryRunOperation`, which is none, is not for here.
+    /// Interprets the error of a dry run. The caller must handle `DryRunOperation`, which means success.
     fn from(error: Unanswered) -> Self {
         match error.class {
             CallClass::Denied | CallClass::Unauthenticated => Right::Denied(error.why),
@@ -105,7 +105,7 @@ impl From<Unanswered> for Right {
     }
 }
 
-/// Attributes of one instance that `DescribeInstances` does not tell.
+/// The instance attributes that `DescribeInstances` does not return.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attributes {
     /// `disableApiStop`: whether EC2 refuses to stop it.
@@ -114,18 +114,19 @@ pub struct Attributes {
     pub shutdown_behavior: Ec2Answer<String>,
 }
 
-/// Something AWS will do to an instance.
+/// An AWS scheduled event for an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduledEvent {
     /// `instance-stop`, `instance-retirement`, `system-reboot`, …
     pub code: String,
-    /// Words of AWS.
+    /// The description from AWS.
     pub description: String,
     pub not_before: Option<jiff::Timestamp>,
 }
 
 impl ScheduledEvent {
-    /// Whether it is past or called off. AWS keeps such an event for a week, and marks it in its words only.
+    /// Whether the event is completed or cancelled. AWS lists such events for a week and marks them only in the
+    /// description.
     pub fn is_over(&self) -> bool {
         self.description.starts_with("[Completed]") || self.description.starts_with("[Canceled]")
     }
@@ -136,27 +137,27 @@ impl ScheduledEvent {
 pub struct Volume {
     pub id: String,
     pub instance: InstanceId,
-    /// I/O operations per second it is provisioned with.
+    /// The provisioned IOPS.
     pub iops: Option<u32>,
-    /// Throughput it is provisioned with, MiB/s; of gp3 alone.
+    /// The provisioned throughput in MiB/s. Only gp3 volumes have one.
     pub throughput: Option<u32>,
-    /// The key it is encrypted with, if it is.
+    /// The KMS key, if the volume is encrypted.
     pub kms_key: Option<String>,
 }
 
-/// What was asked, and answered.
+/// The results of all queries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
     pub attributes: BTreeMap<InstanceId, Attributes>,
-    /// By instance; one without events may be missing.
+    /// The scheduled events by instance. An instance without events may be absent.
     pub events: Option<Ec2Answer<BTreeMap<InstanceId, Vec<ScheduledEvent>>>>,
     pub volumes: Option<Ec2Answer<Vec<Volume>>>,
-    /// Dry runs: the worst answer over all instances to which something is done.
+    /// For each action, the worst dry run result among the instances that will be updated.
     pub rights: BTreeMap<IamAction, Right>,
 }
 
 impl Inspection {
-    /// Everything that EC2 left unanswered.
+    /// The errors of all failed queries.
     pub fn unanswered(&self) -> impl Iterator<Item = &Unanswered> {
         let attributes = self
             .attributes

@@ -1,4 +1,4 @@
-//! An EC2 instance as it was seen.
+//! EC2 instances and instance types, as EC2 describes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,24 +8,24 @@ use serde::{Deserialize, Serialize};
 use super::ids::{InstanceId, InstanceType, UpdateId};
 use super::stored::shown_as_stored;
 
-/// State of an instance, in EC2's words.
+/// The state of an EC2 instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum InstanceState {
-    /// Starting.
+    /// The instance is starting.
     Pending,
-    /// Running.
+    /// The instance is running.
     Running,
-    /// Being terminated.
+    /// The instance is being terminated.
     ShuttingDown,
-    /// Gone for good.
+    /// The instance has been permanently deleted.
     Terminated,
-    /// Stopping.
+    /// The instance is stopping.
     Stopping,
-    /// Stopped.
+    /// The instance is stopped.
     Stopped,
-    /// A word that this program does not know. Never taken for anything good.
+    /// A state that this version does not know. It is never treated as healthy.
     #[default]
     #[serde(other)]
     Unrecognized,
@@ -33,7 +33,7 @@ pub enum InstanceState {
 
 shown_as_stored!(InstanceState);
 
-/// What `DescribeInstances` says of one instance, as far as a rolling change needs it.
+/// The fields of `DescribeInstances` that an update needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Instance {
     pub id: InstanceId,
@@ -41,7 +41,7 @@ pub struct Instance {
     pub state: InstanceState,
     /// Code of the reason for the last state change, such as `Server.InsufficientInstanceCapacity`.
     pub state_reason: Option<String>,
-    /// EC2's words about the last transition, such as `User initiated (2026-01-01 00:00:00 GMT)`.
+    /// EC2's description of the last transition, such as `User initiated (2026-01-01 00:00:00 GMT)`.
     pub transition_reason: Option<String>,
     pub private_ip: Option<IpAddr>,
     pub private_dns: Option<String>,
@@ -53,124 +53,128 @@ pub struct Instance {
     pub lifecycle: Option<String>,
     /// `x86_64`, `arm64`, …
     pub architecture: Option<String>,
-    /// Auto Scaling group that owns it (tag `aws:autoscaling:groupName`).
+    /// The instance's Auto Scaling group (tag `aws:autoscaling:groupName`).
     pub auto_scaling_group: Option<String>,
-    /// Whether hibernation is configured: the type cannot be changed then.
+    /// Whether hibernation is configured, which prevents a type change.
     pub hibernation: bool,
-    /// Its tags, and what only a plan needs to know.
+    /// The tags, and the fields that only the preflight checks need.
     pub details: InstanceDetails,
 }
 
-/// Stands for the id of an instance that EC2 does not know: of a member in another region, in another account, or on premises.
+/// The placeholder ID for a member that EC2 cannot describe, because it runs in another region, in another account or
+/// on premises.
 const NOT_OF_EC2: &str = "unknown";
 
 impl InstanceId {
-    /// Whether EC2 can be asked about it.
+    /// Whether this is a real instance ID instead of the placeholder.
     pub fn is_known(&self) -> bool {
         self.as_str() != NOT_OF_EC2
     }
 }
 
-/// Key of the tag with which an update marks the instance that it has in hand, for those to see who do not read its store.
+/// The key of the fencing tag. An update puts it on the current node's instance, so that installations with another
+/// event store can see it.
 pub const FENCE_TAG: &str = "esdb-rollout:update";
 
-/// Key of the tag with which a person asks that an instance stay stopped for a while, once an update has stopped it.
+/// The key of the hold tag. An operator sets it to keep an instance stopped for a while after an update stops it.
 pub const HOLD_TAG: &str = "esdb-rollout:hold";
 
-/// Whether a value of that tag is one of an update's: `<update>@<revision> of <cluster>`. Older versions leave the cluster out.
+/// Whether a fencing tag value belongs to this update. The format is `<update>@<revision> of <cluster>`; older versions
+/// omit the cluster.
 pub fn is_fence_of(value: &str, update: UpdateId) -> bool {
     value.split_once('@').is_some_and(|(of, _)| of == update.to_string())
 }
 
 impl Instance {
-    /// Stands for the machine of a member that EC2 does not know, and to which nothing is done.
+    /// A placeholder for a member that EC2 cannot describe and that is not updated.
     pub fn not_of_ec2() -> Self {
         Self { id: NOT_OF_EC2.into(), instance_type: NOT_OF_EC2.into(), ..Self::default() }
     }
 
-    /// Value of the tag with which an update says that it has this instance in hand.
+    /// The value of the fencing tag.
     pub fn fence(&self) -> Option<&str> {
         self.details.tags.get(FENCE_TAG).map(String::as_str)
     }
 
-    /// Whether a person asks that it stay stopped for a while.
+    /// Whether the instance has the hold tag.
     pub fn is_held(&self) -> bool {
         self.details.tags.contains_key(HOLD_TAG)
     }
 
-    /// Whether an update other than this one says that it has this instance in hand.
+    /// Whether the instance has a fencing tag that does not belong to `update`.
     pub fn fenced_by_another(&self, update: UpdateId) -> bool {
         self.fence().is_some_and(|value| !is_fence_of(value, update))
     }
 
-    /// All its private addresses, the primary one first.
+    /// All private addresses, starting with the primary one.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let others = self.details.addresses.iter().filter(|ip| Some(**ip) != self.private_ip);
         self.private_ip.into_iter().chain(others.copied())
     }
 
-    /// Whether a private address is its own, be it a secondary one or of IPv6.
+    /// Whether `ip` is one of the instance's private addresses, including secondary and IPv6 ones.
     pub fn has_address(&self, ip: IpAddr) -> bool {
         self.addresses().any(|own| own == ip)
     }
 }
 
-/// What `DescribeInstances` says of one instance, as far as it bears on whether it may be stopped and will start as another type.
+/// The fields of `DescribeInstances` that determine whether an instance can be stopped and started with another type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstanceDetails {
     /// `hvm` or `paravirtual`.
     pub virtualization: Option<String>,
     /// Whether enhanced networking with ENA is enabled.
     pub ena: Option<bool>,
-    /// Boot mode: `uefi-preferred` where its image boots either way, else the one it was started with (`uefi`, `legacy-bios`).
+    /// `uefi-preferred` if the image supports both modes, else the current boot mode (`uefi` or `legacy-bios`).
     pub boot_mode: Option<String>,
-    /// Private addresses of all its network interfaces, secondary ones and those of IPv6 included.
+    /// The private addresses of all network interfaces, including secondary and IPv6 ones.
     pub addresses: BTreeSet<IpAddr>,
     pub public_ip: Option<IpAddr>,
-    /// Public DNS name: inside of its network it resolves to the private address, and a stop takes it away with the public one.
+    /// The public DNS name. It resolves to the private address inside the VPC, and is released with the public address.
     pub public_dns: Option<String>,
-    /// Whether the public address is an Elastic one, which outlives a stop.
+    /// Whether the public address is an Elastic IP, which persists across a stop.
     pub elastic_ip: bool,
     pub interfaces: u32,
     pub volumes: Vec<String>,
-    /// Whether it is set to be optimized for EBS, which some types do not support.
+    /// Whether EBS optimization is enabled. Some types do not support it.
     pub ebs_optimized: Option<bool>,
-    /// Processor cores it runs with: fewer than its type's, where its CPU options say so.
+    /// The number of CPU cores, which the CPU options may set below the type's default.
     pub cores: Option<u32>,
-    /// Threads of each, likewise.
+    /// The number of threads per core, which the CPU options may also change.
     pub threads_per_core: Option<u32>,
     pub placement_group: Option<String>,
     /// `default`, `dedicated` or `host`.
     pub tenancy: Option<String>,
-    /// Capacity reservation, or group of them, that it targets; without one, the preference [`RESERVED_ONLY`], if it has that.
+    /// The targeted capacity reservation or group. Without a target, [`RESERVED_ONLY`] if that is the instance's
+    /// preference.
     pub capacity_reservation: Option<String>,
     pub tags: BTreeMap<String, String>,
 }
 
-/// Preference of an instance that starts with capacity that is reserved for its type, and with no other.
+/// The capacity reservation preference of an instance that starts only in reserved capacity.
 pub const RESERVED_ONLY: &str = "capacity-reservations-only";
 
-/// Boot mode of an image that boots with UEFI where the type supports that, and else as x86 always did.
+/// The boot mode of an image that uses UEFI if the type supports it, and legacy BIOS otherwise.
 pub const UEFI_PREFERRED: &str = "uefi-preferred";
 
-/// What EC2 offers under a type's name.
+/// An instance type that EC2 offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeInfo {
     pub instance_type: InstanceType,
     pub architectures: Vec<String>,
     /// Availability zones that offer it.
     pub zones: Vec<String>,
-    /// What only a plan needs to know.
+    /// The fields that only the preflight checks need.
     pub details: TypeDetails,
 }
 
-/// What `DescribeInstanceTypes` says of a type, as far as it bears on whether an instance will start and serve with it.
+/// The fields of `DescribeInstanceTypes` that determine whether an instance will start and perform with this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TypeDetails {
     pub vcpus: Option<u32>,
-    /// Processor cores, unless CPU options say otherwise.
+    /// The default number of CPU cores.
     pub cores: Option<u32>,
-    /// Threads of each, likewise.
+    /// The default number of threads per core.
     pub threads_per_core: Option<u32>,
     pub memory_mib: Option<u64>,
     /// `nitro` or `xen`; absent for bare metal.
@@ -182,19 +186,20 @@ pub struct TypeDetails {
     pub ena: Option<String>,
     pub boot_modes: Vec<String>,
     pub max_interfaces: Option<u32>,
-    /// Most EBS volumes, beside the primary network interface.
+    /// The maximum number of EBS volumes, with only the primary network interface attached.
     pub max_volumes: Option<u32>,
-    /// Whether other interfaces count against the most EBS volumes (`shared`, of which Xen types are said to be, too, and are not).
+    /// Whether additional network interfaces count against `max_volumes`. EC2 reports `shared` for Xen types too,
+    /// although it does not apply to them.
     pub shared_attachments: bool,
-    /// Whether it is optimized for EBS: `unsupported`, `supported` or `default`.
+    /// Support for EBS optimization: `unsupported`, `supported` or `default`.
     pub ebs_optimized: Option<String>,
-    /// I/O operations per second to EBS that it sustains.
+    /// The baseline EBS IOPS.
     pub baseline_iops: Option<u32>,
-    /// Throughput to EBS that it sustains, MB/s, rounded down.
+    /// The baseline EBS throughput in MB/s, rounded down.
     pub baseline_throughput: Option<u32>,
-    /// Whether its processors earn and spend credits.
+    /// Whether the type uses CPU credits.
     pub burstable: Option<bool>,
-    /// Whether it has disks of its own, which are empty after a stop.
+    /// Whether the type has instance store volumes, which are empty after a stop.
     pub instance_storage: Option<bool>,
 }
 
@@ -204,7 +209,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// An instance that is stopped, and of which nothing else is known.
+    /// A stopped instance with default values for everything else.
     pub fn stopped_instance() -> Instance {
         let state = InstanceState::Stopped;
         Instance { id: "i-0abc".into(), instance_type: "m6i.large".into(), state, ..Instance::default() }

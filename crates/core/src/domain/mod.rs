@@ -1,8 +1,8 @@
-//! The words of the field: nodes, instances, what a cluster was seen to be, and the arithmetic of its quorum.
+//! The domain model: nodes, instances, observations of a cluster, and quorum arithmetic.
 //!
-//! Pure: no I/O, no clock, no randomness. Knows nothing else of this crate.
+//! This module is pure (no I/O, clock or randomness) and depends on no other module of the crate.
 
-// A new event or state must be thought about everywhere.
+// Adding an event or a state must force a review of every match.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 pub mod agreement;

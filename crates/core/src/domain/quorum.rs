@@ -1,20 +1,20 @@
-//! Arithmetic of majorities. Read-only replicas never count.
+//! Quorum arithmetic. Read-only replicas never count.
 
 use serde::{Deserialize, Serialize};
 
-/// Number of voting nodes a cluster is configured with (`ClusterSize`): never counted from gossip.
+/// The configured number of voting nodes (`ClusterSize`). It is never derived from gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct Voters(pub u32);
 
 impl Voters {
-    /// Voters that must be up for writes to be acknowledged.
+    /// The number of voters that must be up for writes to be acknowledged.
     pub fn majority(self) -> u32 {
         self.0 / 2 + 1
     }
 
-    /// Whether `up` voters are a majority of all.
+    /// Whether `up` voters form a quorum.
     pub fn is_majority(self, up: usize) -> bool {
         up >= self.majority() as usize
     }

@@ -1,56 +1,53 @@
-//! Scavenges: a node removes from its disk what was deleted from its streams. Each node has a scavenge of its own.
+//! Scavenge options and results. A scavenge removes deleted events from one node's disk.
 
 use serde::{Deserialize, Serialize};
 
-use super::disk::gigabytes;
+use super::words::megabytes_or_gigabytes;
 
-/// How a node is to scavenge. What is absent is as the server has it.
+/// The options of a scavenge. An absent option uses the server's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Scavenge {
-    /// For how much of its time it works, percent.
+    /// The percentage of time during which the scavenge runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub throttle_percent: Option<u32>,
-    /// Files with fewer events to remove than half of this are left as they are.
+    /// Chunk files with fewer removable events than half of this value are skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub threshold: Option<u32>,
 }
 
-/// How a scavenge ended.
+/// The result of a scavenge.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Scavenged {
-    /// The server's word: `Success`, `Stopped`, `Failed` or `Interrupted`.
+    /// The server's result: `Success`, `Stopped`, `Failed` or `Interrupted`.
     pub result: String,
     pub error: Option<String>,
-    /// What it won on the disk, bytes. New files may be larger than the old ones.
+    /// The reclaimed disk space in bytes. Negative if the new files are larger than the old ones.
     #[serde(default)]
     pub space_saved: i64,
 }
 
 impl Scavenged {
-    /// Type of the event that says it.
+    /// The type of the event that records the result.
     pub const EVENT: &'static str = "$scavengeCompleted";
 
-    /// Stream of the events of a scavenge.
+    /// The name of the stream that holds a scavenge's events.
     pub fn stream(id: &str) -> String {
         format!("$scavenges-{id}")
     }
 
-    /// Reads the data of that event.
+    /// Parses the data of an [`Self::EVENT`] event.
     pub fn read(data: &[u8]) -> Option<Self> {
         serde_json::from_slice(data).ok()
     }
 
-    /// What it won, for people.
+    /// Formats the reclaimed disk space: `reclaimed 0.2 MB`.
     pub fn won(&self) -> String {
-        match u64::try_from(self.space_saved) {
-            Ok(bytes) if bytes >= 1 << 26 => format!("{} of disk won", gigabytes(bytes)),
-            Ok(_) | Err(_) => "no disk space to speak of was won".to_owned(),
-        }
+        format!("reclaimed {}", megabytes_or_gigabytes(self.space_saved.max(0)))
     }
 }
 
@@ -64,11 +61,11 @@ mod tests {
             br#"{"scavengeId": "115ec446", "nodeEndpoint": "127.0.1.2:2113", "result": "Success", "error": null,
                 "timeTaken": "00:00:01.8491155", "spaceSaved": 622870528, "maxChunkScavenged": 2}"#,
         );
-        let ended = ended.expect("it is one");
-        assert_eq!((ended.result.as_str(), ended.won().as_str()), ("Success", "0.6 GB of disk won"));
+        let ended = ended.expect("a valid result");
+        assert_eq!((ended.result.as_str(), ended.won().as_str()), ("Success", "reclaimed 622.9 MB"));
         let restarted = br#"{"result": "Interrupted", "error": "The node was restarted.", "spaceSaved": -4096}"#;
-        let restarted = Scavenged::read(restarted).expect("it is one");
+        let restarted = Scavenged::read(restarted).expect("a valid result");
         assert_eq!(restarted.error.as_deref(), Some("The node was restarted."));
-        assert_eq!(restarted.won(), "no disk space to speak of was won");
+        assert_eq!(restarted.won(), "reclaimed 0.0 MB");
     }
 }

@@ -1,7 +1,7 @@
-//! How stored types are declared.
+//! Macros that declare the types stored in events.
 
-/// Declares types that are stored as JSON, with names in camel case. A field `name?: Type` is an `Option`, and is left out where it is `None`. An `enum` has
-/// words alone, which people see as they are stored.
+/// Declares types that are stored as JSON with camelCase names. A field `name?: Type` is an `Option` that is omitted if
+/// it is `None`. An `enum` has only unit variants and is displayed as it is stored.
 macro_rules! stored {
     () => {};
     ($(#[$about:meta])* struct $name:ident { $($fields:tt)* } $($more:tt)*) => {
@@ -38,7 +38,7 @@ macro_rules! stored {
     };
 }
 
-/// People see these words as they are stored.
+/// Implements `Display` for an enum with its serialized name.
 macro_rules! shown_as_stored {
     ($name:ident) => {
         impl ::std::fmt::Display for $name {

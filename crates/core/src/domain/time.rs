@@ -1,11 +1,11 @@
-//! Time as the pure rooms know it: a number that somebody else read from a clock.
+//! Monotonic time as a plain value, so that pure code never reads a clock.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A moment of this process's monotonic clock: the time since the process (or the simulated world) began.
+/// A point on this process's monotonic clock, measured from the start of the process or simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Moment(pub Duration);
 
@@ -21,7 +21,7 @@ impl Moment {
     }
 }
 
-/// How long something has lasted, for people: `90 s`, `20 min`, `3 h 5 min`.
+/// Formats a duration: `90 s`, `20 min`, `3 h 5 min`.
 pub fn lasting(time: Duration) -> String {
     let seconds = time.as_secs();
     match (seconds / 3600, seconds / 60 % 60) {

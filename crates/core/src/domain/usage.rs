@@ -1,19 +1,19 @@
-//! What a node's machine has to do, as the node itself tells it (`/stats`).
+//! The resource usage of a node's machine, as the node reports it in `/stats`.
 
-/// Processors and memory in use. What a server does not say is missing: which of it, differs by version and system.
+/// CPU and memory usage. Which values a server reports depends on its version and operating system.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Usage {
-    /// Threads that ran or waited for a processor, on average of the last 15 minutes.
+    /// The 15-minute load average.
     pub load: Option<f64>,
-    /// Memory of the node's process, bytes.
+    /// The memory of the server process in bytes.
     pub process_memory: Option<u64>,
-    /// Memory of its machine, bytes.
+    /// The total memory of the machine in bytes.
     pub total_memory: Option<u64>,
 }
 
 impl Usage {
-    /// What was told, if anything was.
+    /// Returns `None` if no value was reported.
     pub fn new(load: Option<f64>, process_memory: Option<u64>, total_memory: Option<u64>) -> Option<Self> {
         let usage = Self { load, process_memory, total_memory };
         (usage != Self::default()).then_some(usage)

@@ -1,7 +1,7 @@
-//! What one observer has seen of a cluster: every node's own word about itself, the view it serves, and how both changed.
+//! One observer's record of a cluster: each node's own gossip entry, its view of the others, and their history.
 //!
-//! Level-triggered: [`ClusterWatch::absorb`] takes answers in the order in which they came; everything else is computed
-//! from what it keeps. Bounded: it keeps a fixed number of refreshes of each node.
+//! [`ClusterWatch::absorb`] records poll results in arrival order, and everything else is computed from that state.
+//! Memory is bounded, because only a fixed number of gossip refreshes is kept per node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,49 +12,50 @@ use super::disk::Disk;
 use super::ids::{Address, NodeName, ProcessId};
 use super::time::Moment;
 
-/// An answer older than this says nothing of now: the polling interval and one call's time-out (3 s), with a margin.
+/// The age at which a response is stale: the polling interval plus the call timeout (3 s), with a margin.
 pub const ANSWER_MAX_AGE: Duration = Duration::from_secs(4);
 
-/// Refreshes kept of each node: more than any rule needs (three), enough to show a trend.
+/// The number of refreshes kept per node. The rules need three, and the rest show a trend.
 const REFRESHES_KEPT: usize = 16;
 
-/// Processes of one node whose first entry is kept: one that truncates exits up to twice before it follows.
+/// The number of processes per node whose first entry is kept. A node that truncates its log exits up to twice before
+/// it follows.
 const PROCESSES_KEPT: usize = 8;
 
-/// What came of asking one node.
+/// The result of polling one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It answered `/gossip` with this view; `live`: whether `/health/live` was 204, if that was asked and answered.
+    /// The node responded to `/gossip`. `live` is whether `/health/live` returned 204, if it was polled and responded.
     View { view: View, live: Option<bool> },
-    /// It did not, and why, for people.
+    /// The poll failed, with this error message.
     Silent { why: String },
 }
 
-/// Whom a node's view named as leader, over all looks during one refresh.
+/// The leader according to a node's view, across all polls during one refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Named {
-    /// Nobody alive.
+    /// The view has no live leader.
     Nobody,
     /// Exactly this process.
     One(ProcessId),
-    /// More than one, or different ones at different looks.
+    /// The view has several leaders, or the leader changed between polls.
     Several,
 }
 
-/// One refresh of a node's own entry, with what its view named while it lasted.
+/// One refresh of a node's own gossip entry, with the leaders that its view listed meanwhile.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refresh {
-    /// When it was first seen.
+    /// When the refresh was first observed.
     pub at: Moment,
     pub own: MemberEntry,
-    /// The living leaders in its view, once for each different look during this refresh.
+    /// The distinct lists of live leaders that polls returned during this refresh.
     pub looks: Vec<Vec<ProcessId>>,
-    /// How far behind the leader it was then; `None` while no leader's samples exist, and for the leader itself.
+    /// The lag at that time. `None` for the leader itself, or without recent leader samples.
     pub delay: Option<Delay>,
 }
 
 impl Refresh {
-    /// Whom the view named as leader while this refresh lasted.
+    /// The leader according to the view during this refresh.
     pub fn named(&self) -> Named {
         match self.looks.as_slice() {
             [look] => match look.as_slice() {
@@ -67,7 +68,8 @@ impl Refresh {
     }
 }
 
-/// The first entry seen of a process, and the worst seen since: whether the data came back with it is judged by these.
+/// The first observed entry of a process, with the worst values since. Used to determine whether the node kept its
+/// data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstSeen {
     pub process: ProcessId,
@@ -75,76 +77,76 @@ pub struct FirstSeen {
     pub state: NodeState,
     pub epoch: i32,
     pub writer: i64,
-    /// Its commit position then; its writer position if it was still initializing and had none.
+    /// The commit position, or the writer position if the process was still initializing and had none.
     pub commit: i64,
     /// Whether any entry of this process had epoch −1.
     pub epoch_missing_seen: bool,
 }
 
-/// The leader's word on what it sent a replica's present process.
+/// How much the leader reports having sent to a node's current process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// The subscription over which it is sent.
+    /// The current replication subscription.
     pub subscription: uuid::Uuid,
-    /// Bytes sent, over all subscriptions that were seen of the process.
+    /// The bytes sent, summed over all observed subscriptions of the process.
     pub bytes: u64,
-    /// Whether it is the only subscription seen of the process.
+    /// Whether only one subscription of the process has been observed.
     pub unbroken: bool,
     pub at: Moment,
 }
 
-/// Everything seen of one node.
+/// All observations of one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeTrack {
-    /// The last view it served, however old.
+    /// The node's last view, regardless of its age.
     pub last_view: Option<(Moment, View)>,
-    /// What `/health/live` last said of this process, and when.
+    /// The last `/health/live` result of the current process, and its time.
     pub live: Option<(Moment, bool)>,
-    /// Its refreshes, oldest first.
+    /// The recent refreshes, oldest first.
     pub refreshes: VecDeque<Refresh>,
-    /// The first entry of each process seen, the present one last.
+    /// The first entry of each observed process, oldest first.
     pub firsts: VecDeque<FirstSeen>,
-    /// What the leader sent its present process.
+    /// How much the leader has sent to the current process.
     pub sent: Option<Sent>,
-    /// The part of that which was sent over earlier subscriptions, bytes.
+    /// The bytes of `sent` that were sent over earlier subscriptions.
     sent_before: u64,
-    /// When it last came further: its writer position beyond all before, or into a state that its process had not been in.
+    /// When the node last made progress: a new highest writer position, or a state that is new for its process.
     pub moved_at: Option<Moment>,
-    /// When its index last came further, or its process into a state that it had not been in.
+    /// Like `moved_at`, for the index position.
     pub indexed_at: Option<Moment>,
-    /// The furthest writer position seen, bytes; of a process that begins with less, where that one began.
+    /// The highest observed writer position. Reset if a new process starts at a lower one.
     furthest: i64,
-    /// The same of the position up to which it is indexed.
+    /// Like `furthest`, for the index position.
     furthest_indexed: i64,
-    /// The states that its present process has been in.
+    /// The states that the current process has been in.
     states: Vec<NodeState>,
-    /// Since when it has not answered.
+    /// When the current run of failed polls started.
     pub silent_since: Option<Moment>,
-    /// How old its present process is, as far as that is known.
+    /// The uptime of the current process, if known.
     age: Option<Age>,
-    /// Its priority when it was last taken in hand.
+    /// The node's priority when it last became the current node.
     priority_when_taken: Option<i32>,
-    /// The disk under the database of each process that told it, the latest last.
+    /// The database disk of each process that reported one, oldest first.
     disks: VecDeque<(ProcessId, Disk)>,
-    /// The same of the process that was stopped, as the history has it.
+    /// The database disk before the stop, according to the update's history.
     disk_before: Option<Disk>,
-    /// Why it did not the last time, for people.
+    /// The error of the last poll, if it failed.
     pub silent_why: Option<String>,
     /// Whether that was a TLS error.
     tls_failed: bool,
 }
 
-/// For how long a process had run at some moment, by its node's own clock.
+/// The uptime of a process at a given time, by its node's clock.
 #[derive(Clone, Copy, Debug)]
 struct Age {
     at: Moment,
     ran_for: Duration,
-    /// Whether an update began it.
+    /// Whether an update started the process.
     is_ours: bool,
 }
 
 impl NodeTrack {
-    /// For how long its present process has run: since it was seen to take another's place, or as the node says.
+    /// The uptime of the current process, from an observed restart or from the node's own report.
     pub fn runs_for(&self, now: Moment) -> Option<Duration> {
         self.age.map(|age| age.ran_for + now.since(age.at))
     }
@@ -154,29 +156,29 @@ impl NodeTrack {
         self.silent_why.as_deref().filter(|_| self.tls_failed)
     }
 
-    /// Whether an update is known to have begun its present process.
+    /// Whether an update is known to have started the current process.
     pub fn is_begun_by_the_update(&self) -> bool {
         self.age.is_some_and(|age| age.is_ours)
     }
 
-    /// When its present process was seen to take another's place, if nobody had the node in hand.
+    /// When the current process was observed replacing another, unless an update caused the restart.
     #[doc(hidden)]
     pub fn restarts(&self) -> impl DoubleEndedIterator<Item = Moment> {
         self.age.filter(|age| age.ran_for.is_zero() && !age.is_ours).map(|age| age.at).into_iter()
     }
 
-    /// When it was first heard; if it has restarted often since, when one of its later processes was.
+    /// When the oldest process that is still remembered first responded.
     #[doc(hidden)]
     pub fn heard_since(&self) -> Option<Moment> {
         self.firsts.front().map(|first| first.at)
     }
 
-    /// Its priority when it was last taken in hand, if it was heard by then.
+    /// The node's priority when it last became the current node, if it had responded by then.
     pub fn priority_when_taken(&self) -> Option<i32> {
         self.priority_when_taken
     }
 
-    /// The disk on which its present process has its database, if it says so.
+    /// The database disk of the current process, if it has reported one.
     pub fn disk(&self) -> Option<&Disk> {
         self.disk_of(self.firsts.back()?.process)
     }
@@ -185,12 +187,12 @@ impl NodeTrack {
         self.disks.iter().find(|(of, _)| *of == process).map(|(_, disk)| disk)
     }
 
-    /// The same of the last process that said so: the present one may have yet to do it.
+    /// The last reported database disk, which may be from a previous process.
     pub fn last_disk(&self) -> Option<&Disk> {
         self.disks.back().map(|(_, disk)| disk)
     }
 
-    /// The disk on which its database lay before it was stopped, if it is in hand and told that.
+    /// The database disk before the stop, if this is the current node and it reported one.
     pub fn disk_before(&self) -> Option<&Disk> {
         self.disk_before.as_ref()
     }
@@ -200,20 +202,20 @@ impl NodeTrack {
         self.disk_before().zip(self.disk_of(process)).is_some_and(|(before, now)| before.is_missing_from(now))
     }
 
-    /// Its view, if it answered and that is not too old.
+    /// The node's view, if the last poll succeeded and is not stale.
     pub fn fresh_view(&self, now: Moment) -> Option<&View> {
         let (at, view) = self.last_view.as_ref().filter(|_| self.silent_since.is_none())?;
         (now.since(*at) <= ANSWER_MAX_AGE).then_some(view)
     }
 
-    /// Its own entry, if it answered and that is not too old.
+    /// The node's own entry, if the last poll succeeded and is not stale.
     pub fn own(&self, now: Moment) -> Option<&MemberEntry> {
         self.fresh_view(now).and_then(View::own)
     }
 
-    /// The first entry of a process seen after `moment`, with the worst of all those processes: one that lost its data may exit
-    /// and start again before anybody looks twice. The process `before` is none of them, however late it was first seen; nor is an earlier one that
-    /// missed its volume, which has been mounted since.
+    /// The first entry of the first process observed after `moment`, with the worst values of all such processes,
+    /// because a node that lost its data may restart between two polls. Excludes the process `before`, however late it
+    /// was first observed, and earlier processes that ran without their volume.
     pub fn first_after(&self, moment: Moment, before: Option<ProcessId>) -> Option<FirstSeen> {
         let present = self.firsts.back().map(|f| f.process);
         let counts = |f: &&FirstSeen| Some(f.process) == present || !self.missed_its_volume(f.process);
@@ -221,17 +223,17 @@ impl NodeTrack {
         later.cloned().reduce(FirstSeen::or_worse)
     }
 
-    /// How many processes were first seen after `moment`; no more than are kept.
+    /// The number of processes first observed after `moment`, up to the number that are kept.
     pub fn starts_after(&self, moment: Moment) -> usize {
         self.firsts.iter().filter(|f| f.at > moment).count()
     }
 
-    /// Its last own entry, however old.
+    /// The node's last own entry, regardless of its age.
     pub fn last_own(&self) -> Option<&MemberEntry> {
         self.last_view.as_ref().and_then(|(_, view)| view.own())
     }
 
-    /// Whether it answers, and is a voter that has yet to fetch what the leader holds: it has no say in who leads.
+    /// Whether the node is a responsive voter that is still catching up, and so has no part in leader agreement.
     pub fn fetches(&self, now: Moment) -> bool {
         let own = self.own(now).filter(|own| !own.is_read_only_replica);
         own.is_some_and(|own| matches!(own.state, NodeState::PreReplica | NodeState::CatchingUp | NodeState::Clone))
@@ -239,14 +241,14 @@ impl NodeTrack {
 }
 
 impl FirstSeen {
-    /// This one, with the worst of both.
+    /// Combines two records, keeping this one's identity and the worst values of both.
     pub fn or_worse(self, other: Self) -> Self {
         let epoch_missing_seen = self.epoch_missing_seen || other.epoch_missing_seen;
         let (writer, commit) = (self.writer.min(other.writer), self.commit.min(other.commit));
         Self { epoch_missing_seen, writer, commit, ..self }
     }
 
-    /// Of a process of which this is the first entry seen.
+    /// Creates the record from the first observed entry of a process.
     pub fn of(own: &MemberEntry, at: Moment) -> Self {
         let initializing = own.state == NodeState::Initializing;
         Self {
@@ -261,35 +263,35 @@ impl FirstSeen {
     }
 }
 
-/// The continuous projections, which run on the leader alone.
+/// The observed status of the continuous projections, which run only on the leader.
 #[derive(Clone, Debug, Default)]
 struct ProjectionsSeen {
-    /// The process that leads, and what it last said of each.
+    /// The leader process that reported `status`.
     by: Option<ProcessId>,
     status: BTreeMap<String, String>,
-    /// Those that ran at the leader before it.
+    /// The projections that were running on the previous leader.
     ran_before: BTreeSet<String>,
 }
 
-/// What one observer has seen of a cluster.
+/// One observer's record of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterWatch {
     nodes: BTreeMap<NodeName, NodeTrack>,
     samples: LeaderSamples,
-    /// Since when a node has been heard without a gap, and when one last was.
+    /// The start of the current period in which some node kept responding, and the time of the last response.
     heard: Option<(Moment, Moment)>,
-    /// The node that is being changed.
+    /// The node that is being updated.
     in_hand: Option<NodeName>,
     projections: ProjectionsSeen,
 }
 
 impl ClusterWatch {
-    /// A watch that has seen nothing of these nodes.
+    /// Creates an empty record for these nodes.
     pub fn new(nodes: impl IntoIterator<Item = NodeName>) -> Self {
         Self { nodes: nodes.into_iter().map(|n| (n, NodeTrack::default())).collect(), ..Self::default() }
     }
 
-    /// Says which node is being changed: its restarts are meant.
+    /// Sets the current node, whose restarts are expected.
     pub fn set_in_hand(&mut self, node: Option<&NodeName>) {
         if self.in_hand.as_ref() == node {
             return;
@@ -308,8 +310,8 @@ impl ClusterWatch {
         self.nodes.iter()
     }
 
-    /// For how long a node has not answered while others did. Whoever heard nobody, because it was cut off or did not run itself, knows
-    /// nothing of this one: that time does not count. Of a node that is alone all of it does.
+    /// How long a node has been unresponsive while other nodes responded. Time in which no node responded does not
+    /// count, because the observer may have been partitioned or suspended. In a single-node cluster all time counts.
     pub fn silent_for(&self, name: &NodeName, now: Moment) -> Duration {
         let silent = self.polls_failed_for(name, now);
         let heard = match self.heard {
@@ -319,12 +321,13 @@ impl ClusterWatch {
         if self.nodes.len() > 1 { silent.min(heard) } else { silent }
     }
 
-    /// For how long every poll of a node has failed. Unlike [`Self::silent_for`] it includes the time in which no other node answered either.
+    /// How long every poll of a node has failed. Unlike [`Self::silent_for`], this includes time in which no other node
+    /// responded either.
     pub(crate) fn polls_failed_for(&self, name: &NodeName, now: Moment) -> Duration {
         self.nodes.get(name).and_then(|t| t.silent_since).map_or(Duration::ZERO, |at| now.since(at))
     }
 
-    /// A living member that is none of these, and who sees it.
+    /// Finds a live member that is not in `expected`. Returns the node that reports it, and the member's address.
     pub fn stranger(&self, expected: &BTreeSet<&Address>, now: Moment) -> Option<(&NodeName, &Address)> {
         let is_strange =
             |m: &&MemberEntry| m.is_alive && m.state != NodeState::Manager && !expected.contains(&m.address);
@@ -334,12 +337,12 @@ impl ClusterWatch {
         })
     }
 
-    /// The leader's positions with the moments at which each was first seen.
+    /// The leader's positions, with the time at which each was first observed.
     pub fn samples(&self) -> &LeaderSamples {
         &self.samples
     }
 
-    /// The node whose present process this is, by its own word.
+    /// The node whose own entry last reported this process.
     pub fn node_of(&self, process: ProcessId) -> Option<&NodeName> {
         self.nodes.iter().find(|(_, t)| t.last_own().is_some_and(|own| own.process == process)).map(|(name, _)| name)
     }
@@ -352,7 +355,7 @@ impl ClusterWatch {
         }
     }
 
-    /// Takes one answer of one node.
+    /// Records the result of one poll.
     pub fn absorb(&mut self, name: &NodeName, at: Moment, answer: Answer) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         track.tls_failed = false;
@@ -371,12 +374,12 @@ impl ClusterWatch {
                 if let Some(own) = view.own() {
                     let new_process = track.firsts.back().is_none_or(|f| f.process != own.process);
                     if new_process {
-                        // One that was there before anybody looked may be years old.
+                        // The age of a process that was already running at the first poll is unknown.
                         let is_ours = self.in_hand.as_ref() == Some(name);
                         track.age = (!track.firsts.is_empty()).then_some(Age { at, ran_for: Duration::ZERO, is_ours });
                         track.refreshes.clear();
                         track.states.clear();
-                        // It truncated, or lost its data: from there it comes further again.
+                        // After a truncation or data loss, progress is measured from the lower position.
                         track.furthest = track.furthest.min(own.writer);
                         track.furthest_indexed = track.furthest_indexed.min(own.last_commit);
                         (track.sent, track.sent_before) = (None, 0);
@@ -389,7 +392,7 @@ impl ClusterWatch {
                         track.live = Some((at, live));
                     }
                     if own.state == NodeState::Leader && self.samples.absorb(own, at) {
-                        // Another leader, or another epoch. Who was in it before the leader was seen is measured against this one.
+                        // The leader or epoch changed. Measure again the refreshes that were already in the new epoch.
                         for refresh in self.nodes.values_mut().flat_map(|t| &mut t.refreshes) {
                             if refresh.own.epoch >= own.epoch && refresh.own.state != NodeState::Leader {
                                 refresh.delay = self.samples.delay_of(&refresh.own, refresh.at);
@@ -407,7 +410,7 @@ impl ClusterWatch {
         }
     }
 
-    /// Takes for how long a node's process had run at some moment, and whether an update began it.
+    /// Records the uptime of a node's process at `at`, and whether an update started it.
     pub fn absorb_age(&mut self, name: &NodeName, process: ProcessId, at: Moment, ran_for: Duration, is_ours: bool) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         if track.firsts.back().is_some_and(|f| f.process == process) {
@@ -415,7 +418,7 @@ impl ClusterWatch {
         }
     }
 
-    /// Notes that an update started these processes, whose age may have been taken before that was known.
+    /// Records that an update started these processes. Their uptime may have been recorded before that was known.
     pub fn mark_started_by_an_update(&mut self, processes: &BTreeSet<ProcessId>) {
         for track in self.nodes.values_mut() {
             let is_ours = track.firsts.back().is_some_and(|first| processes.contains(&first.process));
@@ -423,21 +426,21 @@ impl ClusterWatch {
         }
     }
 
-    /// Takes on which disk a node's process has its database.
+    /// Records the database disk of a node's process.
     pub fn absorb_disk(&mut self, name: &NodeName, process: ProcessId, disk: Disk) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         track.disks.retain(|(of, _)| *of != process);
         keep(&mut track.disks, (process, disk), PROCESSES_KEPT);
     }
 
-    /// Takes on which disk a node had its database before it was stopped.
+    /// Records the database disk that a node had before it was stopped.
     pub fn set_disk_before(&mut self, name: &NodeName, disk: Option<Disk>) {
         if let Some(track) = self.nodes.get_mut(name) {
             track.disk_before = disk;
         }
     }
 
-    /// Takes what the leader says of its replicas' subscriptions. Only a leader's word is given here.
+    /// Records the replication subscriptions. The caller must pass only the leader's report.
     pub fn absorb_replication(&mut self, at: Moment, subscriptions: &[ReplicaSubscription]) {
         for track in self.nodes.values_mut() {
             let Some(own) = track.last_own() else { continue };
@@ -450,13 +453,13 @@ impl ClusterWatch {
         }
     }
 
-    /// Takes what a process that leads says of the projections.
+    /// Records the status of the projections, as the leader reports it.
     pub fn absorb_projections(&mut self, leader: ProcessId, status: BTreeMap<String, String>) {
         let known = &mut self.projections;
         if known.by != Some(leader) {
             let ran = known.status.iter().filter(|(_, status)| status.starts_with("Running"));
             let ran: BTreeSet<String> = ran.map(|(name, _)| name.clone()).collect();
-            // A leader that led for a moment may have had none running yet.
+            // A short-lived leader may not have started any projection yet.
             if !ran.is_empty() {
                 known.ran_before = ran;
             }
@@ -465,7 +468,7 @@ impl ClusterWatch {
         known.status = status;
     }
 
-    /// Projections that ran at the leader before this one, and stand still since.
+    /// The projections that ran on the previous leader and are stopped on the current one.
     pub fn stopped_projections(&self) -> impl Iterator<Item = &str> {
         let stands = |status: &String| ["Stopped", "Aborted", "Faulted"].iter().any(|word| status.starts_with(word));
         let known = &self.projections;
@@ -473,8 +476,8 @@ impl ClusterWatch {
         ran.filter(move |(_, status)| stands(status)).map(|(name, _)| name.as_str())
     }
 
-    /// The process that most voters take for the one leader, by their last views: never to be stopped, whatever it says of itself. Fewer may
-    /// still name the one before, for seconds after each change.
+    /// The process that a majority of voters list as the only leader. It must never be stopped, whatever its own entry
+    /// says. A minority does not count, because views can list the previous leader for seconds after a change.
     pub fn called_leader(&self) -> BTreeSet<ProcessId> {
         let votes = |t: &&NodeTrack| t.last_own().is_some_and(|own| !own.is_read_only_replica);
         let voters = self.nodes.values().filter(votes).count();
@@ -489,12 +492,12 @@ impl ClusterWatch {
     }
 }
 
-/// The processes that a view shows alive and leading. Entries that are not alive count for nothing.
+/// The processes that a view lists as alive and in the leader state.
 pub fn living_leaders(view: &View) -> Vec<ProcessId> {
     view.members.iter().filter(|m| m.is_alive && m.state == NodeState::Leader).map(|m| m.process).collect()
 }
 
-/// Keeps the last so many.
+/// Appends `newest` and drops the oldest items beyond `most`.
 pub(super) fn keep<T>(all: &mut VecDeque<T>, newest: T, most: usize) {
     all.push_back(newest);
     all.drain(..all.len().saturating_sub(most));
@@ -535,7 +538,7 @@ mod tests {
     use super::*;
     use crate::domain::cluster::tests::entry;
 
-    /// A node's own entry, as its process `process` serves it: state, epoch, writer.
+    /// A response that contains only the node's own entry.
     fn view(process: u128, state: NodeState, epoch: i32, writer: i64) -> Answer {
         Answer::View { view: view_of(process, state, epoch, writer), live: None }
     }
@@ -558,14 +561,18 @@ mod tests {
         let (name, at) = (NodeName::from("a"), |s| Moment(Duration::from_secs(s)));
         let mut watch = ClusterWatch::new(["a", "b"].map(NodeName::from));
         watch.absorb(&name, at(10), silent());
-        assert_eq!(watch.silent_for(&name, at(40)), Duration::ZERO, "nobody is heard");
+        assert_eq!(watch.silent_for(&name, at(40)), Duration::ZERO, "no node responds");
         for s in 40..=50 {
             other(&mut watch, at(s));
         }
         assert_eq!(watch.silent_for(&name, at(51)), Duration::from_secs(11));
-        assert_eq!(watch.silent_for(&name, at(55)), Duration::ZERO, "nobody is heard any more");
+        assert_eq!(watch.silent_for(&name, at(55)), Duration::ZERO, "the other node stopped responding too");
         other(&mut watch, at(60));
-        assert_eq!(watch.silent_for(&name, at(62)), Duration::from_secs(2), "cut off meanwhile, or asleep");
+        assert_eq!(
+            watch.silent_for(&name, at(62)),
+            Duration::from_secs(2),
+            "the observer was partitioned or suspended"
+        );
         watch.absorb(&name, at(63), view(1, NodeState::Follower, 1, 5));
         assert_eq!(watch.silent_for(&name, at(63)), Duration::ZERO);
         let mut alone = ClusterWatch::new([name.clone()]);
@@ -576,7 +583,7 @@ mod tests {
     #[test]
     fn the_first_that_is_seen_of_a_process_tells_whether_its_data_is_there() {
         use NodeState::{Follower, Initializing, Unknown};
-        // What each process served, and whether it was seen without an epoch. One that initializes has none yet.
+        // The entries of each process, and whether its epoch counts as missing. An initializing node has no epoch yet.
         let rows: [(&[(NodeState, i32)], bool); 6] = [
             (&[(Unknown, -1)], true),
             (&[(Unknown, 3)], false),
@@ -596,7 +603,7 @@ mod tests {
         }
     }
 
-    /// An entry that is still to be read from the log has no commit position.
+    /// A node that is still reading its log has no commit position.
     #[test]
     fn the_first_entry_of_one_that_initializes_is_judged_by_its_writer() {
         let commit = |state, last_commit| {
@@ -614,7 +621,8 @@ mod tests {
     fn what_a_node_gained_and_each_new_state_is_progress_and_nothing_else_is() {
         let node = NodeName::from("a");
         let mut watch = ClusterWatch::new([node.clone()]);
-        // State, writer and commit position as they are served, and when the log and the index were last known to have grown.
+        // Each row has the state, writer and commit position, and the expected times of the last log and index
+        // progress.
         use NodeState::{CatchingUp, PreReplica};
         let rows: [(NodeState, i64, i64, u64, u64); 6] = [
             (PreReplica, 10, 5, 1, 1),
@@ -663,14 +671,14 @@ mod tests {
             watch.absorb(&node, at(s), view(process, NodeState::Follower, 1, 5));
         };
         hears(&mut watch, 1, 1);
-        assert_eq!(age(&watch, 12), None, "it may be years old");
+        assert_eq!(age(&watch, 12), None, "the age is unknown");
         for (process, known) in [(2, None), (1, Some((100, false)))] {
             let process = ProcessId(Uuid::from_u128(process));
             watch.absorb_age(&node, process, at(2), Duration::from_secs(90), false);
-            assert_eq!(age(&watch, 12), known, "what is said of another process");
+            assert_eq!(age(&watch, 12), known, "a report about another process is ignored");
         }
         hears(&mut watch, 13, 2);
-        assert_eq!(age(&watch, 20), Some((7, false)), "it took the other's place by itself");
+        assert_eq!(age(&watch, 20), Some((7, false)), "an external restart");
         watch.set_in_hand(Some(&node));
         hears(&mut watch, 21, 3);
         watch.set_in_hand(None);
@@ -708,7 +716,7 @@ mod tests {
         };
         assert_eq!(says(&mut watch, 1, 10), Some((10, true)));
         assert_eq!(says(&mut watch, 1, 20), Some((20, true)));
-        assert_eq!(says(&mut watch, 2, 5), Some((25, false)), "what it was sent before counts");
+        assert_eq!(says(&mut watch, 2, 5), Some((25, false)), "earlier subscriptions count");
         assert_eq!(says(&mut watch, 2, 6), Some((26, false)));
         assert_eq!(says(&mut watch, 4, 3), Some((29, false)));
         watch.absorb(&node, at, view(2, NodeState::Follower, 1, 5));
@@ -744,12 +752,12 @@ mod tests {
         let first =
             |after: u64, before: Option<ProcessId>| watch.node(&node).and_then(|t| t.first_after(at(after), before));
         let told = |after: u64| first(after, None).map(of);
-        assert_eq!(told(1), Some((2, 700, 700, true)), "what was seen at that moment was before it");
+        assert_eq!(told(1), Some((2, 700, 700, true)), "an entry at exactly that time is excluded");
         assert_eq!(told(3), Some((4, 800, 800, false)));
         assert_eq!(told(4), None);
         assert_eq!(watch.node(&node).map(|t| (t.starts_after(at(2)), t.starts_after(at(4)))), Some((2, 0)));
         let stopped = Some(ProcessId(Uuid::from_u128(3)));
-        assert_eq!(first(1, stopped).map(of), Some((2, 800, 800, false)), "the one that was stopped has not come back");
+        assert_eq!(first(1, stopped).map(of), Some((2, 800, 800, false)), "the stopped process is excluded");
         let stopped = Some(ProcessId(Uuid::from_u128(4)));
         assert_eq!(first(3, stopped).map(of), None);
     }

@@ -1,17 +1,32 @@
-//! Words for people.
+//! Formatting of counts and sizes for messages.
 
-/// `1 voter`, `3 voters`.
+/// Formats a count with its noun: `1 voter`, `3 voters`.
 pub fn count(number: usize, of: &str) -> String {
     format!("{number} {of}{}", if number == 1 { "" } else { "s" })
 }
 
-/// What is counted in texts by which plans are told apart, so that these stay as they are.
+/// Nouns that findings always put in the plural. Those findings are hashed into the plan digest and cannot change.
 const COUNTED: [&str; 4] = ["voter", "voting member", "core", "thread"];
 
-/// Such a text as people are told it: `1 voters` as `1 voter`.
+/// Corrects the plural in such a finding for display: `1 voters` becomes `1 voter`.
 pub fn counted(text: &str) -> String {
     let right = |told: String, of: &&str| told.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
     COUNTED.iter().fold(format!(" {text}"), right).split_off(1)
+}
+
+/// Formats an amount of data in decimal units: `512 B`, `1.5 kB`, `11.2 MB`, `2.0 GB`.
+pub(crate) fn size(bytes: i64) -> String {
+    match bytes {
+        ..1_000 => format!("{bytes} B"),
+        1_000..1_000_000 => format!("{:.1} kB", bytes as f64 / 1e3),
+        _ => megabytes_or_gigabytes(bytes),
+    }
+}
+
+/// Like [`size`], but never uses a unit below megabytes.
+pub(crate) fn megabytes_or_gigabytes(bytes: i64) -> String {
+    let (unit, name) = if bytes < 1_000_000_000 { (1e6, "MB") } else { (1e9, "GB") };
+    format!("{:.1} {name}", bytes as f64 / unit)
 }
 
 #[cfg(test)]
@@ -30,5 +45,10 @@ mod tests {
         ] {
             assert_eq!(counted(found), told);
         }
+    }
+
+    #[test]
+    fn sizes_use_decimal_units() {
+        assert_eq!([999, 1_500, 11_234_250, 1_000_000_000].map(size), ["999 B", "1.5 kB", "11.2 MB", "1.0 GB"]);
     }
 }

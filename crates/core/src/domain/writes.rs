@@ -1,4 +1,4 @@
-//! What clients see that write to a cluster all the time.
+//! The results of the write probe, whose clients write to a cluster continuously.
 
 use std::fmt;
 
@@ -6,27 +6,27 @@ use super::stored::stored;
 use super::words::count;
 
 stored! {
-    /// What became of the writes of such clients, over some time.
+    /// The results of the write probe over a period.
     #[derive(Default)]
     #[non_exhaustive]
     struct ProbedWrites {
-        /// Writes that were acknowledged.
+        /// The number of acknowledged writes.
         acknowledged: u64,
-        /// The longest time that one waited for that, seconds.
+        /// The longest wait for an acknowledgement, in seconds.
         longest_gap_seconds: f64,
-        /// When that write was sent first.
+        /// When the write with the longest wait was first sent.
         longest_gap_since?: jiff::Timestamp,
-        /// Calls that failed, each after several tries.
+        /// The number of calls that failed after several attempts.
         errors: u64,
-        /// Acknowledged events that are gone.
+        /// The number of acknowledged events that are missing.
         missing: u64,
-        /// Events that stand there more than once.
+        /// The number of events that were stored more than once.
         doubled: u64,
     }
 }
 
 impl ProbedWrites {
-    /// Adds what was seen later, or by another client. Says whether a write has waited longer there.
+    /// Adds the results of a later period or another client. Returns whether they contain a new longest wait.
     pub fn add(&mut self, other: &ProbedWrites) -> bool {
         self.acknowledged += other.acknowledged;
         self.errors += other.errors;
@@ -35,7 +35,7 @@ impl ProbedWrites {
         self.waited(other.longest_gap_seconds, other.longest_gap_since)
     }
 
-    /// A write that was sent then has waited for so long. Says whether none has waited longer.
+    /// Records that a write sent at `since` waited for `seconds`. Returns whether that is the new longest wait.
     pub fn waited(&mut self, seconds: f64, since: Option<jiff::Timestamp>) -> bool {
         let seconds = (seconds * 1000.0).round() / 1000.0;
         let is_longest = seconds > self.longest_gap_seconds;
@@ -46,25 +46,25 @@ impl ProbedWrites {
         is_longest
     }
 
-    /// Whether there is anything to tell.
+    /// Whether nothing has been recorded.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What must never be: acknowledged events that are gone, or stand there twice.
+    /// Describes any integrity violation: acknowledged events that are missing or duplicated.
     pub fn harm(&self) -> Option<String> {
         let told = |number: u64, what: &str| {
             (number > 0).then(|| {
                 format!("{} {what}", count(usize::try_from(number).unwrap_or(usize::MAX), "acknowledged event"))
             })
         };
-        let found = [told(self.missing, "missing"), told(self.doubled, "doubled")];
+        let found = [told(self.missing, "missing"), told(self.doubled, "duplicated")];
         let found: Vec<String> = found.into_iter().flatten().collect();
         (!found.is_empty()).then(|| found.join(", "))
     }
 }
 
-/// Seconds for people, never less than they were: `1.2 s`.
+/// Formats seconds, rounded up to a tenth: `1.2 s`.
 pub fn at_most(seconds: f64) -> String {
     format!("{:.1} s", (seconds * 10.0 - 1e-6).ceil().max(0.0) / 10.0)
 }

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use super::HEARTBEAT_EVERY;
 use crate::domain::time::Moment;
 
-/// How much further than the local clock the store's may advance between two heartbeats: the latency of a response. More than that is a
-/// clock step or another leader.
+/// How much more than the local clock the event store's clock may advance between two heartbeats, to allow for response
+/// latency. A larger difference indicates a clock step or a new leader.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
 /// Estimates the store's clock from a process's own heartbeats, to date events that were written before the process started.
@@ -76,7 +76,7 @@ mod tests {
         time.written(written(31), at(2));
         time.acknowledged(at(7));
         assert_eq!(time.silent_before(written(0)), Some(Duration::from_secs(30)));
-        assert_eq!(time.silent_before(written(35)), Some(Duration::ZERO), "it lives");
+        assert_eq!(time.silent_before(written(35)), Some(Duration::ZERO), "the worker is alive");
         // A step of the leader's clock, or a new leader, starts the estimate again.
         for stepped in [written(3600), written(0)] {
             let mut time = time;

@@ -1,4 +1,4 @@
-//! What a worker's heartbeat tells of the earlier processes of its name: people are told of one that is started again and again.
+//! Tracks a worker's previous incarnations across restarts, so that a crash loop can be detected and reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,23 +6,25 @@ use std::time::Duration;
 use super::READS_APART_MAX;
 use crate::domain::ids::Incarnation;
 
-/// Processes that are remembered: restarted every second, a worker needs twenty of them to see the first one silent.
+/// The number of incarnations remembered. A worker that restarts every second needs twenty to see the first one's lease
+/// expire.
 const ELDERS_MAX: usize = 50;
 
-/// Earlier processes of one worker's name, and for how long each has given no sign of life.
+/// The previous incarnations of a worker, with the time since each one's last heartbeat.
 ///
-/// Each heartbeat carries this on, and the next process goes on from there. Two heartbeats that follow each other in the stream prove that none of
-/// the others beat in between. The store's time between them counts, 10 s at most: for longer the store may have taken none from anybody.
+/// Every heartbeat includes this list, and the next incarnation continues from it. Two consecutive heartbeats in the
+/// stream prove that no other incarnation sent one in between. The time between them, by the event store's clock,
+/// counts for at most 10 s, because the store may have been unavailable during a longer gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Elders(BTreeMap<Incarnation, Duration>);
 
 impl Elders {
-    /// As a heartbeat carried them on.
+    /// Restores the list from a heartbeat.
     pub fn carried(silent: impl IntoIterator<Item = (Incarnation, Duration)>) -> Self {
         Self(silent.into_iter().take(ELDERS_MAX).collect())
     }
 
-    /// Another process of the name has beaten just now.
+    /// Records a heartbeat from another incarnation.
     pub fn beat(&mut self, who: Incarnation) {
         self.0.insert(who, Duration::ZERO);
         while self.0.len() > ELDERS_MAX {
@@ -31,17 +33,17 @@ impl Elders {
         }
     }
 
-    /// Two heartbeats in a row were so far apart, and none of these beat in between.
+    /// Records the time between two consecutive heartbeats, in which none of these incarnations sent one.
     pub fn passed(&mut self, between: Duration) {
         self.0.values_mut().for_each(|silent| *silent += between.min(READS_APART_MAX));
     }
 
-    /// For how long that process has been silent, if it is one of them.
+    /// The time since that incarnation's last heartbeat, if it is in the list.
     pub fn silent_for(&self, who: Incarnation) -> Option<Duration> {
         self.0.get(&who).copied()
     }
 
-    /// All of them.
+    /// Each incarnation with the time since its last heartbeat.
     pub fn iter(&self) -> impl Iterator<Item = (Incarnation, Duration)> {
         self.0.iter().map(|(who, silent)| (*who, *silent))
     }
@@ -57,7 +59,7 @@ mod tests {
         Incarnation(Uuid::from_u128(n))
     }
 
-    /// Each process lives for seven seconds, and hands on what it knows.
+    /// Each incarnation runs for seven seconds and passes its list on.
     #[test]
     fn silence_is_counted_on_over_processes_that_live_shorter_than_a_lease() {
         let mut elders = Elders::default();
@@ -70,11 +72,11 @@ mod tests {
         }
         let silent = |n| elders.silent_for(who(n)).map(|d| d.as_secs());
         assert_eq!([0, 1, 2, 3, 4].map(silent), [Some(21), Some(14), Some(7), Some(0), None]);
-        // The store may have been away for an hour.
+        // The event store may have been unavailable for an hour.
         elders.passed(Duration::from_secs(3600));
         assert_eq!(elders.silent_for(who(3)), Some(Duration::from_secs(10)));
         elders.beat(who(0));
-        assert_eq!(elders.silent_for(who(0)), Some(Duration::ZERO), "it lives");
+        assert_eq!(elders.silent_for(who(0)), Some(Duration::ZERO), "the incarnation is alive");
         for n in 10..100 {
             elders.beat(who(n));
         }

@@ -1,8 +1,8 @@
-//! Which worker may act: when a worker counts as silent. No clock is shared between machines.
+//! Lease expiry: decides when a worker without heartbeats loses its updates. No clock is shared between machines.
 //!
-//! Pure. Knows [`crate::domain`] only.
+//! This module is pure and depends only on [`crate::domain`].
 
-// A new event or state must be thought about everywhere.
+// Adding an event or a state must force a review of every match.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 mod compat;
@@ -16,38 +16,42 @@ pub use elders::Elders;
 use crate::domain::ids::{Incarnation, Revision};
 use crate::domain::time::Moment;
 
-/// Time between two heartbeats.
+/// The heartbeat interval.
 pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(5);
 
-/// A worker without a heartbeat for this long has lost its updates: three beats lost, and an election of 2 s in between.
+/// The lease duration. A worker without a heartbeat for this long loses its updates. This allows for three lost
+/// heartbeats and a 2 s leader election.
 pub const LEASE: Duration = Duration::from_secs(20);
 
-/// Reads further apart than this count for nothing: between them the store may have been away, or this process asleep. And one heartbeat of
-/// ours that is acknowledged vouches for no more than this: before it the store may have taken none from anybody.
+/// The longest interval between two reads that counts towards lease expiry. During a longer one, the event store may
+/// have been unavailable or this process suspended. It is also the most time that one acknowledged heartbeat of this
+/// process proves the store to have been writable.
 const READS_APART_MAX: Duration = Duration::from_secs(10);
 
-/// How long one incarnation of a worker has given no sign of life, as far as that can be known: counted only between one's own
-/// successful reads from the leader with one's own heartbeat acknowledged in between, so that a store that takes no writes from
-/// anybody proves nothing.
+/// The lease expiry timer for one incarnation of a worker.
 ///
-/// A read that fails between two such reads takes nothing from them: they agree that nobody beat, and our own heartbeat tells that whoever
-/// lives could have. Should the holder live all the same, its next heartbeat ends the silence; and if that comes too late, revisions fence the two.
+/// Time counts only between two successful reads from the event store's leader, and only if a heartbeat of this process
+/// was acknowledged between them. An outage of the store therefore never expires a lease.
+///
+/// A failed read in between does not matter: the two reads show that the holder sent no heartbeat, and this process's
+/// own shows that it could have. If the holder is alive anyway, its next heartbeat resets the timer. If that comes too
+/// late, expected revisions still prevent both workers from acting.
 #[derive(Clone, Debug, Default)]
 pub struct Silence {
     watched: Option<Incarnation>,
     last_beat: Option<Revision>,
     last_read: Option<Moment>,
-    /// Since when nothing has been counted, and our own heartbeats by then.
+    /// The start of the interval that has not been counted yet, and this process's heartbeat count at that time.
     uncounted: Option<(Moment, u64)>,
     silent: Duration,
 }
 
 impl Silence {
-    /// Takes a successful read of the worker's heartbeat stream: the last event there, if it is of the incarnation in question.
-    /// `own_beats` counts this process's own acknowledged heartbeats.
+    /// Records a successful read of the worker's heartbeat stream. `last` is its last event, which counts only if it is
+    /// from `watched`. `own_beats` is the number of this process's acknowledged heartbeats.
     pub fn read(&mut self, watched: Incarnation, last: Option<(Incarnation, Revision)>, own_beats: u64, now: Moment) {
         if self.watched != Some(watched) {
-            // What was counted against another says nothing of this one.
+            // Time counted for another incarnation does not apply to this one.
             *self = Silence { watched: Some(watched), ..Silence::default() };
         }
         let beat = last.filter(|(incarnation, _)| *incarnation == watched).map(|(_, revision)| revision);
@@ -58,7 +62,7 @@ impl Silence {
         }
         let in_time = self.last_read.replace(now).is_some_and(|at| now.since(at) <= READS_APART_MAX);
         match self.uncounted.filter(|_| in_time) {
-            // An interval is counted when a heartbeat of our own was acknowledged within it; until then it goes on.
+            // The interval stays open until a heartbeat of this process is acknowledged within it.
             Some((since, beats)) if own_beats > beats => self.silent += now.since(since).min(READS_APART_MAX),
             Some(_) => return,
             None => {}
@@ -66,12 +70,12 @@ impl Silence {
         self.uncounted = Some((now, own_beats));
     }
 
-    /// For how long it has been silent, as far as known.
+    /// The time that the incarnation is known to have sent no heartbeat.
     pub fn known(&self) -> Duration {
         self.silent
     }
 
-    /// Whether the lease has run out.
+    /// Whether the lease has expired.
     pub fn expired(&self) -> bool {
         self.silent >= LEASE
     }
@@ -94,7 +98,7 @@ mod tests {
         for second in (0..60).step_by(2) {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), 0, at(second));
         }
-        assert_eq!(silence.known(), Duration::ZERO, "the store took no heartbeat of ours: nothing is known");
+        assert_eq!(silence.known(), Duration::ZERO, "no own heartbeat was acknowledged, so no time counts");
 
         let mut silence = Silence::default();
         let mut second = 0;
@@ -117,7 +121,7 @@ mod tests {
         assert_eq!(silence.known(), Duration::ZERO);
     }
 
-    /// Seconds that are known, after reads at these seconds with so many own heartbeats.
+    /// The counted seconds after these reads, given as (second, own heartbeats).
     fn known(reads: &[(u64, u64)]) -> u64 {
         let mut silence = Silence::default();
         for (second, own_beats) in reads {
@@ -126,7 +130,7 @@ mod tests {
         silence.known().as_secs()
     }
 
-    /// Nobody knows what was between reads that are far apart; an interval begins anew after them.
+    /// Nothing is known about the time between reads that are too far apart.
     #[test]
     fn reads_too_far_apart_begin_the_interval_anew() {
         assert_eq!(known(&[(0, 0), (12, 0), (15, 1)]), 3, "counted from the later one");
@@ -134,12 +138,16 @@ mod tests {
         assert_eq!(known(&[(0, 0), (10, 1)]), 10);
     }
 
-    /// Every other heartbeat of ours is lost, five seconds after it was sent, and so is every other read: a dead worker is found out all the same.
+    /// A dead worker is detected even if every second read and every second own heartbeat fails after five seconds.
     #[test]
     fn one_own_heartbeat_vouches_for_ten_seconds_at_most() {
         assert_eq!(known(&[(0, 0), (4, 0), (11, 1)]), 10);
         assert_eq!(known(&[(0, 0), (4, 0), (11, 1), (15, 1), (22, 2)]), 20);
-        assert_eq!(known(&[(0, 0), (9, 0), (18, 0), (27, 0), (36, 1)]), 10, "the store took none for half a minute");
+        assert_eq!(
+            known(&[(0, 0), (9, 0), (18, 0), (27, 0), (36, 1)]),
+            10,
+            "the store accepted no heartbeat for half a minute"
+        );
     }
 
     #[test]

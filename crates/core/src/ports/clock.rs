@@ -1,31 +1,31 @@
-//! Time. The worker sleeps with `tokio::time`, whose clock a simulation pauses; this trait only reads.
+//! The clock port. It only reads the time: the worker sleeps with `tokio::time`, which a simulation can pause.
 
 use crate::domain::time::Moment;
 
-/// Reads the time.
+/// A source of monotonic and wall-clock time.
 pub trait Clock: Send + Sync {
     /// The monotonic clock of this process.
     fn now(&self) -> Moment;
-    /// The calendar, for people and for the facts they read. Nothing is decided by it but what people say in its words (windows, `notBefore`,
-    /// until when a waiver holds), and whether the cluster is looked at once more after a long rest.
+    /// The wall clock, for display and event timestamps. It affects decisions only for times that operators specify
+    /// (maintenance windows, `notBefore`, waiver expiry), and for whether to poll the cluster again after a long delay.
     fn wall(&self) -> jiff::Timestamp;
 }
 
-/// The clock of the machine. What passes is measured over tokio's (so that a paused runtime pauses it as well).
+/// The system clock. Elapsed time comes from tokio's clock, so pausing the runtime pauses it too.
 #[derive(Clone, Debug)]
 pub struct SystemClock {
     start: tokio::time::Instant,
-    /// The calendar's moment at the start, counted on from there; absent: the machine's calendar, which is set right meanwhile.
+    /// A fixed wall-clock time for `start`. If `None`, the system's wall clock is read, including any adjustments.
     wall_at_start: Option<jiff::Timestamp>,
 }
 
 impl SystemClock {
-    /// A clock that starts at zero now, with the machine's calendar.
+    /// Creates a clock that starts at zero and uses the system's wall clock.
     pub fn start() -> Self {
         Self { start: tokio::time::Instant::now(), wall_at_start: None }
     }
 
-    /// A clock that starts at zero now and calls that moment `wall`.
+    /// Creates a clock that starts at zero, with its wall clock set to `wall`.
     pub fn start_at(wall: jiff::Timestamp) -> Self {
         Self { start: tokio::time::Instant::now(), wall_at_start: Some(wall) }
     }
@@ -36,7 +36,7 @@ impl Clock for SystemClock {
         Moment(self.start.elapsed())
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the one place that reads the machine's calendar")]
+    #[expect(clippy::disallowed_methods, reason = "this is the only place that reads the system's wall clock")]
     fn wall(&self) -> jiff::Timestamp {
         self.wall_at_start.map_or_else(jiff::Timestamp::now, |start| start + self.start.elapsed())
     }

@@ -1,4 +1,4 @@
-//! One node of a cluster, asked and told over HTTP. Every call addresses exactly one node.
+//! The port for the HTTP API of a cluster's nodes. Every call addresses exactly one node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,34 +11,34 @@ use crate::domain::ids::Address;
 use crate::domain::scavenge::{Scavenge, Scavenged};
 use crate::domain::usage::Usage;
 
-/// Why a node gave no usable answer.
+/// The error of a failed call to a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// The connection was refused: no process listens.
+    /// The connection was refused, so no process is listening.
     #[error("connection to {node} refused")]
     Refused { node: Address },
-    /// No answer in time.
-    #[error("no answer from {node} within {after_ms} ms")]
+    /// The node did not respond in time.
+    #[error("no response from {node} within {after_ms} ms")]
     TimedOut { node: Address, after_ms: u64 },
-    /// An answer that says no: 401, 404, 503, …
-    #[error("{node} answered {status} to {what}")]
+    /// The node returned an error status, such as 401, 404 or 503.
+    #[error("{node} returned status {status} for {what}")]
     Status { node: Address, what: String, status: u16 },
-    /// No secure connection: the node's certificate is not accepted, or it speaks no TLS. Nothing was asked or told.
+    /// The TLS handshake failed because of the certificate or a protocol mismatch. No request was sent.
     #[error("TLS with {node} failed: {found}")]
     Tls { node: Address, found: String },
-    /// Anything else: a name that does not resolve, an answer that does not parse.
+    /// Any other error, such as a DNS failure or an unparsable response.
     #[error("{what} at {node}: {found}")]
     Other { node: Address, what: String, found: String },
 }
 
-/// How `found` of [`NodeError::Tls`] begins where a node is called over TLS and speaks none.
-pub const SPEAKS_NO_TLS: &str = "it speaks no TLS";
+/// The prefix of `found` in [`NodeError::Tls`] if the client uses TLS and the node does not.
+pub const SPEAKS_NO_TLS: &str = "the node does not use TLS";
 
-/// How it begins where a node is called without TLS and speaks nothing else.
-pub const SPEAKS_TLS_ALONE: &str = "it speaks TLS alone, and is called without";
+/// The prefix of `found` in [`NodeError::Tls`] if the node requires TLS and the client does not use it.
+pub const SPEAKS_TLS_ALONE: &str = "the node requires TLS, but was called without it";
 
 impl NodeError {
-    /// Whether to call the node over TLS, where doing it the other way is all that is wrong.
+    /// Whether the node expects TLS, if the error is a mismatch of the TLS setting.
     pub fn wants_tls(&self) -> Option<bool> {
         match self {
             NodeError::Tls { found, .. } if found.starts_with(SPEAKS_NO_TLS) => Some(false),
@@ -52,63 +52,66 @@ impl NodeError {
     }
 }
 
-/// Asks and tells single nodes. Calls that read need no credentials unless they say so. A call returns within the
-/// adapter's time-out (default 3 s).
+/// Queries and controls individual nodes. Read-only calls need no credentials unless stated. Every call returns within
+/// the adapter's timeout (3 s by default).
 #[async_trait]
 pub trait ClusterAdmin: Send + Sync {
     /// `GET /gossip`, without credentials.
     async fn gossip(&self, node: &Address) -> Result<View, NodeError>;
-    /// `GET /health/live`: whether the node says it is ready (sticky; not proof of having caught up).
+    /// `GET /health/live`: whether the node reports that it is ready. It stays true, and does not prove that the node
+    /// has caught up.
     async fn live(&self, node: &Address) -> Result<bool, NodeError>;
-    /// The configured number of voting nodes (`ClusterSize`) from `GET /info/options`; `None` if the node does not say.
+    /// The configured number of voters (`ClusterSize`) from `GET /info/options`, or `None` if the node does not report
+    /// it.
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError>;
     /// `GET /stats/replication`: non-empty on the leader only. Needs credentials on a secure cluster.
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError>;
-    /// `GET /admin/scavenge/current`: the scavenge that runs on the node, if one does. Needs credentials on a secure cluster.
+    /// `GET /admin/scavenge/current`: the ID of the running scavenge, if any. Needs credentials on a secure cluster.
     async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError>;
-    /// Has the node scavenge, and gives the scavenge's id. With `sync_only` it goes no further than other nodes went before it. A node that scavenges
-    /// already refuses with status 400. Needs credentials on a secure cluster.
+    /// Starts a scavenge and returns its ID. With `sync_only`, it goes no further than earlier scavenges on other
+    /// nodes. Fails with status 400 if one is already running. Needs credentials on a secure cluster.
     async fn start_scavenge(&self, node: &Address, _how: &Scavenge, _sync_only: bool) -> Result<String, NodeError> {
         Err(no_scavenges(node))
     }
-    /// Stops that scavenge. The node's next one goes on from there. Needs credentials on a secure cluster.
+    /// Stops a scavenge. The node's next scavenge resumes from that point. Needs credentials on a secure cluster.
     async fn stop_scavenge(&self, node: &Address, _id: &str) -> Result<(), NodeError> {
         Err(no_scavenges(node))
     }
-    /// How that scavenge of the node ended. `None` as long as the node does not say so, which it does a moment after the end. Needs credentials on a
+    /// The result of a scavenge, or `None` until the node reports it, shortly after it finishes. Needs credentials on a
     /// secure cluster.
     async fn scavenged(&self, node: &Address, _id: &str) -> Result<Option<Scavenged>, NodeError> {
         Err(no_scavenges(node))
     }
-    /// The continuous projections, each with its status as the server words it. Only the leader runs any, and another node may never answer. Needs
-    /// credentials on a secure cluster. Empty as well where the server runs none, or whoever implements this does not ask.
+    /// The server's status of each continuous projection. Only the leader runs projections, and other nodes may never
+    /// respond. Empty if the server runs none, and by default. Needs credentials on a secure cluster.
     async fn projections(&self, _leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
         Ok(BTreeMap::new())
     }
-    /// When the node's process began, by the node's own clock (`GET /stats`). Needs a user on a secure cluster. `None` where the node does not say, or
-    /// whoever implements this does not ask.
+    /// The start time of the server process, by the node's clock (`GET /stats`). `None` if the node does not report it,
+    /// and by default. Needs credentials on a secure cluster.
     async fn process_start(&self, _node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         Ok(None)
     }
-    /// The disk on which the node's database lies (`GET /stats`). Needs a user on a secure cluster. `None` where the node does not say, or whoever
-    /// implements this does not ask.
+    /// The node's database disk (`GET /stats`). `None` if the node does not report it, and by default. Needs
+    /// credentials on a secure cluster.
     async fn disk(&self, _node: &Address) -> Result<Option<Disk>, NodeError> {
         Ok(None)
     }
-    /// What the node's machine has to do (`GET /stats`). Needs a user on a secure cluster. `None` where the node does not say, or whoever implements
-    /// this does not ask.
+    /// The resource usage of the node's machine (`GET /stats`). `None` if the node does not report it, and by default.
+    /// Needs credentials on a secure cluster.
     async fn usage(&self, _node: &Address) -> Result<Option<Usage>, NodeError> {
         Ok(None)
     }
-    /// Sets the node's priority in memory. Success says nothing of the effect.
+    /// Sets the node's priority in memory. Success does not prove that it took effect.
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError>;
-    /// Asks the node to resign. Success says nothing of the effect: a node that does not lead says yes and does nothing.
+    /// Requests that the node resign. Success does not prove that it did: a node that is not the leader accepts the
+    /// request and ignores it.
     async fn resign(&self, node: &Address) -> Result<(), NodeError>;
-    /// Addresses of a host name (an IP address resolves to itself).
+    /// Resolves a host name. An IP address resolves to itself.
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError>;
 }
 
 fn no_scavenges(node: &Address) -> NodeError {
-    let found = "whoever speaks with the node here knows no scavenges".to_owned();
+    let found = "this ClusterAdmin implementation does not support scavenges".to_owned();
     NodeError::Other { node: node.clone(), what: "scavenging".to_owned(), found }
 }

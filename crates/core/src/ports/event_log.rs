@@ -1,4 +1,4 @@
-//! The store of events.
+//! The event store port.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::domain::ids::{Address, Revision, StreamName};
 
-/// A position in the whole log (`$all`).
+/// A position in the global log (`$all`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub commit: u64,
@@ -23,7 +23,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// What an append demands of its stream. There is deliberately no "any": only these make a repeat safe.
+/// The expected revision of an append. There is deliberately no "any", because it would make retries unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
     NoStream,
@@ -32,13 +32,13 @@ pub enum Expected {
 }
 
 impl Expected {
-    /// The demand that a stream still ends where it was read to.
+    /// Expects the stream to still end at `last`, or not to exist if that is `None`.
     pub fn after(last: Option<Revision>) -> Self {
         last.map_or(Expected::NoStream, Expected::Exact)
     }
 }
 
-/// An event to append. The id is derived from the content, so that repeating an append repeats it to the byte.
+/// An event to append. Its ID is derived from its content, so a retried append is identical.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewEvent {
     pub id: Uuid,
@@ -47,21 +47,20 @@ pub struct NewEvent {
     pub metadata: Value,
 }
 
-/// An event as the store gave it. Data that is no JSON arrives as [`Value::Null`] with `is_json` false.
+/// An event read from the store. Data that is not JSON is [`Value::Null`], with `is_json` false.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StoredEvent {
     pub stream: StreamName,
-    /// Its number in the stream.
     pub revision: Revision,
-    /// Its position in the whole log, where the store said it.
+    /// The position in the global log, if the store reported it.
     pub position: Option<Position>,
     pub id: Uuid,
     pub event_type: String,
     pub data: Value,
-    /// Its metadata; `Null` if there was none or it was no JSON.
+    /// `Null` if the metadata is absent or not JSON.
     pub metadata: Value,
     pub is_json: bool,
-    /// When the store wrote it (the store's calendar, perhaps in whole seconds).
+    /// When the store wrote the event, by its own clock. The resolution may be one second.
     pub created: jiff::Timestamp,
 }
 
@@ -74,38 +73,39 @@ pub struct Appended {
 /// Why an append was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Somebody else wrote there first. Nothing of ours was written.
-    #[error("the stream {stream} is not where it was expected")]
+    /// Another writer appended first. Nothing was written.
+    #[error("stream {stream} is not at the expected revision")]
     Conflict { stream: StreamName },
-    /// Nothing was written, for want of a leader or of a store that answers; trying again may help.
-    #[error("the store does not take the append to {stream}: {found}")]
+    /// The store has no leader or does not respond. Nothing was written, and a retry may succeed.
+    #[error("the event store is unavailable for the append to {stream}: {found}")]
     Unavailable { stream: StreamName, found: String },
-    /// It may have been written or not. Sending the same again is safe and settles it.
-    #[error("whether the append to {stream} was written is unknown: {found}")]
+    /// The events may or may not have been written. Retrying the same append is safe and resolves this.
+    #[error("the outcome of the append to {stream} is unknown: {found}")]
     Unknown { stream: StreamName, found: String },
-    /// The user may not, or may not yet: a node that starts denies what it cannot look up. Rights may be given, and taken.
-    #[error("the store denies the append to {stream}: {found}")]
+    /// The user lacks permission. This may be temporary: permissions change, and a starting node denies access until it
+    /// can look them up.
+    #[error("the event store denied the append to {stream}: {found}")]
     Denied { stream: StreamName, found: String },
-    /// The store refuses it for good: size, deleted stream.
-    #[error("the store refuses the append to {stream}: {found}")]
+    /// The store rejected the append permanently, because it is too large or the stream is deleted.
+    #[error("the event store rejected the append to {stream}: {found}")]
     Refused { stream: StreamName, found: String },
 }
 
-/// Why a read gave nothing. A stream that does not exist reads as empty, which is no error.
+/// The error of a failed read. A stream that does not exist reads as empty instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader, or no answer; trying again may help.
-    #[error("the store does not answer the read of {what}: {found}")]
+    /// The store has no leader or does not respond. A retry may succeed.
+    #[error("the event store is unavailable for the read of {what}: {found}")]
     Unavailable { what: String, found: String },
-    /// The user may not, or may not yet: a node that starts denies what it cannot look up. Rights may be given, and taken.
-    #[error("the store denies the read of {what}: {found}")]
+    /// The user lacks permission. This may be temporary, as for [`AppendError::Denied`].
+    #[error("the event store denied the read of {what}: {found}")]
     Denied { what: String, found: String },
-    /// Refused for good: a deleted stream, or more than anybody is willing to hold.
-    #[error("the store refuses the read of {what}: {found}")]
+    /// The read failed permanently, because the stream is deleted or exceeds a size limit.
+    #[error("the event store rejected the read of {what}: {found}")]
     Refused { what: String, found: String },
 }
 
-/// Where a subscription starts. Never "at the end": an event written while it reconnects would be lost.
+/// Where a subscription starts. There is no "end of log", because events written during a reconnect would be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartFrom {
     /// The first event of the log.
@@ -114,41 +114,42 @@ pub enum StartFrom {
     After(Position),
 }
 
-/// What a subscription yields. It never ends by itself: the adapter makes it anew, from where it was, whatever fails.
+/// An item of a subscription. A subscription never ends: after any failure, the adapter resumes it from its last
+/// position.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Feed {
-    /// An event.
+    /// An event that matches the filter.
     Event(StoredEvent),
-    /// Everything up to this position was looked at; what of it passes the filter has been yielded.
+    /// A checkpoint: all matching events up to this position have been delivered.
     Looked(Position),
-    /// Everything that existed when the subscription was made (again) has been yielded.
+    /// All events that existed when the subscription last connected have been delivered.
     CaughtUp,
-    /// The subscription broke and is being made anew; why.
+    /// The subscription failed with this error and is reconnecting.
     Reconnecting(String),
 }
 
-/// A stream as one node of the store holds it, read without asking for the leader.
+/// One node's copy of a stream, read without requiring the leader.
 #[derive(Clone, Debug)]
 pub struct LocalRead {
     pub node: Address,
-    /// The events of the stream there, from its beginning.
+    /// The stream's events on that node, from the beginning.
     pub events: Vec<StoredEvent>,
 }
 
-/// What the store's nodes say about themselves.
+/// The health of the event store, as its nodes report it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreProbe {
-    /// Voting nodes of the store, as configured or gossiped.
+    /// The number of voters, from the configuration or from gossip.
     pub voters: u32,
     pub answered: u32,
-    /// Whether any node that answered reports a leader (its own state included).
+    /// Whether any responding node reports a leader, including itself.
     pub leader_reported: bool,
 }
 
-/// The store of events, reached through its leader unless said otherwise. Each call returns within a bounded time (about 5 s).
+/// The event store. Calls go to its leader unless stated otherwise, and return within about 5 s.
 #[async_trait]
 pub trait EventLog: Send + Sync {
-    /// Appends `events` in one transaction where the stream is as `expected`. Repeats itself safely while time is left.
+    /// Appends `events` atomically if the stream is at `expected`. Retries idempotently until the timeout.
     async fn append(
         &self,
         stream: &StreamName,
@@ -156,17 +157,17 @@ pub trait EventLog: Send + Sync {
         events: Vec<NewEvent>,
     ) -> Result<Appended, AppendError>;
 
-    /// Events of a stream from `from` on, at most `max`, asked of the leader. Empty if the stream does not exist.
+    /// Reads up to `max` events, starting at `from`. Returns none if the stream does not exist.
     async fn read(&self, stream: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError>;
 
-    /// The last event of a stream, asked of the leader.
+    /// Reads the last event of a stream.
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError>;
 
-    /// The position of the last event of the whole log; `None` if it is empty.
+    /// The position of the last event in the global log, or `None` if it is empty.
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError>;
 
-    /// Up to `max` events of the whole log, backwards from its end, those of streams with one of `prefixes` only;
-    /// stops after `look_at_most` events of any stream. Also says how many it looked at.
+    /// Reads the global log backwards and returns up to `max` events from streams that match `prefixes`. Scans at most
+    /// `look_at_most` events, and also returns how many it scanned.
     async fn read_back(
         &self,
         prefixes: &[&str],
@@ -174,24 +175,24 @@ pub trait EventLog: Send + Sync {
         look_at_most: usize,
     ) -> Result<(Vec<StoredEvent>, usize), ReadError>;
 
-    /// Subscribes to the whole log, filtered by stream name prefix. Drop the receiver to end it.
+    /// Subscribes to the global log, filtered by stream name prefix. Drop the receiver to unsubscribe.
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed>;
 
-    /// Sets `$maxCount` of a stream, if it is not so already. Says whether it wrote.
+    /// Sets a stream's `$maxCount`. Returns whether it had to be changed.
     async fn set_max_count(&self, stream: &StreamName, max_count: u64) -> Result<bool, AppendError>;
 
-    /// Lets a user read the whole log, if it may not already: adds it to `$r` of the log's `$acl`. Says whether it wrote. Needs a member
-    /// of `$admins` where the store has users.
+    /// Allows a user to read the global log, by adding it to `$r` in the log's `$acl`. Returns whether the ACL had to
+    /// be changed. Needs a member of `$admins` on a secure store.
     async fn let_read_all(&self, user: &str) -> Result<bool, AppendError>;
 
-    /// Whether the store has a user of that name; `None` where it does not say, as to anybody but a member of `$admins`.
+    /// Whether the user exists, or `None` if that is unknown. Only members of `$admins` can find out.
     async fn has_user(&self, _name: &str) -> Option<bool> {
         None
     }
 
-    /// The stream as each node that answers holds it, without asking for the leader. For when there is none.
+    /// Reads the stream from every responding node. For use while the store has no leader.
     async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead>;
 
-    /// Asks every known node of the store whether it sees a leader.
+    /// Polls every known node of the store for a leader.
     async fn probe(&self) -> StoreProbe;
 }

@@ -1,4 +1,4 @@
-//! The instances.
+//! The EC2 port: instances, instance types and capacity reservations.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,9 +16,9 @@ use crate::domain::instance::{Instance, TypeInfo};
 #[error("{call} failed with {code}: {message}")]
 pub struct FleetError {
     pub call: String,
-    /// What to do about it.
+    /// How to handle the error.
     pub class: CallClass,
-    /// EC2's code, such as `IncorrectInstanceState`; ours (`Timeout`, `Unreachable`, `NoCredentials`) where EC2 gave none.
+    /// EC2's error code, such as `IncorrectInstanceState`. Without one, `Timeout`, `Unreachable` or `NoCredentials`.
     pub code: String,
     /// EC2's message, without secrets.
     pub message: String,
@@ -32,54 +32,56 @@ impl From<FleetError> for Unanswered {
 }
 
 impl FleetError {
-    /// These instances are not EC2's, or whoever speaks with it does not know the call.
+    /// The error for a capacity reservation call that the implementation does not support.
     fn not_offered(call: &str) -> Self {
-        let message = "capacity cannot be reserved here".to_owned();
+        let message = "capacity reservations are not supported for these instances".to_owned();
         Self { call: call.into(), class: CallClass::Terminal, code: "Unsupported".into(), message, request_id: None }
     }
 }
 
-/// A call that EC2 accepted (or that had nothing to do).
+/// The result of a call that EC2 accepted, or that was a no-op.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
     pub request_id: Option<String>,
 }
 
-/// How to find instances whose id is not known yet. Instances that are being terminated are left out.
+/// A filter that finds instances without their IDs. Instances that are being terminated are excluded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// By one of these primary or secondary private addresses.
     PrivateIps(Vec<IpAddr>),
     /// By one of these private DNS names.
     PrivateDns(Vec<String>),
-    /// By a tag with one of these values. A single `*` stands for any.
+    /// By a tag with one of these values. A single `*` matches any value.
     Tag { key: String, values: Vec<String> },
 }
 
-/// The instances. Calls that change something are sent once: each repeat needs an intent of its own.
+/// The EC2 API. Mutating calls are sent once, because every retry needs its own recorded intent.
 #[async_trait]
 pub trait Fleet: Send + Sync {
-    /// The instance that this process runs on, where that is known: where it is not, addresses must tell.
+    /// The instance that this process runs on, if known. Otherwise callers must compare addresses.
     fn own_instance(&self) -> Option<&InstanceId> {
         None
     }
-    /// Whether this process runs on an instance of EC2, be it known which or not.
+    /// Whether this process runs on EC2, even if the instance is unknown.
     fn runs_on_some_instance(&self) -> bool {
         false
     }
-    /// The region in which it looks, where it knows that.
+    /// The AWS region, if known.
     fn region(&self) -> Option<&str> {
         None
     }
-    /// One call for all ids. An id that EC2 does not know is missing in the answer.
+    /// Describes all `ids` in one call. IDs that EC2 does not know are omitted from the result.
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError>;
-    /// Instances that match.
+    /// Finds the instances that match a filter.
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError>;
-    /// What EC2 offers under this name; `None` if there is no such type.
+    /// Describes an instance type. Returns `None` if it does not exist.
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError>;
-    /// What else bears on these instances. Each is named with the types that it may be started with: none where nothing is done to it, and one
-    /// alone where that is the type it has. Rights are tried for what is to be done: a policy may allow some instances and some types only.
-    /// Changes nothing; what could not be asked is named in the answer.
+    /// Runs the read-only queries for the preflight checks, and reports failed queries in the result.
+    ///
+    /// Each instance maps to the types that it may be started with: none if it is not updated, and only its current
+    /// type if that does not change. Permissions are tested for exactly these, because a policy may allow only some
+    /// instances and types.
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection;
     /// Stops an instance (never by force).
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError>;
@@ -89,19 +91,19 @@ pub trait Fleet: Send + Sync {
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError>;
     /// Reboots a running instance.
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError>;
-    /// Writes the tag [`FENCE_TAG`](crate::domain::instance::FENCE_TAG) on an instance; what it said before is lost.
+    /// Sets the [`FENCE_TAG`](crate::domain::instance::FENCE_TAG) of an instance, overwriting any previous value.
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
-    /// Removes that tag, if it has this value.
+    /// Removes the fencing tag if it has this value.
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
-    /// Reserves a place. The same call made twice reserves one.
+    /// Creates a capacity reservation for one instance. The call is idempotent.
     async fn reserve(&self, _place: &WantedPlace) -> Result<Done, FleetError> {
         Err(FleetError::not_offered("CreateCapacityReservation"))
     }
-    /// What is reserved for this update, by the tags of the reservations.
+    /// Lists the reservations that are tagged with this update.
     async fn reserved(&self, _update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
         Err(FleetError::not_offered("DescribeCapacityReservations"))
     }
-    /// Cancels a reservation. Instances that run in it run on.
+    /// Cancels a reservation. Instances that use it keep running.
     async fn cancel_reservation(&self, _id: &str) -> Result<Done, FleetError> {
         Err(FleetError::not_offered("CancelCapacityReservation"))
     }

@@ -1,5 +1,5 @@
-//! What the worker needs of the world, as traits. Adapters ([`crate::esdb`], [`crate::ec2`]) and the simulated world
-//! ([`crate::sim`]) implement them; the worker knows none of those by name.
+//! The traits through which the worker reaches the event store, the nodes, EC2 and the clock. The `esdb` and `ec2`
+//! adapter crates and the simulator implement them, and the worker depends on none of these.
 
 mod clock;
 mod cluster_admin;

@@ -1,4 +1,4 @@
-//! Extends the schemas of the released types with what they cannot hold: the other operations, the options, and [`Extension`].
+//! Extends the schemas of the released types with later additions: the other operations, the options and [`Extension`].
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ struct RequestFields {
     scavenge: Option<Scavenge>,
     /// Measure write availability, with any strategy.
     probe: Option<ProbeSpec>,
-    /// The ended update that this one undoes. A freeze does not block it.
+    /// The finished update that this one rolls back. A change freeze does not block a rollback.
     rollback_of: Option<UpdateId>,
 }
 
@@ -30,7 +30,7 @@ fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> String {
     T::schema_name().into_owned()
 }
 
-/// The generator's definitions, with everything that was added.
+/// The generator's definitions, including all additions.
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
     let g = &mut generator;
     let fields = [
@@ -89,7 +89,7 @@ pub(super) fn specs() -> Vec<Spec> {
     specs
 }
 
-/// The `strategy` of each spec, described as its operation is.
+/// The `strategy` value of each spec, with its operation's description.
 fn strategies(operation: &Value) -> Value {
     let operations = operation["oneOf"].as_array().expect("variants");
     let specs = specs();
