@@ -115,10 +115,10 @@ fn meaning(schema: &Value) -> String {
     sentence(schema).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A Markdown table of a type's fields, required ones first.
+/// A Markdown table of a type's fields, required ones first. Deprecated fields are omitted.
 fn table(definitions: &Definitions, definition: &Value) -> String {
     let required = required(definition);
-    let all = fields(definition).into_iter().flatten();
+    let all = fields(definition).into_iter().flatten().filter(|(_, schema)| schema["deprecated"] != true);
     let (first, then): (Vec<_>, Vec<_>) = all.partition(|(name, _)| required.contains(name.as_str()));
     let mut page = "\n| field | type | description |\n| --- | --- | --- |\n".to_owned();
     for (name, schema) in first.into_iter().chain(then) {
@@ -170,6 +170,14 @@ fn the_schema_and_the_page_are_what_the_types_give() {
     let page = std::fs::read_to_string(root().join(PAGE)).expect("the page");
     let (by_hand, _) = page.split_once(BELOW).expect("the page's mark");
     current(PAGE, &format!("{by_hand}{BELOW}{}", tables(&definitions)), &page);
+}
+
+#[test]
+fn replicas_together_is_not_offered_but_stored_requests_with_it_are_valid() {
+    let definitions = definitions();
+    assert_eq!(definitions["UpdateRequested"]["properties"]["replicasTogether"]["deprecated"], true);
+    assert!(!tables(&definitions).contains("replicasTogether"));
+    assert_valid(&definitions, "UpdateRequested", &json!({ "cluster": "prod", "replicasTogether": true }), "stored");
 }
 
 #[test]

@@ -70,6 +70,12 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
             json!({ "type": { "const": name, "type": "string" }, "data": { "$ref": format!("#/$defs/{name}") } });
         json!({ "type": "object", "properties": properties, "required": ["type", "data"] })
     }));
+    // The field stays in the schema, because stored requests may contain it.
+    all["UpdateRequested"]["properties"]["replicasTogether"] = json!({
+        "description": "Not supported: a request that sets this to `true` is refused.",
+        "deprecated": true,
+        "type": ["boolean", "null"],
+    });
     let strategies = strategies(&all["Operation"]);
     all["Strategy"]["oneOf"] = strategies;
     serde_json::from_value(all).expect("an object")
