@@ -144,7 +144,7 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
 }
 
 /// The line for a check that passed: its title and the finding.
-fn holds(check: &PlannedCheck) -> String {
+fn passed_line(check: &PlannedCheck) -> String {
     let found = counted(&check.found);
     match catalogued(&check.code) {
         Some(known) if known.holds == found => found,
@@ -155,7 +155,7 @@ fn holds(check: &PlannedCheck) -> String {
 
 /// The status of a check in the output, in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Tone {
+enum CheckStatus {
     Refused,
     Warning,
     Waived,
@@ -163,7 +163,7 @@ enum Tone {
     Passed,
 }
 
-impl Tone {
+impl CheckStatus {
     fn of(check: &PlannedCheck) -> Self {
         let passed = check.outcome.is_none_or(|o| o == CheckOutcome::Passed);
         match (passed, check.waived_by.is_some(), check.severity) {
@@ -175,7 +175,7 @@ impl Tone {
         }
     }
 
-    fn word(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Self::Refused => "REFUSED",
             Self::Warning => "warning",
@@ -191,26 +191,27 @@ const EXPOSURE: &str = "exposure";
 
 /// Whether two results are the same problem on different nodes, and are therefore shown together.
 fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
-    let said = |c: &PlannedCheck| (Tone::of(c), c.code.clone(), c.remedy.clone(), c.waived_by.clone(), c.why.clone());
-    Tone::of(a) != Tone::Passed && said(a) == said(b)
+    let key =
+        |c: &PlannedCheck| (CheckStatus::of(c), c.code.clone(), c.remedy.clone(), c.waived_by.clone(), c.why.clone());
+    CheckStatus::of(a) != CheckStatus::Passed && key(a) == key(b)
 }
 
 /// Formats the findings, grouping nodes that have the same text.
-fn found_of(alike: &[&PlannedCheck]) -> Vec<String> {
-    let mut told: Vec<(String, Vec<&str>)> = Vec::new();
+fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
+    let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for check in alike {
         let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
         let found = format!("{unknown}{}", counted(&check.found));
         let node = check.node.as_ref().map(NodeName::as_str).filter(|node| !check.found.contains(node));
-        match told.iter_mut().find(|(known, _)| *known == found) {
+        match groups.iter_mut().find(|(known, _)| *known == found) {
             Some((_, nodes)) => nodes.extend(node),
-            None => told.push((found, node.into_iter().collect())),
+            None => groups.push((found, node.into_iter().collect())),
         }
     }
     let line = |(found, nodes): (String, Vec<&str>)| {
         if nodes.is_empty() { found } else { format!("{}: {found}", nodes.join(", ")) }
     };
-    told.into_iter().map(line).collect()
+    groups.into_iter().map(line).collect()
 }
 
 /// The parts of a plan's text that depend on the operation.
@@ -227,17 +228,17 @@ impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
     pub fn text(&self, verbose: bool) -> String {
-        self.worded(&Wording { update: self.update(), keeps_serving: false, details: Vec::new() }, verbose)
+        self.render(&Wording { update: self.update(), keeps_serving: false, details: Vec::new() }, verbose)
     }
 
-    fn worded(&self, wording: &Wording, verbose: bool) -> String {
+    fn render(&self, wording: &Wording, verbose: bool) -> String {
         let mut lines = vec![self.headline(&wording.update)];
-        lines.extend(self.objections(verbose));
+        lines.extend(self.finding_lines(verbose));
         // The steps of a refused plan are not useful yet.
-        if !self.steps.is_empty() && (verbose || self.verdict != "refused" || self.only_waits()) {
+        if !self.steps.is_empty() && (verbose || self.verdict != "refused" || self.only_frozen()) {
             lines.push(String::new());
             lines.extend(columns(&self.table(wording, verbose)).lines().map(str::to_owned));
-            lines.extend(wording.details.iter().cloned().chain(self.costs(wording)).filter(|_| self.has_work()));
+            lines.extend(wording.details.iter().cloned().chain(self.impact(wording)).filter(|_| self.has_work()));
         }
         if let Some(digest) = self.digest.as_ref().filter(|_| verbose) {
             lines.push(format!("digest: {digest}"));
@@ -251,7 +252,7 @@ impl PlanView {
     }
 
     /// Whether a change freeze is the only obstacle.
-    fn only_waits(&self) -> bool {
+    fn only_frozen(&self) -> bool {
         matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
     }
 
@@ -267,59 +268,61 @@ impl PlanView {
     fn headline(&self, update: &str) -> String {
         let idle = if self.has_work() { "" } else { ", but no node needs updating" };
         plain(&match self.verdict {
-            "refused" if self.only_waits() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
+            "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
             "refused" => format!("NOT READY: {update} would be refused"),
             "ready" => format!("READY: {update} can start{idle}"),
             _ => format!("READY, with warnings: {update} can start{idle}"),
         })
     }
 
-    fn objections(&self, verbose: bool) -> Vec<String> {
+    fn finding_lines(&self, verbose: bool) -> Vec<String> {
         let mut lines = Vec::new();
-        let mut say = |tone: Tone, found: &[String], beneath: Vec<String>| {
-            let mut word = tone.word();
-            for text in found.iter().chain(&beneath) {
-                lines.push(format!("{word:<7}  {}", plain(text)));
-                word = "";
+        let mut push = |status: CheckStatus, found: &[String], details: Vec<String>| {
+            let mut label = status.label();
+            for text in found.iter().chain(&details) {
+                lines.push(format!("{label:<7}  {}", plain(text)));
+                label = "";
             }
         };
         for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
-            let beneath = vec![format!("required: {}", r.wanted), format!("fix: {}", r.remedy)];
-            say(Tone::Refused, &[format!("{}: {}", r.code, counted(&r.found))], beneath);
+            let details = vec![format!("required: {}", r.wanted), format!("fix: {}", r.remedy)];
+            push(CheckStatus::Refused, &[format!("{}: {}", r.code, counted(&r.found))], details);
         }
         // A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
         // hidden until the refusal is fixed.
         let is_moot = |c: &PlannedCheck| {
             self.verdict == "refused"
-                && !self.only_waits()
+                && !self.only_frozen()
                 && c.outcome == Some(CheckOutcome::Unknown)
                 && c.waived_by.is_none()
         };
-        let told = |c: &&PlannedCheck| verbose || !(Tone::of(c) == Tone::Passed || c.code == EXPOSURE || is_moot(c));
-        let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(told).collect();
-        checks.sort_by_key(|c| Tone::of(c));
+        let is_shown = |c: &&PlannedCheck| {
+            verbose || !(CheckStatus::of(c) == CheckStatus::Passed || c.code == EXPOSURE || is_moot(c))
+        };
+        let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(is_shown).collect();
+        checks.sort_by_key(|c| CheckStatus::of(c));
         for alike in checks.chunk_by(are_alike) {
             let Some(first) = alike.first() else { continue };
-            let tone = Tone::of(first);
-            if tone == Tone::Passed {
-                say(tone, &[holds(first)], Vec::new());
+            let status = CheckStatus::of(first);
+            if status == CheckStatus::Passed {
+                push(status, &[passed_line(first)], Vec::new());
                 continue;
             }
-            let mut found = found_of(alike);
+            let mut found = findings(alike);
             if let Some(text) = found.first_mut() {
                 *text = format!("{}: {text}", first.code);
             }
-            let mut beneath = Vec::new();
+            let mut details = Vec::new();
             if let Some(by) = &first.waived_by {
                 let until = first.until.map(|at| format!(", until {at}")).unwrap_or_default();
                 let why = first.why.as_deref().unwrap_or("no reason given");
-                beneath.push(format!("waived by {by}: {why}{until}"));
+                details.push(format!("waived by {by}: {why}{until}"));
             } else {
-                let wanted = first.wanted.iter().filter(|_| verbose || tone == Tone::Refused);
-                beneath.extend(wanted.map(|wanted| format!("required: {wanted}")));
-                beneath.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}")));
+                let wanted = first.wanted.iter().filter(|_| verbose || status == CheckStatus::Refused);
+                details.extend(wanted.map(|wanted| format!("required: {wanted}")));
+                details.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}")));
             }
-            say(tone, &found, beneath);
+            push(status, &found, details);
         }
         let moot = |c: &&PlannedCheck| !verbose && is_moot(c) && c.severity != Some(Severity::Info);
         let mut codes: Vec<&str> = self.checks.iter().filter(moot).map(|c| c.code.as_str()).collect();
@@ -363,7 +366,7 @@ impl PlanView {
     }
 
     /// The lines on leader elections and the time out of service.
-    fn costs(&self, wording: &Wording) -> [String; 2] {
+    fn impact(&self, wording: &Wording) -> [String; 2] {
         let elections = match self.elections {
             0 => "none".to_owned(),
             n => format!("{n}; each pauses writes for a second or two"),
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_comes_first_then_what_is_wrong_with_its_remedy() {
+    fn the_verdict_precedes_the_findings_and_remedies() {
         let mut waived = check("stopProtection", CheckOutcome::Failed, Severity::Refuse);
         (waived.waived_by, waived.why) = (Some("ada".into()), Some("lifted at noon".into()));
         let mut surveyed = check("oneInstanceTwoNodes", CheckOutcome::Passed, Severity::Refuse);
@@ -476,7 +479,7 @@ note     restartPolicy: unknown: x
     }
 
     #[test]
-    fn when_it_begins_is_told_as_a_moment_where_that_is_not_now() {
+    fn a_delayed_start_is_shown_with_its_time() {
         let now: jiff::Timestamp = "2026-12-21T12:00:00Z".parse().unwrap();
         let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 180, time_zone: "Europe/Madrid".into() });
         let at = |text: &str| Some(text.parse::<jiff::Timestamp>().unwrap());
@@ -497,14 +500,14 @@ note     restartPolicy: unknown: x
                 opens("Sat 2 Jan 2027 02:00 (Europe/Madrid), in 12 days"),
             ),
         ];
-        for (window, not_before, told) in rows {
-            assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now), told);
+        for (window, not_before, expected) in rows {
+            assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now), expected);
         }
     }
 
     /// The stored finding stays unchanged, because it is hashed into the plan digest.
     #[test]
-    fn one_voter_is_told_as_one_and_the_data_stay_as_they_are() {
+    fn one_voter_is_displayed_in_the_singular_but_stored_unchanged() {
         let few = check("tooFewVoters", CheckOutcome::Failed, Severity::Refuse);
         let view = PlanView::of(&request(), &found(vec![PlannedCheck { found: "1 voters".into(), ..few }]), vec![]);
         assert!(view.to_string().contains("REFUSED  tooFewVoters: 1 voter\n"), "{view}");

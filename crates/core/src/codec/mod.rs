@@ -1,7 +1,7 @@
 //! Converts between events and their stored form: type, JSON data, JSON metadata and a derived ID.
 
 mod entry;
-mod meant;
+mod lenient;
 #[cfg(test)]
 mod schema;
 
@@ -18,7 +18,7 @@ use crate::update::spec::Spec;
 use crate::update::state::{Body, Recorded};
 use crate::update::task::Task;
 
-pub use meant::read_meant;
+pub use lenient::read_meant;
 
 /// The UUIDv5 namespace of derived event IDs.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0001);
@@ -234,7 +234,7 @@ const QUOTED_MAX: usize = 300;
 
 /// The most characters kept of a command's `by` and `why`. The response repeats them, and must fit the store's size
 /// limit.
-const SAID_MAX: usize = 2_000;
+const FREE_TEXT_MAX: usize = 2_000;
 
 /// The size limit of a request, in bytes of JSON without `by` and `why`. A request for 100 nodes needs a tenth of it.
 const REQUEST_MAX: usize = 64 * 1024;
@@ -242,7 +242,7 @@ const REQUEST_MAX: usize = 64 * 1024;
 /// The size limit of any later command. A command names at most a check and a node, and thousands may be in memory.
 const COMMAND_MAX: usize = 4 * 1024;
 
-fn cut(text: &str, max: usize) -> String {
+fn truncate(text: &str, max: usize) -> String {
     match text.char_indices().nth(max) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
@@ -250,7 +250,7 @@ fn cut(text: &str, max: usize) -> String {
 }
 
 fn shortened(text: &str) -> String {
-    cut(text, QUOTED_MAX)
+    truncate(text, QUOTED_MAX)
 }
 
 fn body(stored: &StoredEvent) -> Body {
@@ -270,14 +270,14 @@ fn body(stored: &StoredEvent) -> Body {
                 map.insert(key.to_owned(), Value::String(text.clone()));
             }
             if let Some(Value::String(text)) = map.get_mut(key) {
-                *text = cut(text, SAID_MAX);
+                *text = truncate(text, FREE_TEXT_MAX);
             }
         }
         let counted = map.iter().filter(|(key, _)| !["by", "why"].contains(&key.as_str()));
         let size: usize = counted.map(|(key, value)| key.len() + value.to_string().len()).sum();
-        let most = if stored.revision == Revision(0) { REQUEST_MAX } else { COMMAND_MAX };
-        if size > most {
-            return unreadable(format!("the data has {size} bytes, and the limit is {most}"));
+        let limit = if stored.revision == Revision(0) { REQUEST_MAX } else { COMMAND_MAX };
+        if size > limit {
+            return unreadable(format!("the data has {size} bytes, and the limit is {limit}"));
         }
     }
     let request = match stored.event_type.as_str() {
@@ -291,7 +291,7 @@ fn body(stored: &StoredEvent) -> Body {
         return unreadable(problem);
     }
     let read = match kind {
-        Kind::Command => meant::command(&stored.event_type, data),
+        Kind::Command => lenient::command(&stored.event_type, data),
         Kind::Fact => Event::read(&stored.event_type, data).map_err(|e| e.to_string()),
     };
     match read {

@@ -18,7 +18,7 @@ const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-co
 const SCHEMA: &str = "docs/events.schema.json";
 const PAGE: &str = "docs/events.md";
 /// The marker in the page below which the content is generated.
-const BELOW: &str = "<!-- below here: refreshed by crates/core/src/codec/schema.rs -->\n";
+const MARKER: &str = "<!-- below here: refreshed by crates/core/src/codec/schema.rs -->\n";
 
 type Definitions = BTreeMap<String, Value>;
 
@@ -49,19 +49,19 @@ fn stored_types<'a>(definitions: &'a Definitions, events: &str) -> Vec<(&'a str,
     let parts = variants.map(|variant| {
         let properties = &variant["properties"];
         let data = referred(&properties["data"]).expect("a definition");
-        let said = if variant["description"].is_string() { variant } else { &definitions[data] };
-        (properties["type"]["const"].as_str().expect("a type"), sentence(said), data)
+        let described = if variant["description"].is_string() { variant } else { &definitions[data] };
+        (properties["type"]["const"].as_str().expect("a type"), description(described), data)
     });
     parts.collect()
 }
 
 /// The values of an enum with their descriptions. Empty for any other type.
-fn words(definition: &Value) -> Vec<(&str, &str)> {
+fn enum_values(definition: &Value) -> Vec<(&str, &str)> {
     let variants = definition["oneOf"].as_array().into_iter().flatten();
-    variants.filter_map(|v| Some((v["const"].as_str()?, sentence(v)))).collect()
+    variants.filter_map(|v| Some((v["const"].as_str()?, description(v)))).collect()
 }
 
-fn sentence(schema: &Value) -> &str {
+fn description(schema: &Value) -> &str {
     schema["description"].as_str().expect("every stored type and field has a description")
 }
 
@@ -71,22 +71,22 @@ fn referred(schema: &Value) -> Option<&str> {
 }
 
 /// Describes a field's type. Nullability is omitted, because the table marks required fields instead.
-fn type_in_words(definitions: &Definitions, schema: &Value) -> String {
+fn describe_type(definitions: &Definitions, schema: &Value) -> String {
     if let Some(name) = referred(schema) {
         let definition = &definitions[name];
-        let words: Vec<String> = words(definition).iter().map(|(word, _)| format!("`{word}`")).collect();
+        let enum_values: Vec<String> = enum_values(definition).iter().map(|(word, _)| format!("`{word}`")).collect();
         return match fields(definition) {
             Some(_) => "object".into(),
             None if name == "Strategy" => "string, [see above](#operations-and-options)".into(),
-            None if words.is_empty() => type_in_words(definitions, definition),
-            None => words.join(", "),
+            None if enum_values.is_empty() => describe_type(definitions, definition),
+            None => enum_values.join(", "),
         };
     }
     if let Some(either) = schema["anyOf"].as_array() {
         let mut own = either.iter().filter(|s| s["type"] != "null");
         let (one, more) = (own.next().expect("a type"), own.next());
         assert!(more.is_none(), "a field of several types: {schema}");
-        return type_in_words(definitions, one);
+        return describe_type(definitions, one);
     }
     let name = match &schema["type"] {
         Value::String(name) => name.as_str(),
@@ -94,7 +94,7 @@ fn type_in_words(definitions: &Definitions, schema: &Value) -> String {
         other => panic!("a field of no type: {other}"),
     };
     match (name, schema["format"].as_str()) {
-        ("array", _) => format!("list: {}", type_in_words(definitions, &schema["items"])),
+        ("array", _) => format!("list: {}", describe_type(definitions, &schema["items"])),
         ("string", Some(format)) => format!("string, {format}"),
         ("string", None) => "string".into(),
         ("integer", _) => "integer".into(),
@@ -111,8 +111,8 @@ fn required(definition: &Value) -> BTreeSet<&str> {
 }
 
 /// A field's description, on one line.
-fn meaning(schema: &Value) -> String {
-    sentence(schema).split_whitespace().collect::<Vec<_>>().join(" ")
+fn one_line_description(schema: &Value) -> String {
+    description(schema).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// A Markdown table of a type's fields, required ones first. Deprecated fields are omitted.
@@ -123,8 +123,8 @@ fn table(definitions: &Definitions, definition: &Value) -> String {
     let mut page = "\n| field | type | description |\n| --- | --- | --- |\n".to_owned();
     for (name, schema) in first.into_iter().chain(then) {
         let must = if required.contains(name.as_str()) { ", required" } else { "" };
-        let is = type_in_words(definitions, schema);
-        writeln!(page, "| `{name}` | {is}{must} | {} |", meaning(schema)).expect("text");
+        let is = describe_type(definitions, schema);
+        writeln!(page, "| `{name}` | {is}{must} | {} |", one_line_description(schema)).expect("text");
     }
     page
 }
@@ -134,9 +134,9 @@ fn tables(definitions: &Definitions) -> String {
     let mut page = format!("\n## Fields of a request\n{}", table(definitions, &definitions["UpdateRequested"]));
     let mut section = |title: &str, types: &[(&str, &str, &str)]| {
         write!(page, "\n## {title}\n\n| event | description |\n| --- | --- |\n").expect("text");
-        for (name, sentence, _) in types {
+        for (name, description, _) in types {
             // The anchor keeps links to the event's former heading working.
-            writeln!(page, "| <a id=\"{}\"></a>`{name}` | {sentence} |", name.to_lowercase()).expect("text");
+            writeln!(page, "| <a id=\"{}\"></a>`{name}` | {description} |", name.to_lowercase()).expect("text");
         }
     };
     let events = stored_types(definitions, "Event");
@@ -154,22 +154,22 @@ fn root() -> &'static Path {
 }
 
 /// Asserts that the file has the generated content, or rewrites it if `ESDB_ROLLOUT_REFRESH_DOCS` is set.
-fn current(file: &str, made: &str, kept: &str) {
+fn assert_current(file: &str, generated: &str, committed: &str) {
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_DOCS").is_some() {
-        std::fs::write(root().join(file), made).expect("the file is written");
+        std::fs::write(root().join(file), generated).expect("the file is written");
     } else {
-        assert!(kept == made, "{file} is out of date; refresh it: {REFRESH}");
+        assert!(committed == generated, "{file} is out of date; refresh it: {REFRESH}");
     }
 }
 
 #[test]
-fn the_schema_and_the_page_are_what_the_types_give() {
+fn the_schema_and_the_page_match_the_types() {
     let definitions = definitions();
-    let kept = std::fs::read_to_string(root().join(SCHEMA)).unwrap_or_default();
-    current(SCHEMA, &schema(&definitions), &kept);
+    let committed = std::fs::read_to_string(root().join(SCHEMA)).unwrap_or_default();
+    assert_current(SCHEMA, &schema(&definitions), &committed);
     let page = std::fs::read_to_string(root().join(PAGE)).expect("the page");
-    let (by_hand, _) = page.split_once(BELOW).expect("the page's mark");
-    current(PAGE, &format!("{by_hand}{BELOW}{}", tables(&definitions)), &page);
+    let (by_hand, _) = page.split_once(MARKER).expect("the page's mark");
+    assert_current(PAGE, &format!("{by_hand}{MARKER}{}", tables(&definitions)), &page);
 }
 
 #[test]
@@ -188,13 +188,13 @@ fn every_type_has_its_schema() {
 }
 
 /// Validates a value against a schema: types, enumerated values and required fields.
-fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str) -> Vec<String> {
+fn violations(definitions: &Definitions, schema: &Value, value: &Value, at: &str) -> Vec<String> {
     if let Some(name) = referred(schema) {
-        return objections(definitions, &definitions[name], value, at);
+        return violations(definitions, &definitions[name], value, at);
     }
     for one_of in ["anyOf", "oneOf"] {
         if let Some(either) = schema[one_of].as_array() {
-            let all: Vec<_> = either.iter().map(|s| objections(definitions, s, value, at)).collect();
+            let all: Vec<_> = either.iter().map(|s| violations(definitions, s, value, at)).collect();
             return if all.iter().any(Vec::is_empty) { Vec::new() } else { all.concat() };
         }
     }
@@ -215,7 +215,7 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
     }
     let mut found = Vec::new();
     if let Value::Array(items) = value {
-        found.extend(items.iter().flat_map(|item| objections(definitions, &schema["items"], item, at)));
+        found.extend(items.iter().flat_map(|item| violations(definitions, &schema["items"], item, at)));
     }
     if let Value::Object(map) = value {
         let others = Some(&schema["additionalProperties"]).filter(|others| others.is_object());
@@ -223,7 +223,7 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
             .extend(required(schema).iter().filter(|f| !map.contains_key(**f)).map(|f| format!("{at}.{f} is missing")));
         for (name, within) in map {
             match schema["properties"].get(name).or(others) {
-                Some(schema) => found.extend(objections(definitions, schema, within, &format!("{at}.{name}"))),
+                Some(schema) => found.extend(violations(definitions, schema, within, &format!("{at}.{name}"))),
                 None => found.push(format!("{at}.{name} is not in the schema")),
             }
         }
@@ -234,7 +234,7 @@ fn objections(definitions: &Definitions, schema: &Value, value: &Value, at: &str
 fn assert_valid(definitions: &Definitions, type_name: &str, data: &Value, source: &str) {
     let events = stored_types(definitions, "Event").into_iter().chain(stored_types(definitions, "AdmissionEvent"));
     let (.., definition) = events.into_iter().find(|(name, ..)| *name == type_name).expect(type_name);
-    let found = objections(definitions, &definitions[definition], data, type_name);
+    let found = violations(definitions, &definitions[definition], data, type_name);
     assert!(found.is_empty(), "{source}: {found:#?}");
 }
 
@@ -249,7 +249,7 @@ fn files(folder: &str, extension: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_frozen_events_are_as_their_schemas_say() {
+fn event_fixtures_match_their_schemas() {
     let definitions = definitions();
     let (released, added) = (files("tests/fixtures/events", ".json"), files("tests/fixtures/events/added", ".json"));
     let events = stored_types(&definitions, "Event").into_iter().chain(stored_types(&definitions, "AdmissionEvent"));
@@ -282,7 +282,7 @@ fn the_frozen_events_are_as_their_schemas_say() {
 }
 
 #[test]
-fn what_workers_wrote_is_valid() {
+fn stream_fixtures_match_the_schema() {
     let definitions = definitions();
     let streams =
         [files("tests/fixtures/projections", ".jsonl"), files("tests/fixtures/streams/725c8da", ".jsonl")].concat();
@@ -313,7 +313,7 @@ fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
         json!({ "cluster": "prod", "strategy": "ScavengeWithCapacity" }),
         json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade", "arguments": { "version": 24 } } }),
     ] {
-        assert!(!objections(&definitions, &definitions["UpdateRequested"], &wrong, "").is_empty(), "{wrong}");
+        assert!(!violations(&definitions, &definitions["UpdateRequested"], &wrong, "").is_empty(), "{wrong}");
     }
 }
 

@@ -140,11 +140,11 @@ mod tests {
 
     /// Evaluates one response per node, given its state and epoch. The fourth node is a read-only replica. Every view
     /// also lists the second node as leader, which must be ignored.
-    fn judged(said: &[(NodeState, i32)], excepted: &[u16]) -> Agreement {
+    fn evaluate(responses: &[(NodeState, i32)], excepted: &[u16]) -> Agreement {
         let expected: BTreeSet<NodeName> = (1..=4).map(name).collect();
         let mut watch = ClusterWatch::new(expected.iter().cloned());
         let now = Moment(Duration::from_secs(1));
-        for (n, (state, epoch)) in (1..).zip(said) {
+        for (n, (state, epoch)) in (1..).zip(responses) {
             let own = MemberEntry { is_read_only_replica: n == 4, ..entry(n, *state, *epoch, 0, 1) };
             let old_leader = entry(2, Leader, 3, 0, 1);
             let others = Some(old_leader).filter(|_| n != 2);
@@ -155,21 +155,21 @@ mod tests {
     }
 
     #[test]
-    fn one_that_leads_and_others_that_follow_in_its_epoch_agree_whatever_they_say_of_each_other() {
+    fn one_leader_and_followers_in_its_epoch_agree_despite_stale_views() {
         let replica = (ReadOnlyLeaderless, 3);
-        let agreed = judged(&[(Leader, 4), (Follower, 4), (Follower, 4), replica], &[]);
+        let agreed = evaluate(&[(Leader, 4), (Follower, 4), (Follower, 4), replica], &[]);
         assert_eq!(agreed, Agreement::Yes { leader: ProcessId(Uuid::from_u128(1)), node: name(1), epoch: 4 });
         assert_eq!((agreed.leader_node(), agreed.doubts()), (Some(&name(1)), &[][..]));
         // The current node is out of service and is excluded.
-        let agreed = judged(&[(Leader, 4), (Follower, 4), (Unknown, 4), replica], &[3]);
+        let agreed = evaluate(&[(Leader, 4), (Follower, 4), (Unknown, 4), replica], &[3]);
         assert_eq!(agreed.leader_node(), Some(&name(1)));
         // A replica has no vote, but must still respond.
-        let silent = judged(&[(Leader, 4), (Follower, 4), (Follower, 4)], &[]);
+        let silent = evaluate(&[(Leader, 4), (Follower, 4), (Follower, 4)], &[]);
         assert_eq!(silent, Agreement::Unknown(vec![Doubt::Silent(name(4))]));
     }
 
     #[test]
-    fn whoever_contradicts_is_named() {
+    fn disagreeing_nodes_are_named() {
         let nobody = |n| Doubt::NamesNobody(name(n));
         type Case = ([(NodeState, i32); 3], Vec<Doubt>);
         let table: [Case; 6] = [
@@ -186,9 +186,9 @@ mod tests {
             ([(Follower, 4), (Follower, 4), (Follower, 4)], (1..=3).map(|n| Doubt::LeaderDenies(name(n))).collect()),
             ([(Unknown, 4), (Unknown, 4), (Unknown, 4)], (1..=3).map(nobody).collect()),
         ];
-        for (said, doubts) in table {
-            let said: Vec<_> = said.into_iter().chain([(NodeState::ReadOnlyReplica, 4)]).collect();
-            assert_eq!(judged(&said, &[]), Agreement::No(doubts), "{said:?}");
+        for (responses, doubts) in table {
+            let responses: Vec<_> = responses.into_iter().chain([(NodeState::ReadOnlyReplica, 4)]).collect();
+            assert_eq!(evaluate(&responses, &[]), Agreement::No(doubts), "{responses:?}");
         }
     }
 }

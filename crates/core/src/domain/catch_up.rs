@@ -82,9 +82,9 @@ pub struct Delay {
 impl fmt::Display for Delay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (log, index) = (self.replication, self.index);
-        let log_lacks = matches!(log, Behind::AtLeast(_)) || 2 * log.duration() >= index.duration();
-        let (lacks, of) = if log_lacks { (log, "") } else { (index, " in its index") };
-        match lacks {
+        let show_log = matches!(log, Behind::AtLeast(_)) || 2 * log.duration() >= index.duration();
+        let (lag, of) = if show_log { (log, "") } else { (index, " in its index") };
+        match lag {
             Behind::By(by) => write!(f, "is {:.1} s behind{of}", by.as_secs_f64()),
             Behind::AtLeast(by) => {
                 write!(f, "is at least {:.1} s behind{of} (the exact lag is not known yet)", by.as_secs_f64())
@@ -137,12 +137,12 @@ impl LeaderSamples {
         let reset = self.of != Some(of);
         if reset {
             let before = std::mem::replace(self, Self { of: Some(of), ..Self::default() });
-            let heard = before.writer.back().map(|s| s.until);
+            let last_seen = before.writer.back().map(|s| s.until);
             // The epoch started after the previous leader was last observed.
-            if let Some(heard) = heard.filter(|_| before.of.is_some_and(|(_, epoch)| epoch < own.epoch)) {
+            if let Some(last_seen) = last_seen.filter(|_| before.of.is_some_and(|(_, epoch)| epoch < own.epoch)) {
                 // At that time, no log extended beyond the start of the new epoch.
                 if (0..=own.writer).contains(&own.epoch_position) {
-                    push(&mut self.writer, own.epoch_position, heard);
+                    push(&mut self.writer, own.epoch_position, last_seen);
                 }
                 // Committed positions survive an election, so the previous leader's samples still date a node's index.
                 self.commit = before.commit;
@@ -182,8 +182,8 @@ fn behind(samples: &VecDeque<Sample>, value: i64, at: Moment) -> Option<Behind> 
     // observations, assume that it advanced at the start of the gap.
     let passed = samples.iter().zip(samples.iter().skip(1)).find(|(_, next)| next.value > value);
     let since = |(last, next): (&Sample, &Sample)| {
-        let unheard = next.at.since(last.until) > ANSWER_MAX_AGE;
-        if unheard { last.until } else { next.at }
+        let has_gap = next.at.since(last.until) > ANSWER_MAX_AGE;
+        if has_gap { last.until } else { next.at }
     };
     Some(Behind::By(passed.map_or(Duration::ZERO, |pair| at.since(since(pair)))))
 }
@@ -252,27 +252,27 @@ pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Mom
     if let Some(delay) = newest.filter(|d| !good(d)) {
         return Err(NotCaughtUp::Behind(delay));
     }
-    let mut row: Vec<Moment> = Vec::new();
+    let mut streak: Vec<Moment> = Vec::new();
     for r in track.refreshes.iter().rev() {
-        let before = r.own.epoch < epoch && !row.is_empty();
+        let before = r.own.epoch < epoch && !streak.is_empty();
         if before && r.own.state != wanted {
             continue;
         }
         // A clone has all the data and is only waiting for its role.
-        let fed = r.own.state == wanted || matches!(r.own.state, NodeState::CatchingUp | NodeState::Clone);
-        let sound = fed && (r.own.epoch == epoch || before);
-        if !(sound && r.delay.as_ref().is_some_and(good))
-            || row.last().is_some_and(|later| later.since(r.at) > REFRESH_GAP_MAX)
+        let is_replicating = r.own.state == wanted || matches!(r.own.state, NodeState::CatchingUp | NodeState::Clone);
+        let counts = is_replicating && (r.own.epoch == epoch || before);
+        if !(counts && r.delay.as_ref().is_some_and(good))
+            || streak.last().is_some_and(|later| later.since(r.at) > REFRESH_GAP_MAX)
         {
             break;
         }
-        row.push(r.at);
+        streak.push(r.at);
     }
-    let span = row.first().zip(row.last()).map_or(Duration::ZERO, |(newest, oldest)| newest.since(*oldest));
-    if row.len() >= REFRESHES_NEEDED && span >= SPAN_NEEDED {
+    let span = streak.first().zip(streak.last()).map_or(Duration::ZERO, |(newest, oldest)| newest.since(*oldest));
+    if streak.len() >= REFRESHES_NEEDED && span >= SPAN_NEEDED {
         Ok(())
     } else {
-        Err(NotCaughtUp::Confirming { refreshes: row.len(), span })
+        Err(NotCaughtUp::Confirming { refreshes: streak.len(), span })
     }
 }
 
@@ -323,34 +323,34 @@ pub fn judge_data(
     sent: Option<&Sent>,
     leader_writer_now: Option<i64>,
 ) -> DataJudgement {
-    let told = |kept, how: String| DataJudgement { kept, how };
+    let result = |kept, how: String| DataJudgement { kept, how };
     let Some(first) = first else {
-        return told(DataKept::Unknown, "the node was not observed right after its start".into());
+        return result(DataKept::Unknown, "the node was not observed right after its start".into());
     };
     if first.epoch_missing_seen {
-        return told(DataKept::No, "the node reported no epoch after its start".into());
+        return result(DataKept::No, "the node reported no epoch after its start".into());
     }
     let Some(base) = baseline else {
-        return told(DataKept::Unknown, "no position was recorded before the stop".into());
+        return result(DataKept::Unknown, "no position was recorded before the stop".into());
     };
     let lower_by = base.node_writer - first.writer;
     // For a small log, the limit is half its size.
     if lower_by > MAX_TRUNCATION.min(base.node_writer / 2) {
-        return told(DataKept::No, format!("the node's log is {} shorter than before the stop", size(lower_by)));
+        return result(DataKept::No, format!("the node's log is {} shorter than before the stop", size(lower_by)));
     }
     let sent = sent.zip(leader_writer_now).map(|(sent, leader_now)| {
         let missed = (leader_now - base.node_writer).max(0);
-        let most = 2 * missed + MAX_TRUNCATION.min(leader_now / 2);
-        (i64::try_from(sent.bytes).unwrap_or(i64::MAX), most)
+        let limit = 2 * missed + MAX_TRUNCATION.min(leader_now / 2);
+        (i64::try_from(sent.bytes).unwrap_or(i64::MAX), limit)
     });
     let by_leader = match sent {
-        Some((bytes, most)) if bytes > most => {
-            return told(
+        Some((bytes, limit)) if bytes > limit => {
+            return result(
                 DataKept::No,
-                format!("the leader sent {}, but at most {} was expected", size(bytes), size(most)),
+                format!("the leader sent {}, but at most {} was expected", size(bytes), size(limit)),
             );
         }
-        Some((bytes, most)) => format!("the leader sent {} (limit {})", size(bytes), size(most)),
+        Some((bytes, limit)) => format!("the leader sent {} (limit {})", size(bytes), size(limit)),
         None => "the leader did not report how much it sent".to_owned(),
     };
     let log = if lower_by > 0 {
@@ -358,7 +358,7 @@ pub fn judge_data(
     } else {
         "the log was not truncated".to_owned()
     };
-    told(DataKept::Yes, format!("{log}; {by_leader}"))
+    result(DataKept::Yes, format!("{log}; {by_leader}"))
 }
 
 #[cfg(test)]
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn level_needs_the_state_the_epoch_and_a_small_delay_in_seconds() {
+    fn caught_up_needs_the_state_the_epoch_and_a_small_lag() {
         let max = Duration::from_secs(5);
         let judge = |state, epoch, lag| {
             let (watch, node, now) = watched(state, epoch, lag);
@@ -413,7 +413,7 @@ mod tests {
 
     /// A worker that was suspended may poll the node first, when its leader samples are still stale.
     #[test]
-    fn what_was_measured_before_nobody_looked_does_not_count() {
+    fn measurements_before_a_polling_gap_do_not_count() {
         let (mut watch, node, now) = watched(NodeState::Follower, 4, 0);
         let later = now.after(Duration::from_secs(80));
         let own = entry(2, NodeState::Follower, 4, 20_000, 99);
@@ -427,19 +427,19 @@ mod tests {
         let view = View { server: leader.address.clone(), members: vec![leader] };
         watch.absorb(&name, later, Answer::View { view, live: Some(true) });
         let soon = later.after(Duration::from_secs(1));
-        let mut told = |writer: i64, stamp: u64| {
+        let mut result = |writer: i64, stamp: u64| {
             let own = entry(2, NodeState::Follower, 4, writer, stamp);
             let view = View { server: own.address.clone(), members: vec![own] };
             watch.absorb(&node, soon, Answer::View { view, live: Some(true) });
             level(watch.node(&node).unwrap(), watch.samples(), Duration::from_secs(5), soon)
         };
         let behind = Behind::By(Duration::from_secs(81));
-        assert_eq!(told(90_000, 100), Err(NotCaughtUp::Behind(Delay { replication: behind, index: behind })));
-        assert_eq!(told(100_000, 101), Err(NotCaughtUp::Confirming { refreshes: 1, span: Duration::ZERO }));
+        assert_eq!(result(90_000, 100), Err(NotCaughtUp::Behind(Delay { replication: behind, index: behind })));
+        assert_eq!(result(100_000, 101), Err(NotCaughtUp::Confirming { refreshes: 1, span: Duration::ZERO }));
     }
 
     #[test]
-    fn a_leader_of_an_older_epoch_that_wakes_up_changes_nothing_unless_the_newer_one_is_gone() {
+    fn a_stale_leader_is_ignored_until_the_newer_one_is_gone() {
         let (mut watch, node, now) = watched(NodeState::Follower, 4, 0);
         let mut frozen = entry(2, NodeState::Leader, 3, 99, 77);
         frozen.process = ProcessId(Uuid::from_u128(9));
@@ -453,9 +453,9 @@ mod tests {
     /// A follower that had caught up passes as soon as it is measured against the new leader, whatever states it went
     /// through. One that lagged before or lags now does not.
     #[test]
-    fn a_change_of_leader_does_not_begin_the_row_anew() {
+    fn a_leader_change_does_not_reset_the_count() {
         let max = Duration::from_secs(5);
-        let after = |lag: u64, told: i64| {
+        let after = |lag: u64, result: i64| {
             let (mut watch, node, now) = watched(NodeState::Follower, 4, lag);
             let mut see = |name: &str, own: MemberEntry, millis: u64| {
                 let at = now.after(Duration::from_millis(millis));
@@ -469,7 +469,7 @@ mod tests {
             assert_eq!(waits, Err(NotCaughtUp::State(NodeState::PreReplica)));
             let waits = see("leader", leader, 500);
             assert_eq!(waits, Err(NotCaughtUp::State(NodeState::PreReplica)));
-            see(node.as_str(), entry(2, NodeState::Follower, 6, told, 101), 900)
+            see(node.as_str(), entry(2, NodeState::Follower, 6, result, 101), 900)
         };
         assert_eq!(after(0, 20_100), Ok(()));
         assert!(matches!(after(0, 19_000), Err(NotCaughtUp::Behind(_))), "it lacks data from before the new epoch");
@@ -479,7 +479,7 @@ mod tests {
     /// Under load, a follower's index position is slightly older than the new leader's first sample. The previous
     /// leader's samples date it.
     #[test]
-    fn an_index_is_measured_over_a_change_of_leader() {
+    fn index_lag_is_measured_across_a_leader_change() {
         let max = Duration::from_secs(5);
         let after = |indexed: i64| {
             let (mut watch, node, now) = watched(NodeState::Follower, 4, 0);
@@ -505,22 +505,22 @@ mod tests {
     }
 
     #[test]
-    fn one_number_is_told_once_and_where_it_is_a_lower_bound_that_is_said() {
+    fn lag_is_shown_as_one_number_and_lower_bounds_are_marked() {
         let by = |seconds: f64| Behind::By(Duration::from_secs_f64(seconds));
         let at_least = |seconds: f64| Behind::AtLeast(Duration::from_secs_f64(seconds));
-        for (replication, index, told) in [
+        for (replication, index, result) in [
             (by(28.0), by(30.0), "is 28.0 s behind"),
             (by(0.0), by(7.5), "is 7.5 s behind in its index"),
             (at_least(754.0), by(754.0), "is at least 754.0 s behind (the exact lag is not known yet)"),
             (by(0.0), at_least(0.154), "is at least 0.2 s behind in its index (the exact lag is not known yet)"),
         ] {
-            assert_eq!(NotCaughtUp::Behind(Delay { replication, index }).to_string(), told);
+            assert_eq!(NotCaughtUp::Behind(Delay { replication, index }).to_string(), result);
         }
     }
 
     /// An epoch has one leader, so another process that claims to lead must have won an election since.
     #[test]
-    fn another_leader_of_the_same_epoch_is_believed_and_positions_never_go_back() {
+    fn a_new_leader_in_the_same_epoch_is_accepted_and_positions_never_decrease() {
         let mut samples = LeaderSamples::default();
         let at = |second| Moment(Duration::from_secs(second));
         assert!(samples.absorb(&entry(1, NodeState::Leader, 4, 700, 1), at(1)));
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_positions_are_kept_as_are_said_and_a_gap_counts_from_its_beginning() {
+    fn samples_are_bounded_and_a_gap_counts_from_its_start() {
         let mut samples = VecDeque::new();
         let at = |second: usize| Moment(Duration::from_secs(second as u64));
         for second in 0..SAMPLES_KEPT {
@@ -554,7 +554,7 @@ mod tests {
 
     /// Neither a leader that is resigning nor a second process that claims to lead counts as caught up.
     #[test]
-    fn only_the_leader_itself_is_level_without_a_measurement() {
+    fn only_the_leader_is_caught_up_without_a_measurement() {
         let (watch, _, now) = watched(NodeState::Follower, 4, 0);
         let max = Duration::from_secs(5);
         let leader = watch.node(&"leader".into()).unwrap();
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn refreshes_are_in_a_row_while_no_more_than_three_are_missing() {
+    fn refreshes_are_consecutive_if_at_most_three_are_missing() {
         let (watch, node, now) = watched(NodeState::Follower, 4, 0);
         let found = |apart: Duration| {
             let mut track = watch.node(&node).unwrap().clone();
@@ -587,17 +587,17 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_measured_against_for_as_long_as_an_answer_is_believed() {
+    fn stale_leader_samples_are_not_used() {
         let (mut samples, at) = (LeaderSamples::default(), Moment(Duration::from_secs(100)));
         assert!(samples.absorb(&entry(1, NodeState::Leader, 4, 700, 1), at));
         assert_eq!((samples.writer(), samples.commit()), (Some(700), Some(700)));
         let own = entry(2, NodeState::Follower, 4, 700, 1);
-        let told = |after: Duration| samples.delay_of(&own, at.after(after)).is_some();
-        assert_eq!((told(ANSWER_MAX_AGE), told(ANSWER_MAX_AGE + Duration::from_millis(1))), (true, false));
+        let result = |after: Duration| samples.delay_of(&own, at.after(after)).is_some();
+        assert_eq!((result(ANSWER_MAX_AGE), result(ANSWER_MAX_AGE + Duration::from_millis(1))), (true, false));
     }
 
     #[test]
-    fn whether_the_data_came_back() {
+    fn data_loss_is_detected() {
         const MIB: i64 = 1024 * 1024;
         let base = Baseline {
             node_writer: 1000 * MIB,
@@ -639,8 +639,8 @@ mod tests {
             (Some(base), None, Some(sent(105, true)), DataKept::Unknown),
         ];
         for (base, first, sent, kept) in table {
-            let told = judge_data(base.as_ref(), first.as_ref(), sent.as_ref(), now);
-            assert_eq!(told.kept, kept, "{first:?} {sent:?}: {}", told.how);
+            let result = judge_data(base.as_ref(), first.as_ref(), sent.as_ref(), now);
+            assert_eq!(result.kept, kept, "{first:?} {sent:?}: {}", result.how);
         }
         // The limit is exact: 256 MiB is a truncation, and one byte more is data loss.
         for (lower_by, kept, how) in [
@@ -650,8 +650,8 @@ mod tests {
             (MAX_TRUNCATION + 1, DataKept::No, "268.4 MB shorter"),
         ] {
             let first = first(1000 * MIB - lower_by, false);
-            let told = judge_data(Some(&base), Some(&first), Some(&sent(105, true)), now);
-            assert!(told.kept == kept && told.how.contains(how), "{lower_by}: {told:?}");
+            let result = judge_data(Some(&base), Some(&first), Some(&sent(105, true)), now);
+            assert!(result.kept == kept && result.how.contains(how), "{lower_by}: {result:?}");
         }
         // For a small log the leader may send at most half, because a node that lost its data receives all of it.
         let small =
@@ -659,12 +659,12 @@ mod tests {
         // At most half may be missing, because the node may have been refilled and restarted before it was first
         // polled.
         for (mib, kept) in [(2, DataKept::Yes), (1, DataKept::No), (0, DataKept::No)] {
-            let told = judge_data(Some(&small), Some(&first(mib * MIB, false)), Some(&sent(0, true)), Some(4 * MIB));
-            assert_eq!(told.kept, kept, "{mib} MiB left: {}", told.how);
+            let result = judge_data(Some(&small), Some(&first(mib * MIB, false)), Some(&sent(0, true)), Some(4 * MIB));
+            assert_eq!(result.kept, kept, "{mib} MiB left: {}", result.how);
         }
         for (mib, kept) in [(2, DataKept::Yes), (3, DataKept::No), (4, DataKept::No)] {
-            let told = judge_data(Some(&small), Some(&first(4 * MIB, false)), Some(&sent(mib, true)), Some(4 * MIB));
-            assert_eq!(told.kept, kept, "{mib} MiB: {}", told.how);
+            let result = judge_data(Some(&small), Some(&first(4 * MIB, false)), Some(&sent(mib, true)), Some(4 * MIB));
+            assert_eq!(result.kept, kept, "{mib} MiB: {}", result.how);
         }
     }
 }

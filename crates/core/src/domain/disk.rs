@@ -15,7 +15,7 @@ pub struct Disk {
 }
 
 /// The prefix of [`Disk::told`]. Stored events contain this text and it is parsed, so it must not change.
-const LIES_ON: &str = "its database lies on ";
+const EVIDENCE_PREFIX: &str = "its database lies on ";
 
 impl Disk {
     /// Returns `None` if the values show that the server could not determine the disk.
@@ -34,13 +34,13 @@ impl Disk {
     /// A disk that grew or reports a slightly different size counts as the same.
     pub fn is_missing_from(&self, now: &Disk) -> bool {
         let below = self.mount.strip_prefix(now.mount.as_str()).filter(|rest| !rest.is_empty());
-        let is_above = below.is_some_and(|rest| now.mount.ends_with(['/', '\\']) || rest.starts_with(['/', '\\']));
-        is_above || now.total < self.total / 2
+        let is_parent = below.is_some_and(|rest| now.mount.ends_with(['/', '\\']) || rest.starts_with(['/', '\\']));
+        is_parent || now.total < self.total / 2
     }
 
     /// Serializes the disk for the evidence of a stored event. [`Disk::from_str`] parses it.
     pub fn told(&self) -> String {
-        format!("{LIES_ON}{}, {} of {} bytes free", self.mount, self.available, self.total)
+        format!("{EVIDENCE_PREFIX}{}, {} of {} bytes free", self.mount, self.available, self.total)
     }
 }
 
@@ -48,7 +48,7 @@ impl FromStr for Disk {
     type Err = ();
 
     fn from_str(told: &str) -> Result<Self, ()> {
-        let (mount, sizes) = told.strip_prefix(LIES_ON).and_then(|rest| rest.rsplit_once(", ")).ok_or(())?;
+        let (mount, sizes) = told.strip_prefix(EVIDENCE_PREFIX).and_then(|rest| rest.rsplit_once(", ")).ok_or(())?;
         let (available, total) = sizes.strip_suffix(" bytes free").and_then(|s| s.split_once(" of ")).ok_or(())?;
         let bytes = |text: &str| text.parse().map_err(|_| ());
         Disk::new(mount, bytes(total)?, bytes(available)?).ok_or(())
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_that_is_not_mounted_is_missed_and_one_that_grew_is_not() {
+    fn an_unmounted_volume_is_missing_and_an_extended_one_is_not() {
         let before = disk("/var/lib/eventstore", 500);
         for (now, missing) in [
             (disk("/", 8), true),
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_of_a_disk_is_read_again_and_nothing_else_is() {
+    fn evidence_round_trips_and_other_text_is_rejected() {
         for mount in ["/", "/var/lib/eventstore", "/mnt/a disk, of 3"] {
             let disk = disk(mount, 500);
             assert_eq!(disk.told().parse(), Ok(disk));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_told_as_volumes_are_ordered() {
+    fn volume_sizes_use_binary_units() {
         let told = [8_577_331_200, 3_145_728_000, 536_608_768_000, 0].map(gigabytes);
         assert_eq!(told, ["8 GB", "2.9 GB", "500 GB", "0 GB"]);
     }

@@ -82,7 +82,7 @@ pub const STOPPED_BY: &[(&str, &str)] = &[
 ];
 
 /// The codes of failed starts, as (code, explanation, remedy). A remedy is given if no other type would start either.
-const STARTS: &[(&str, &str, Option<&str>)] = &[
+const START_FAILURES: &[(&str, &str, Option<&str>)] = &[
     (
         "Client.InternalError",
         "the caller probably lacks permission to use the KMS key of the instance's volumes",
@@ -121,8 +121,8 @@ const STARTS: &[(&str, &str, Option<&str>)] = &[
 ];
 
 /// Explains the code of a failed start. Returns `None` for an unknown code.
-fn meaning_of_start(code: &str) -> Option<&'static str> {
-    let listed = STARTS.iter().find(|(known, ..)| *known == code).map(|(_, meaning, _)| *meaning);
+fn explain_start_failure(code: &str) -> Option<&'static str> {
+    let listed = START_FAILURES.iter().find(|(known, ..)| *known == code).map(|(_, meaning, _)| *meaning);
     listed.or_else(|| match classify(code) {
         CallClass::Capacity => Some("EC2 currently has no capacity for this type in the Availability Zone"),
         CallClass::Denied => Some("the caller lacks permission to start the instance"),
@@ -135,12 +135,12 @@ fn meaning_of_start(code: &str) -> Option<&'static str> {
 
 /// Formats the code of a failed start, with an explanation if there is one.
 pub fn why_no_start(code: &str) -> String {
-    meaning_of_start(code).map_or_else(|| code.to_owned(), |meaning| format!("{meaning} ({code})"))
+    explain_start_failure(code).map_or_else(|| code.to_owned(), |meaning| format!("{meaning} ({code})"))
 }
 
 /// The remedy for a failed start, if no other type would start either.
 pub fn repair_of_start(code: &str) -> Option<&'static str> {
-    let listed = STARTS.iter().find(|(known, ..)| *known == code).and_then(|(.., repair)| *repair);
+    let listed = START_FAILURES.iter().find(|(known, ..)| *known == code).and_then(|(.., repair)| *repair);
     let denied = || classify(code) == CallClass::Denied;
     listed.or_else(|| denied().then_some("grant the worker's role ec2:StartInstances on this instance"))
 }
@@ -175,16 +175,16 @@ pub fn may_pass(code: &str) -> bool {
 
 /// Describes what stopped an instance, based on its state reason.
 pub fn stopped_by(reason: &str) -> Option<&'static str> {
-    STOPPED_BY.iter().find(|(code, _)| *code == reason).map(|(_, who)| *who)
+    STOPPED_BY.iter().find(|(code, _)| *code == reason).map(|(_, cause)| *cause)
 }
 
 /// Describes the state of an instance that was stopped externally, with everything that EC2 reports about the cause.
 pub fn attributed(instance: &Instance) -> String {
     let reason = instance.state_reason.as_deref();
-    let who = reason.and_then(stopped_by).unwrap_or("EC2 does not report the cause");
-    let words: Vec<&str> = reason.into_iter().chain(instance.transition_reason.as_deref()).collect();
-    let words = if words.is_empty() { String::new() } else { format!(" ({})", words.join("; ")) };
-    format!("{}: {who}{words}", instance.state)
+    let cause = reason.and_then(stopped_by).unwrap_or("EC2 does not report the cause");
+    let details: Vec<&str> = reason.into_iter().chain(instance.transition_reason.as_deref()).collect();
+    let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join("; ")) };
+    format!("{}: {cause}{details}", instance.state)
 }
 
 #[cfg(test)]
@@ -194,7 +194,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn each_code_is_listed_once_and_what_is_not_listed_is_terminal() {
+    fn codes_are_unique_and_unlisted_ones_are_terminal() {
         let names: Vec<&str> = CODES.iter().map(|(c, _)| *c).chain(STOPPED_BY.iter().map(|(c, _)| *c)).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         for unknown in ["SomethingNew", "", "incorrectinstancestate", "Client.InsufficientInstanceCapacity"] {
@@ -209,11 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_fails_is_told_in_plain_words_and_another_type_is_named_only_where_it_helps() {
+    fn start_failures_are_explained_and_have_a_remedy_if_no_type_would_start() {
         let key =
             "the caller probably lacks permission to use the KMS key of the instance's volumes (Client.InternalError)";
         assert_eq!(why_no_start("Client.InternalError"), key);
-        assert!(STARTS.iter().all(|(code, ..)| CODES.iter().any(|(known, _)| known == code)), "every code is in CODES");
+        assert!(
+            START_FAILURES.iter().all(|(code, ..)| CODES.iter().any(|(known, _)| known == code)),
+            "every code is in CODES"
+        );
         let repaired =
             ["Client.InternalError", "UnauthorizedOperation", "InsufficientInstanceCapacity", "SomethingNew"]
                 .map(|code| repair_of_start(code).is_some());
@@ -222,14 +225,17 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_told_with_what_a_person_can_read() {
+    fn error_messages_omit_encoded_details() {
         let denied = "You are not authorized to perform this operation. Encoded authorization failure message: 4GIOHlTkIaWHQD0Q0m6X";
-        let told = ["", "X", "Accept the terms.", denied].map(|message| in_its_words("X", message));
-        assert_eq!(told, ["X", "X", "X: Accept the terms.", "X: You are not authorized to perform this operation."]);
+        let formatted = ["", "X", "Accept the terms.", denied].map(|message| in_its_words("X", message));
+        assert_eq!(
+            formatted,
+            ["X", "X", "X: Accept the terms.", "X: You are not authorized to perform this operation."]
+        );
     }
 
     #[test]
-    fn what_nobody_needs_to_mend_may_pass() {
+    fn transient_errors_are_recognised() {
         for code in ["RequestLimitExceeded", "InternalError", "InsufficientInstanceCapacity", "IncorrectInstanceState"]
         {
             assert!(may_pass(code), "{code}");
@@ -242,23 +248,23 @@ mod tests {
     }
 
     #[test]
-    fn who_stopped_an_instance_is_said_as_far_as_ec2_tells() {
-        for (code, who) in STOPPED_BY {
-            assert_eq!(stopped_by(code), Some(*who), "{code}");
+    fn an_external_stop_is_described_by_its_state_reason() {
+        for (code, cause) in STOPPED_BY {
+            assert_eq!(stopped_by(code), Some(*cause), "{code}");
         }
         assert_eq!(stopped_by("Server.InternalError"), None);
-        let said = |reason: Option<&str>, transition: Option<&str>| {
+        let described = |reason: Option<&str>, transition: Option<&str>| {
             attributed(&Instance {
                 state_reason: reason.map(str::to_owned),
                 transition_reason: transition.map(str::to_owned),
                 ..stopped_instance()
             })
         };
-        assert_eq!(said(None, None), "stopped: EC2 does not report the cause");
+        assert_eq!(described(None, None), "stopped: EC2 does not report the cause");
         assert_eq!(
-            said(Some("Server.ScheduledStop"), Some("at night")),
+            described(Some("Server.ScheduledStop"), Some("at night")),
             "stopped: AWS stopped it for a scheduled event (Server.ScheduledStop; at night)"
         );
-        assert_eq!(said(Some("New.Reason"), None), "stopped: EC2 does not report the cause (New.Reason)");
+        assert_eq!(described(Some("New.Reason"), None), "stopped: EC2 does not report the cause (New.Reason)");
     }
 }

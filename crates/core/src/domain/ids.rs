@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_the_same_in_capital_letters() {
+    fn host_names_are_case_insensitive() {
         let typed: Address = "ESDB-1.Example.com:2113".parse().unwrap();
         let gossiped = Address::new("esdb-1.example.com", 2113);
         assert_eq!(typed, gossiped);

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_nobodys_fault_is_asked_again() {
+    fn only_transient_errors_are_retried() {
         let passes = |class| Unanswered { class, why: String::new() }.may_pass();
         assert!(passes(CallClass::Retry) && passes(CallClass::Unknown));
         for class in

@@ -63,12 +63,12 @@ pub struct Instance {
 
 /// The placeholder ID for a member that EC2 cannot describe, because it runs in another region, in another account or
 /// on premises.
-const NOT_OF_EC2: &str = "unknown";
+const PLACEHOLDER_ID: &str = "unknown";
 
 impl InstanceId {
     /// Whether this is a real instance ID instead of the placeholder.
     pub fn is_known(&self) -> bool {
-        self.as_str() != NOT_OF_EC2
+        self.as_str() != PLACEHOLDER_ID
     }
 }
 
@@ -88,7 +88,7 @@ pub fn is_fence_of(value: &str, update: UpdateId) -> bool {
 impl Instance {
     /// A placeholder for a member that EC2 cannot describe and that is not updated.
     pub fn not_of_ec2() -> Self {
-        Self { id: NOT_OF_EC2.into(), instance_type: NOT_OF_EC2.into(), ..Self::default() }
+        Self { id: PLACEHOLDER_ID.into(), instance_type: PLACEHOLDER_ID.into(), ..Self::default() }
     }
 
     /// The value of the fencing tag.
@@ -216,7 +216,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn its_addresses_are_the_primary_one_and_each_other_once() {
+    fn addresses_start_with_the_primary_and_have_no_duplicates() {
         let [first, second, stranger]: [IpAddr; 3] =
             ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|ip| ip.parse().expect("an address"));
         let mut instance = Instance { private_ip: Some(first), ..stopped_instance() };
@@ -226,14 +226,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_tag_of_another_update_and_one_that_is_no_update_s_is_anothers() {
+    fn any_tag_that_is_not_ours_fences_the_instance() {
         let (ours, theirs) = (UpdateId(Uuid::from_u128(1)), UpdateId(Uuid::from_u128(2)));
         let fenced = |value: Option<String>| {
             let mut instance = stopped_instance();
             instance.details.tags.extend(value.map(|value| (FENCE_TAG.to_owned(), value)));
             instance.fenced_by_another(ours)
         };
-        for (value, anothers) in [
+        for (value, expected) in [
             (None, false),
             (Some(format!("{ours}@7")), false),
             (Some(format!("{ours}@7 of prod")), false),
@@ -241,7 +241,7 @@ pub(super) mod tests {
             (Some(ours.to_string()), true),
             (Some("ada".to_owned()), true),
         ] {
-            assert_eq!(fenced(value.clone()), anothers, "{value:?}");
+            assert_eq!(fenced(value.clone()), expected, "{value:?}");
         }
     }
 }

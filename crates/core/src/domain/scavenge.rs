@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_scavenge_is_read_as_recorded() {
+    fn a_recorded_scavenge_result_is_parsed() {
         let ended = Scavenged::read(
             br#"{"scavengeId": "115ec446", "nodeEndpoint": "127.0.1.2:2113", "result": "Success", "error": null,
                 "timeTaken": "00:00:01.8491155", "spaceSaved": 622870528, "maxChunkScavenged": 2}"#,

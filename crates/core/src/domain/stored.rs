@@ -4,33 +4,33 @@
 /// it is `None`. An `enum` has only unit variants and is displayed as it is stored.
 macro_rules! stored {
     () => {};
-    ($(#[$about:meta])* struct $name:ident { $($fields:tt)* } $($more:tt)*) => {
-        stored!(@struct [$(#[$about])* $name] [] $($fields)*);
+    ($(#[$attribute:meta])* struct $name:ident { $($fields:tt)* } $($more:tt)*) => {
+        stored!(@struct [$(#[$attribute])* $name] [] $($fields)*);
         stored!($($more)*);
     };
-    ($(#[$about:meta])* enum $name:ident { $($(#[$meaning:meta])* $word:ident),* $(,)? } $($more:tt)*) => {
-        $(#[$about])*
+    ($(#[$attribute:meta])* enum $name:ident { $($(#[$variant_attribute:meta])* $variant:ident),* $(,)? } $($more:tt)*) => {
+        $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ::serde::Serialize, ::serde::Deserialize)]
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         #[serde(rename_all = "camelCase")]
-        pub enum $name { $($(#[$meaning])* $word),* }
+        pub enum $name { $($(#[$variant_attribute])* $variant),* }
 
         $crate::domain::stored::shown_as_stored!($name);
         stored!($($more)*);
     };
-    (@struct $head:tt [$($done:tt)*] $(#[$about:meta])* $field:ident?: $type:ty, $($more:tt)*) => {
+    (@struct $head:tt [$($done:tt)*] $(#[$attribute:meta])* $field:ident?: $type:ty, $($more:tt)*) => {
         stored!(@struct $head [
             $($done)*
-            $(#[$about])*
+            $(#[$attribute])*
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub $field: Option<$type>,
         ] $($more)*);
     };
-    (@struct $head:tt [$($done:tt)*] $(#[$about:meta])* $field:ident: $type:ty, $($more:tt)*) => {
-        stored!(@struct $head [$($done)* $(#[$about])* pub $field: $type,] $($more)*);
+    (@struct $head:tt [$($done:tt)*] $(#[$attribute:meta])* $field:ident: $type:ty, $($more:tt)*) => {
+        stored!(@struct $head [$($done)* $(#[$attribute])* pub $field: $type,] $($more)*);
     };
-    (@struct [$(#[$about:meta])* $name:ident] [$($fields:tt)*]) => {
-        $(#[$about])*
+    (@struct [$(#[$attribute:meta])* $name:ident] [$($fields:tt)*]) => {
+        $(#[$attribute])*
         #[derive(Clone, Debug, PartialEq, ::serde::Serialize, ::serde::Deserialize)]
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         #[serde(rename_all = "camelCase")]

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_for_people() {
+    fn durations_are_formatted() {
         for (seconds, text) in
             [(0, "0 s"), (119, "119 s"), (120, "2 min"), (1259, "20 min"), (7200, "2 h"), (11_100, "3 h 5 min")]
         {

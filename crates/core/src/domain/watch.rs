@@ -58,7 +58,7 @@ impl Refresh {
     /// The leader according to the view during this refresh.
     pub fn named(&self) -> Named {
         match self.looks.as_slice() {
-            [look] => match look.as_slice() {
+            [polled_leaders] => match polled_leaders.as_slice() {
                 [] => Named::Nobody,
                 [one] => Named::One(*one),
                 [_, _, ..] => Named::Several,
@@ -123,7 +123,7 @@ pub struct NodeTrack {
     /// When the current run of failed polls started.
     pub silent_since: Option<Moment>,
     /// The uptime of the current process, if known.
-    age: Option<Age>,
+    age: Option<Uptime>,
     /// The node's priority when it last became the current node.
     priority_when_taken: Option<i32>,
     /// The database disk of each process that reported one, oldest first.
@@ -138,11 +138,11 @@ pub struct NodeTrack {
 
 /// The uptime of a process at a given time, by its node's clock.
 #[derive(Clone, Copy, Debug)]
-struct Age {
+struct Uptime {
     at: Moment,
     ran_for: Duration,
     /// Whether an update started the process.
-    is_ours: bool,
+    started_by_update: bool,
 }
 
 impl NodeTrack {
@@ -158,13 +158,13 @@ impl NodeTrack {
 
     /// Whether an update is known to have started the current process.
     pub fn is_begun_by_the_update(&self) -> bool {
-        self.age.is_some_and(|age| age.is_ours)
+        self.age.is_some_and(|age| age.started_by_update)
     }
 
     /// When the current process was observed replacing another, unless an update caused the restart.
     #[doc(hidden)]
     pub fn restarts(&self) -> impl DoubleEndedIterator<Item = Moment> {
-        self.age.filter(|age| age.ran_for.is_zero() && !age.is_ours).map(|age| age.at).into_iter()
+        self.age.filter(|age| age.ran_for.is_zero() && !age.started_by_update).map(|age| age.at).into_iter()
     }
 
     /// When the oldest process that is still remembered first responded.
@@ -279,9 +279,9 @@ pub struct ClusterWatch {
     nodes: BTreeMap<NodeName, NodeTrack>,
     samples: LeaderSamples,
     /// The start of the current period in which some node kept responding, and the time of the last response.
-    heard: Option<(Moment, Moment)>,
+    responsive: Option<(Moment, Moment)>,
     /// The node that is being updated.
-    in_hand: Option<NodeName>,
+    current_node: Option<NodeName>,
     projections: ProjectionsSeen,
 }
 
@@ -293,10 +293,10 @@ impl ClusterWatch {
 
     /// Sets the current node, whose restarts are expected.
     pub fn set_in_hand(&mut self, node: Option<&NodeName>) {
-        if self.in_hand.as_ref() == node {
+        if self.current_node.as_ref() == node {
             return;
         }
-        self.in_hand = node.cloned();
+        self.current_node = node.cloned();
         if let Some(track) = node.and_then(|node| self.nodes.get_mut(node)) {
             track.priority_when_taken = track.last_own().map(|own| own.priority);
         }
@@ -314,11 +314,11 @@ impl ClusterWatch {
     /// count, because the observer may have been partitioned or suspended. In a single-node cluster all time counts.
     pub fn silent_for(&self, name: &NodeName, now: Moment) -> Duration {
         let silent = self.polls_failed_for(name, now);
-        let heard = match self.heard {
+        let responsive = match self.responsive {
             Some((since, last)) if now.since(last) <= ANSWER_MAX_AGE => now.since(since),
             Some(_) | None => Duration::ZERO,
         };
-        if self.nodes.len() > 1 { silent.min(heard) } else { silent }
+        if self.nodes.len() > 1 { silent.min(responsive) } else { silent }
     }
 
     /// How long every poll of a node has failed. Unlike [`Self::silent_for`], this includes time in which no other node
@@ -329,10 +329,10 @@ impl ClusterWatch {
 
     /// Finds a live member that is not in `expected`. Returns the node that reports it, and the member's address.
     pub fn stranger(&self, expected: &BTreeSet<&Address>, now: Moment) -> Option<(&NodeName, &Address)> {
-        let is_strange =
+        let is_unexpected =
             |m: &&MemberEntry| m.is_alive && m.state != NodeState::Manager && !expected.contains(&m.address);
         self.nodes.iter().find_map(|(name, track)| {
-            let stranger = track.fresh_view(now)?.members.iter().find(is_strange)?;
+            let stranger = track.fresh_view(now)?.members.iter().find(is_unexpected)?;
             Some((name, &stranger.address))
         })
     }
@@ -366,17 +366,21 @@ impl ClusterWatch {
             }
             Answer::View { view, live } => {
                 (track.silent_since, track.silent_why) = (None, None);
-                self.heard = match self.heard {
+                self.responsive = match self.responsive {
                     Some((since, last)) if at.since(last) <= ANSWER_MAX_AGE => Some((since, last.max(at))),
                     Some(_) | None => Some((at, at)),
                 };
-                let look = living_leaders(&view);
+                let polled_leaders = living_leaders(&view);
                 if let Some(own) = view.own() {
                     let new_process = track.firsts.back().is_none_or(|f| f.process != own.process);
                     if new_process {
                         // The age of a process that was already running at the first poll is unknown.
-                        let is_ours = self.in_hand.as_ref() == Some(name);
-                        track.age = (!track.firsts.is_empty()).then_some(Age { at, ran_for: Duration::ZERO, is_ours });
+                        let started_by_update = self.current_node.as_ref() == Some(name);
+                        track.age = (!track.firsts.is_empty()).then_some(Uptime {
+                            at,
+                            ran_for: Duration::ZERO,
+                            started_by_update,
+                        });
                         track.refreshes.clear();
                         track.states.clear();
                         // After a truncation or data loss, progress is measured from the lower position.
@@ -400,7 +404,7 @@ impl ClusterWatch {
                         }
                     }
                     if let Some(track) = self.nodes.get_mut(name) {
-                        note_refresh(track, own, look, at, &self.samples);
+                        record_refresh(track, own, polled_leaders, at, &self.samples);
                     }
                 }
                 if let Some(track) = self.nodes.get_mut(name) {
@@ -411,18 +415,25 @@ impl ClusterWatch {
     }
 
     /// Records the uptime of a node's process at `at`, and whether an update started it.
-    pub fn absorb_age(&mut self, name: &NodeName, process: ProcessId, at: Moment, ran_for: Duration, is_ours: bool) {
+    pub fn absorb_age(
+        &mut self,
+        name: &NodeName,
+        process: ProcessId,
+        at: Moment,
+        ran_for: Duration,
+        started_by_update: bool,
+    ) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         if track.firsts.back().is_some_and(|f| f.process == process) {
-            track.age = Some(Age { at, ran_for, is_ours });
+            track.age = Some(Uptime { at, ran_for, started_by_update });
         }
     }
 
     /// Records that an update started these processes. Their uptime may have been recorded before that was known.
     pub fn mark_started_by_an_update(&mut self, processes: &BTreeSet<ProcessId>) {
         for track in self.nodes.values_mut() {
-            let is_ours = track.firsts.back().is_some_and(|first| processes.contains(&first.process));
-            track.age.iter_mut().for_each(|age| age.is_ours |= is_ours);
+            let started_by_update = track.firsts.back().is_some_and(|first| processes.contains(&first.process));
+            track.age.iter_mut().for_each(|age| age.started_by_update |= started_by_update);
         }
     }
 
@@ -470,10 +481,11 @@ impl ClusterWatch {
 
     /// The projections that ran on the previous leader and are stopped on the current one.
     pub fn stopped_projections(&self) -> impl Iterator<Item = &str> {
-        let stands = |status: &String| ["Stopped", "Aborted", "Faulted"].iter().any(|word| status.starts_with(word));
+        let is_stopped =
+            |status: &String| ["Stopped", "Aborted", "Faulted"].iter().any(|word| status.starts_with(word));
         let known = &self.projections;
         let ran = known.status.iter().filter(|(name, _)| known.ran_before.contains(*name));
-        ran.filter(move |(_, status)| stands(status)).map(|(name, _)| name.as_str())
+        ran.filter(move |(_, status)| is_stopped(status)).map(|(name, _)| name.as_str())
     }
 
     /// The process that a majority of voters list as the only leader. It must never be stopped, whatever its own entry
@@ -481,14 +493,14 @@ impl ClusterWatch {
     pub fn called_leader(&self) -> BTreeSet<ProcessId> {
         let votes = |t: &&NodeTrack| t.last_own().is_some_and(|own| !own.is_read_only_replica);
         let voters = self.nodes.values().filter(votes).count();
-        let mut called: BTreeMap<ProcessId, usize> = BTreeMap::new();
+        let mut votes_for: BTreeMap<ProcessId, usize> = BTreeMap::new();
         for track in self.nodes.values().filter(votes).filter(|t| t.silent_since.is_none()) {
             let leaders = track.last_view.as_ref().map(|(_, view)| living_leaders(view)).unwrap_or_default();
             if let [one] = leaders.as_slice() {
-                *called.entry(*one).or_default() += 1;
+                *votes_for.entry(*one).or_default() += 1;
             }
         }
-        called.into_iter().filter(|(_, times)| 2 * times > voters).map(|(process, _)| process).collect()
+        votes_for.into_iter().filter(|(_, times)| 2 * times > voters).map(|(process, _)| process).collect()
     }
 }
 
@@ -503,12 +515,18 @@ pub(super) fn keep<T>(all: &mut VecDeque<T>, newest: T, most: usize) {
     all.drain(..all.len().saturating_sub(most));
 }
 
-fn note_refresh(track: &mut NodeTrack, own: &MemberEntry, look: Vec<ProcessId>, at: Moment, samples: &LeaderSamples) {
+fn record_refresh(
+    track: &mut NodeTrack,
+    own: &MemberEntry,
+    polled_leaders: Vec<ProcessId>,
+    at: Moment,
+    samples: &LeaderSamples,
+) {
     if let Some(last) = track.refreshes.back_mut()
         && last.own.time_stamp == own.time_stamp
     {
-        if !last.looks.contains(&look) {
-            last.looks.push(look);
+        if !last.looks.contains(&polled_leaders) {
+            last.looks.push(polled_leaders);
         }
         return;
     }
@@ -526,7 +544,7 @@ fn note_refresh(track: &mut NodeTrack, own: &MemberEntry, look: Vec<ProcessId>, 
     track.furthest = track.furthest.max(own.writer);
     track.furthest_indexed = track.furthest_indexed.max(own.last_commit);
     let delay = if own.state == NodeState::Leader { None } else { samples.delay_of(own, at) };
-    keep(&mut track.refreshes, Refresh { at, own: own.clone(), looks: vec![look], delay }, REFRESHES_KEPT);
+    keep(&mut track.refreshes, Refresh { at, own: own.clone(), looks: vec![polled_leaders], delay }, REFRESHES_KEPT);
 }
 
 #[cfg(test)]
@@ -555,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_while_others_are_heard_without_a_gap() {
+    fn unresponsive_time_counts_only_while_other_nodes_respond() {
         let silent = || Answer::Silent { why: "no answer".into() };
         let other = |watch: &mut ClusterWatch, at| watch.absorb(&"b".into(), at, view(2, NodeState::Follower, 1, 5));
         let (name, at) = (NodeName::from("a"), |s| Moment(Duration::from_secs(s)));
@@ -581,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_that_is_seen_of_a_process_tells_whether_its_data_is_there() {
+    fn a_missing_epoch_is_recorded_unless_the_node_is_initializing() {
         use NodeState::{Follower, Initializing, Unknown};
         // The entries of each process, and whether its epoch counts as missing. An initializing node has no epoch yet.
         let rows: [(&[(NodeState, i32)], bool); 6] = [
@@ -605,20 +623,20 @@ mod tests {
 
     /// A node that is still reading its log has no commit position.
     #[test]
-    fn the_first_entry_of_one_that_initializes_is_judged_by_its_writer() {
+    fn an_initializing_node_without_a_commit_position_uses_its_writer_position() {
         let commit = |state, last_commit| {
             let mut own = view_of(1, state, 3, 500).members.remove(0);
             own.last_commit = last_commit;
             FirstSeen::of(&own, Moment::default()).commit
         };
         use NodeState::{Follower, Initializing};
-        let told =
+        let observed =
             [(Initializing, -1), (Initializing, 0), (Initializing, 7), (Follower, -1)].map(|(s, c)| commit(s, c));
-        assert_eq!(told, [500, 0, 7, -1]);
+        assert_eq!(observed, [500, 0, 7, -1]);
     }
 
     #[test]
-    fn what_a_node_gained_and_each_new_state_is_progress_and_nothing_else_is() {
+    fn only_higher_positions_and_new_states_are_progress() {
         let node = NodeName::from("a");
         let mut watch = ClusterWatch::new([node.clone()]);
         // Each row has the state, writer and commit position, and the expected times of the last log and index
@@ -644,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_so_much_is_kept_of_a_node() {
+    fn the_history_of_a_node_is_bounded() {
         let node = NodeName::from("a");
         let mut watch = ClusterWatch::new([node.clone()]);
         let kept = |watch: &ClusterWatch| watch.node(&node).map(|t| (t.firsts.len(), t.refreshes.len()));
@@ -660,53 +678,53 @@ mod tests {
     }
 
     #[test]
-    fn how_old_a_process_is_follows_from_its_first_entry_or_is_told_by_its_node() {
+    fn uptime_comes_from_an_observed_restart_or_from_the_node() {
         let (node, at) = (NodeName::from("a"), |s: u64| Moment(Duration::from_secs(s)));
         let mut watch = ClusterWatch::new([node.clone()]);
         let age = |watch: &ClusterWatch, s| {
             let track = watch.node(&node).unwrap();
             track.runs_for(at(s)).map(|age| (age.as_secs(), track.is_begun_by_the_update()))
         };
-        let hears = |watch: &mut ClusterWatch, s, process| {
+        let poll = |watch: &mut ClusterWatch, s, process| {
             watch.absorb(&node, at(s), view(process, NodeState::Follower, 1, 5));
         };
-        hears(&mut watch, 1, 1);
+        poll(&mut watch, 1, 1);
         assert_eq!(age(&watch, 12), None, "the age is unknown");
         for (process, known) in [(2, None), (1, Some((100, false)))] {
             let process = ProcessId(Uuid::from_u128(process));
             watch.absorb_age(&node, process, at(2), Duration::from_secs(90), false);
             assert_eq!(age(&watch, 12), known, "a report about another process is ignored");
         }
-        hears(&mut watch, 13, 2);
+        poll(&mut watch, 13, 2);
         assert_eq!(age(&watch, 20), Some((7, false)), "an external restart");
         watch.set_in_hand(Some(&node));
-        hears(&mut watch, 21, 3);
+        poll(&mut watch, 21, 3);
         watch.set_in_hand(None);
         assert_eq!(age(&watch, 22), Some((1, true)));
     }
 
     #[test]
-    fn a_projection_that_ran_at_the_leader_before_and_stands_still_is_told_of() {
+    fn projections_that_stop_after_a_leader_change_are_reported() {
         let mut watch = ClusterWatch::default();
-        let mut says = |leader: u128, status: [&str; 3]| {
+        let mut report = |leader: u128, status: [&str; 3]| {
             let status = ["a", "b", "c"].into_iter().zip(status).map(|(n, s)| (n.to_owned(), s.to_owned()));
             watch.absorb_projections(ProcessId(Uuid::from_u128(leader)), status.collect());
             watch.stopped_projections().map(str::to_owned).collect::<Vec<_>>()
         };
-        assert!(says(1, ["Running", "Running", "Stopped"]).is_empty(), "c was stopped before");
-        assert!(says(2, ["Preparing", "Starting", "Stopped"]).is_empty(), "they are about to run");
-        assert_eq!(says(3, ["Running", "Faulted (Enabled)", "Stopped"]), ["b"]);
-        assert!(says(3, ["Running", "Running", "Stopped"]).is_empty());
-        assert_eq!(says(4, ["Stopped", "Running", "Running"]), ["a"]);
+        assert!(report(1, ["Running", "Running", "Stopped"]).is_empty(), "c was stopped before");
+        assert!(report(2, ["Preparing", "Starting", "Stopped"]).is_empty(), "they are about to run");
+        assert_eq!(report(3, ["Running", "Faulted (Enabled)", "Stopped"]), ["b"]);
+        assert!(report(3, ["Running", "Running", "Stopped"]).is_empty());
+        assert_eq!(report(4, ["Stopped", "Running", "Running"]), ["a"]);
     }
 
     #[test]
-    fn what_the_leader_sent_is_unbroken_while_it_is_one_subscription() {
+    fn sent_bytes_are_summed_across_subscriptions() {
         let (node, at) = (NodeName::from("a"), Moment(Duration::from_secs(1)));
         let mut watch = ClusterWatch::new([node.clone()]);
         watch.absorb(&node, at, view(1, NodeState::Follower, 1, 5));
         let endpoint = crate::domain::ids::Address::new("10.0.0.1", 2113);
-        let says = |watch: &mut ClusterWatch, subscription: u128, total_bytes_sent: u64| {
+        let report = |watch: &mut ClusterWatch, subscription: u128, total_bytes_sent: u64| {
             let subscription = Uuid::from_u128(subscription);
             watch.absorb_replication(
                 at,
@@ -714,34 +732,34 @@ mod tests {
             );
             watch.node(&node).and_then(|t| t.sent.as_ref()).map(|sent| (sent.bytes, sent.unbroken))
         };
-        assert_eq!(says(&mut watch, 1, 10), Some((10, true)));
-        assert_eq!(says(&mut watch, 1, 20), Some((20, true)));
-        assert_eq!(says(&mut watch, 2, 5), Some((25, false)), "earlier subscriptions count");
-        assert_eq!(says(&mut watch, 2, 6), Some((26, false)));
-        assert_eq!(says(&mut watch, 4, 3), Some((29, false)));
+        assert_eq!(report(&mut watch, 1, 10), Some((10, true)));
+        assert_eq!(report(&mut watch, 1, 20), Some((20, true)));
+        assert_eq!(report(&mut watch, 2, 5), Some((25, false)), "earlier subscriptions count");
+        assert_eq!(report(&mut watch, 2, 6), Some((26, false)));
+        assert_eq!(report(&mut watch, 4, 3), Some((29, false)));
         watch.absorb(&node, at, view(2, NodeState::Follower, 1, 5));
-        assert_eq!(says(&mut watch, 3, 1), Some((1, true)), "another process");
+        assert_eq!(report(&mut watch, 3, 1), Some((1, true)), "another process");
     }
 
     #[test]
-    fn a_process_that_missed_its_volume_says_nothing_of_the_next_one() {
+    fn an_earlier_process_without_its_volume_is_ignored() {
         let (node, at) = (NodeName::from("a"), |s: u64| Moment(Duration::from_secs(s)));
         let mut watch = ClusterWatch::new([node.clone()]);
         let volume = Disk::new("/data", 500, 100).unwrap();
         watch.set_disk_before(&node, Some(volume.clone()));
-        let mut told = Vec::new();
+        let mut observed = Vec::new();
         for (second, disk, writer) in [(2, Disk::new("/", 8, 1).unwrap(), 7), (3, volume, 900)] {
             let process = ProcessId(Uuid::from_u128(second.into()));
             watch.absorb(&node, at(second), view(second.into(), NodeState::Follower, 1, writer));
             watch.absorb_disk(&node, process, disk);
             let track = watch.node(&node).unwrap();
-            told.push((track.missed_its_volume(process), track.first_after(at(1), None).map(|f| f.writer)));
+            observed.push((track.missed_its_volume(process), track.first_after(at(1), None).map(|f| f.writer)));
         }
-        assert_eq!(told, [(true, Some(7)), (false, Some(900))]);
+        assert_eq!(observed, [(true, Some(7)), (false, Some(900))]);
     }
 
     #[test]
-    fn of_the_processes_since_the_worst_counts_and_those_before_do_not() {
+    fn first_after_takes_the_worst_of_the_later_processes() {
         let node = NodeName::from("a");
         let at = |s: u64| Moment(Duration::from_secs(s));
         let mut watch = ClusterWatch::new([node.clone()]);
@@ -751,10 +769,10 @@ mod tests {
         let of = |f: FirstSeen| (f.process.0.as_u128(), f.writer, f.commit, f.epoch_missing_seen);
         let first =
             |after: u64, before: Option<ProcessId>| watch.node(&node).and_then(|t| t.first_after(at(after), before));
-        let told = |after: u64| first(after, None).map(of);
-        assert_eq!(told(1), Some((2, 700, 700, true)), "an entry at exactly that time is excluded");
-        assert_eq!(told(3), Some((4, 800, 800, false)));
-        assert_eq!(told(4), None);
+        let observed = |after: u64| first(after, None).map(of);
+        assert_eq!(observed(1), Some((2, 700, 700, true)), "an entry at exactly that time is excluded");
+        assert_eq!(observed(3), Some((4, 800, 800, false)));
+        assert_eq!(observed(4), None);
         assert_eq!(watch.node(&node).map(|t| (t.starts_after(at(2)), t.starts_after(at(4)))), Some((2, 0)));
         let stopped = Some(ProcessId(Uuid::from_u128(3)));
         assert_eq!(first(1, stopped).map(of), Some((2, 800, 800, false)), "the stopped process is excluded");

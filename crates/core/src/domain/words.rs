@@ -6,12 +6,12 @@ pub fn count(number: usize, of: &str) -> String {
 }
 
 /// Nouns that findings always put in the plural. Those findings are hashed into the plan digest and cannot change.
-const COUNTED: [&str; 4] = ["voter", "voting member", "core", "thread"];
+const ALWAYS_PLURAL: [&str; 4] = ["voter", "voting member", "core", "thread"];
 
 /// Corrects the plural in such a finding for display: `1 voters` becomes `1 voter`.
 pub fn counted(text: &str) -> String {
-    let right = |told: String, of: &&str| told.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
-    COUNTED.iter().fold(format!(" {text}"), right).split_off(1)
+    let singularize = |shown: String, of: &&str| shown.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
+    ALWAYS_PLURAL.iter().fold(format!(" {text}"), singularize).split_off(1)
 }
 
 /// Formats an amount of data in decimal units: `512 B`, `1.5 kB`, `11.2 MB`, `2.0 GB`.
@@ -34,16 +34,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_is_told_without_an_s() {
+    fn a_count_of_one_is_singular() {
         assert_eq!([0, 1, 2].map(|n| count(n, "disk")), ["0 disks", "1 disk", "2 disks"]);
-        for (found, told) in [
+        for (found, shown) in [
             ("1 voters", "1 voter"),
             ("1 voting members, 3 configured", "1 voting member, 3 configured"),
             ("esdb-1 has 1 cores with 1 threads each", "esdb-1 has 1 core with 1 thread each"),
             ("11 voters", "11 voters"),
             ("1 voter", "1 voter"),
         ] {
-            assert_eq!(counted(found), told);
+            assert_eq!(counted(found), shown);
         }
     }
 

@@ -53,12 +53,12 @@ impl ProbedWrites {
 
     /// Describes any integrity violation: acknowledged events that are missing or duplicated.
     pub fn harm(&self) -> Option<String> {
-        let told = |number: u64, what: &str| {
+        let describe = |number: u64, what: &str| {
             (number > 0).then(|| {
                 format!("{} {what}", count(usize::try_from(number).unwrap_or(usize::MAX), "acknowledged event"))
             })
         };
-        let found = [told(self.missing, "missing"), told(self.doubled, "duplicated")];
+        let found = [describe(self.missing, "missing"), describe(self.doubled, "duplicated")];
         let found: Vec<String> = found.into_iter().flatten().collect();
         (!found.is_empty()).then(|| found.join(", "))
     }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_saw_is_told_as_one_and_never_better_than_it_was() {
+    fn results_are_merged_and_rounded_up() {
         let mut all = ProbedWrites { acknowledged: 10, longest_gap_seconds: 0.31, ..ProbedWrites::default() };
         assert_eq!(all.to_string(), "no write waited longer than 0.4 s");
         let other = ProbedWrites { acknowledged: 5, longest_gap_seconds: 1.2, errors: 2, ..ProbedWrites::default() };

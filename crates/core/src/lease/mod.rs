@@ -6,12 +6,12 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 mod compat;
-mod elders;
+mod incarnations;
 
 use std::time::Duration;
 
 pub use compat::StoreTime;
-pub use elders::Elders;
+pub use incarnations::Elders;
 
 use crate::domain::ids::{Incarnation, Revision};
 use crate::domain::time::Moment;
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_only_with_own_heartbeats_between_reads() {
+    fn time_counts_only_with_own_heartbeats_between_reads() {
         let mut silence = Silence::default();
         for second in (0..60).step_by(2) {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), 0, at(second));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_starts_the_count_again() {
+    fn a_heartbeat_resets_the_timer() {
         let mut silence = Silence::default();
         for second in 0..18 {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), second / 5, at(second));
@@ -132,7 +132,7 @@ mod tests {
 
     /// Nothing is known about the time between reads that are too far apart.
     #[test]
-    fn reads_too_far_apart_begin_the_interval_anew() {
+    fn reads_too_far_apart_restart_the_interval() {
         assert_eq!(known(&[(0, 0), (12, 0), (15, 1)]), 3, "counted from the later one");
         assert_eq!(known(&[(0, 0), (11, 1)]), 0);
         assert_eq!(known(&[(0, 0), (10, 1)]), 10);
@@ -140,7 +140,7 @@ mod tests {
 
     /// A dead worker is detected even if every second read and every second own heartbeat fails after five seconds.
     #[test]
-    fn one_own_heartbeat_vouches_for_ten_seconds_at_most() {
+    fn one_own_heartbeat_counts_for_at_most_ten_seconds() {
         assert_eq!(known(&[(0, 0), (4, 0), (11, 1)]), 10);
         assert_eq!(known(&[(0, 0), (4, 0), (11, 1), (15, 1), (22, 2)]), 20);
         assert_eq!(
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_silence_of_one_is_not_held_against_the_next() {
+    fn a_new_holder_resets_the_timer() {
         let mut silence = Silence::default();
         for second in 0..40 {
             silence.read(HOLDER, Some((HOLDER, Revision(3))), second / 5, at(second));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn another_incarnation_of_the_same_name_is_no_sign_of_life() {
+    fn another_incarnation_does_not_renew_the_lease() {
         let mut silence = Silence::default();
         let newcomer = Incarnation(Uuid::from_u128(2));
         for second in 0..40 {

@@ -71,16 +71,16 @@ pub trait ClusterAdmin: Send + Sync {
     /// Starts a scavenge and returns its ID. With `sync_only`, it goes no further than earlier scavenges on other
     /// nodes. Fails with status 400 if one is already running. Needs credentials on a secure cluster.
     async fn start_scavenge(&self, node: &Address, _how: &Scavenge, _sync_only: bool) -> Result<String, NodeError> {
-        Err(no_scavenges(node))
+        Err(scavenge_unsupported(node))
     }
     /// Stops a scavenge. The node's next scavenge resumes from that point. Needs credentials on a secure cluster.
     async fn stop_scavenge(&self, node: &Address, _id: &str) -> Result<(), NodeError> {
-        Err(no_scavenges(node))
+        Err(scavenge_unsupported(node))
     }
     /// The result of a scavenge, or `None` until the node reports it, shortly after it finishes. Needs credentials on a
     /// secure cluster.
     async fn scavenged(&self, node: &Address, _id: &str) -> Result<Option<Scavenged>, NodeError> {
-        Err(no_scavenges(node))
+        Err(scavenge_unsupported(node))
     }
     /// The server's status of each continuous projection. Only the leader runs projections, and other nodes may never
     /// respond. Empty if the server runs none, and by default. Needs credentials on a secure cluster.
@@ -111,7 +111,7 @@ pub trait ClusterAdmin: Send + Sync {
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError>;
 }
 
-fn no_scavenges(node: &Address) -> NodeError {
+fn scavenge_unsupported(node: &Address) -> NodeError {
     let found = "this ClusterAdmin implementation does not support scavenges".to_owned();
     NodeError::Other { node: node.clone(), what: "scavenging".to_owned(), found }
 }

@@ -33,7 +33,7 @@ impl From<FleetError> for Unanswered {
 
 impl FleetError {
     /// The error for a capacity reservation call that the implementation does not support.
-    fn not_offered(call: &str) -> Self {
+    fn unsupported(call: &str) -> Self {
         let message = "capacity reservations are not supported for these instances".to_owned();
         Self { call: call.into(), class: CallClass::Terminal, code: "Unsupported".into(), message, request_id: None }
     }
@@ -97,14 +97,14 @@ pub trait Fleet: Send + Sync {
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
     /// Creates a capacity reservation for one instance. The call is idempotent.
     async fn reserve(&self, _place: &WantedPlace) -> Result<Done, FleetError> {
-        Err(FleetError::not_offered("CreateCapacityReservation"))
+        Err(FleetError::unsupported("CreateCapacityReservation"))
     }
     /// Lists the reservations that are tagged with this update.
     async fn reserved(&self, _update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
-        Err(FleetError::not_offered("DescribeCapacityReservations"))
+        Err(FleetError::unsupported("DescribeCapacityReservations"))
     }
     /// Cancels a reservation. Instances that use it keep running.
     async fn cancel_reservation(&self, _id: &str) -> Result<Done, FleetError> {
-        Err(FleetError::not_offered("CancelCapacityReservation"))
+        Err(FleetError::unsupported("CancelCapacityReservation"))
     }
 }

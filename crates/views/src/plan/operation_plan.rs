@@ -14,7 +14,7 @@ use crate::update::state::FROZEN;
 use crate::update::window;
 
 /// The explanation of `--hold-capacity`, shown below a plan.
-const HELD_CAPACITY: &str = "
+const RESERVED_CAPACITY: &str = "
 capacity is reserved for each node from before its stop until it has caught up:
   - EC2 reserves one instance of the new type and one of the old type. Each is billed like a running instance of that type
   - this needs capacity for one more instance of the old type, too. If there is none, the node is not stopped
@@ -91,8 +91,8 @@ impl OperationPlan {
             keeps_serving: self.spec.disruption() == Disruption::None,
             details: self.details().iter().map(|line| plain(line)).collect(),
         };
-        let capacity = if self.spec.spec().hold_capacity { HELD_CAPACITY } else { "" };
-        self.view.worded(&wording, verbose) + capacity
+        let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
+        self.view.render(&wording, verbose) + capacity
     }
 
     fn details(&self) -> [String; 4] {

@@ -107,7 +107,7 @@ fn strategies(operation: &Value) -> Value {
             spec.put(&mut request);
             let capacity = if spec.hold_capacity { " Reserve capacity before each stop." } else { "" };
             let probe = if spec.probe.is_some() { " Measure write availability." } else { "" };
-            let description = format!("{}{capacity}{probe}", super::sentence(operation));
+            let description = format!("{}{capacity}{probe}", super::description(operation));
             json!({ "const": request["strategy"], "description": description, "type": "string" })
         })
     });

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, reason};
-use super::check::{Check, CheckInput, CheckVerdict, Find, OneNode, to_be_done};
+use super::check::{Check, CheckInput, CheckVerdict, Evaluation, NodeInput, to_be_done};
 use super::digest::digest;
-use super::outlook::exposure;
+use super::estimate::exposure;
 use super::resolved::{Disruption, ResolvedSpec};
 use super::waiver::Waiver;
 use super::{order, remedy};
@@ -134,30 +134,30 @@ impl ResolvedSpec {
         now: Moment,
     ) -> Assessment {
         let mut missing = survey.missing.clone();
-        let mut scene = scene(self, request, survey, observed, since, now, &mut missing);
-        let mut checks = request_checks(&scene);
-        checks.extend(make(|_| true, &scene, waivers, &mut missing));
+        let mut input = check_input(self, request, survey, observed, since, now, &mut missing);
+        let mut checks = request_checks(&input);
+        checks.extend(run_checks(|_| true, &input, waivers, &mut missing));
         if survey.voters.is_none() && survey.reasons.is_empty() {
             missing.push("the number of voters".into());
         }
-        for member in &mut scene.members {
-            let taken =
+        for member in &mut input.members {
+            let is_waived_fence =
                 |c: &&PlannedCheck| c.code == "fence" && c.node.as_ref() == Some(&member.node) && c.waived_by.is_some();
-            let left_behind = checks.iter().find(taken).and_then(|_| survey.members.get(&member.node));
+            let left_behind = checks.iter().find(is_waived_fence).and_then(|_| survey.members.get(&member.node));
             member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
         }
         checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
         let digest =
-            digest(self.operation(), request, &scene.members, &order::by_role(request, &scene.members), &checks);
+            digest(self.operation(), request, &input.members, &order::by_role(request, &input.members), &checks);
         if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
             let found = format!("the plan's digest is {digest}, but the request has {wanted}");
             checks.push(refused(&reason("planDigestDiffers", found)));
         }
         let reasons = checks.iter().filter_map(as_reason).collect();
-        let mut cluster: Vec<String> = scene.members.iter().map(|m| m.address.to_string()).collect();
+        let mut cluster: Vec<String> = input.members.iter().map(|m| m.address.to_string()).collect();
         cluster.sort();
-        let steps = steps(&scene);
-        let CheckInput { members, order, .. } = scene;
+        let steps = steps(&input);
+        let CheckInput { members, order, .. } = input;
         let plan = survey.voters.filter(|_| !members.is_empty()).map(|voters| UpdatePlanned {
             voters,
             members,
@@ -192,12 +192,12 @@ pub(crate) fn check_again_for(
 ) -> (Vec<Reason>, Vec<String>) {
     let mut missing = survey.missing.clone();
     // Missing node responses are ignored here, because every step checks for them.
-    let scene = scene(spec, request, survey, observed, now, now, &mut Vec::new());
-    let checks = make(|check| check.again, &scene, waivers, &mut missing);
+    let input = check_input(spec, request, survey, observed, now, now, &mut Vec::new());
+    let checks = run_checks(|check| check.again, &input, waivers, &mut missing);
     (checks.iter().filter_map(as_reason).collect(), missing)
 }
 
-fn scene<'a>(
+fn check_input<'a>(
     spec: &'a ResolvedSpec,
     request: &'a UpdateRequested,
     survey: &'a Survey,
@@ -212,23 +212,23 @@ fn scene<'a>(
 }
 
 /// Runs the selected checks. A check that already failed in the survey is not run again.
-fn make(
-    these: fn(&Check) -> bool,
-    scene: &CheckInput<'_>,
+fn run_checks(
+    selected: fn(&Check) -> bool,
+    input: &CheckInput<'_>,
     waivers: &[Waiver],
     missing: &mut Vec<String>,
 ) -> Vec<PlannedCheck> {
-    let surveyed = &scene.survey.reasons;
+    let surveyed = &input.survey.reasons;
     let mut checks: Vec<PlannedCheck> =
-        surveyed.iter().filter(|r| catalogue::find(&r.code).is_none_or(these)).map(refused).collect();
-    let applicable = CATALOGUE.iter().filter(|c| these(c) && c.applies.to(scene.spec));
+        surveyed.iter().filter(|r| catalogue::find(&r.code).is_none_or(selected)).map(refused).collect();
+    let applicable = CATALOGUE.iter().filter(|c| selected(c) && c.applies.to(input.spec));
     for check in applicable.filter(|c| !surveyed.iter().any(|r| r.code == c.code)) {
-        make_check(check, scene, &mut checks, missing);
+        run_check(check, input, &mut checks, missing);
     }
-    checks.iter_mut().for_each(|check| waive(check, waivers, scene.observed.wall));
+    checks.iter_mut().for_each(|check| waive(check, waivers, input.observed.wall));
     // Several checks can be waiting for the same observation.
-    let mut told = BTreeSet::new();
-    missing.retain(|what| told.insert(what.clone()));
+    let mut seen = BTreeSet::new();
+    missing.retain(|what| seen.insert(what.clone()));
     checks
 }
 
@@ -242,7 +242,7 @@ fn members(
 ) -> Vec<PlannedMember> {
     let mut members = Vec::new();
     for (node, m) in &survey.members {
-        let Some(own) = last_word(observed, node, &m.address, now) else {
+        let Some(own) = gossip_entry(observed, node, &m.address, now) else {
             missing.push(format!("{node} has not responded"));
             continue;
         };
@@ -273,29 +273,29 @@ fn members(
 
 /// Returns a member's own gossip entry. Once it has been unresponsive for [`SILENT_FOR`], falls back to another node's
 /// entry for it.
-fn last_word<'a>(
+fn gossip_entry<'a>(
     observed: &'a Observed<'_>,
     node: &NodeName,
     address: &Address,
     now: Moment,
 ) -> Option<&'a MemberEntry> {
     let track = observed.watch.node(node)?;
-    let by_others = || {
+    let second_hand = || {
         let silent = track.silent_since.is_some_and(|since| now.since(since) > SILENT_FOR);
         let views = observed.watch.nodes().filter_map(|(_, t)| t.fresh_view(now));
         silent.then(|| views.filter_map(|v| v.member(address)).find(|e| e.state != NodeState::Manager)).flatten()
     };
-    track.own(now).or_else(by_others)
+    track.own(now).or_else(second_hand)
 }
 
-fn steps(scene: &CheckInput<'_>) -> Vec<ForetoldStep> {
-    let predicted = exposure(scene.survey, &scene.order);
-    let keeps_serving = scene.spec.disruption() == Disruption::None;
+fn steps(input: &CheckInput<'_>) -> Vec<ForetoldStep> {
+    let predicted = exposure(input.survey, &input.order);
+    let keeps_serving = input.spec.disruption() == Disruption::None;
     let step = |node: &NodeName| {
-        let planned = scene.planned(node)?;
-        let instance = &scene.survey.members.get(node)?.instance;
-        let already = scene.request.strategy.change(scene.request, node, instance, &planned.old_type).already;
-        let leads = planned.role == Role::Leader && scene.voters.is_some_and(|v| v.0 > 1);
+        let planned = input.planned(node)?;
+        let instance = &input.survey.members.get(node)?.instance;
+        let already = input.request.strategy.change(input.request, node, instance, &planned.old_type).already;
+        let leads = planned.role == Role::Leader && input.voters.is_some_and(|v| v.0 > 1);
         Some(ForetoldStep {
             node: node.clone(),
             elections: u32::from(leads && already.is_none()),
@@ -303,20 +303,20 @@ fn steps(scene: &CheckInput<'_>) -> Vec<ForetoldStep> {
             already,
         })
     };
-    scene.order.iter().filter_map(step).collect()
+    input.order.iter().filter_map(step).collect()
 }
 
-fn request_checks(scene: &CheckInput<'_>) -> Vec<PlannedCheck> {
-    let resumed = || scene.request.resumes.iter().flatten();
+fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
+    let resumed = || input.request.resumes.iter().flatten();
     let left_lowered = resumed().filter(|r| r.done).filter_map(|r| {
-        let (now, was) = (scene.planned(&r.node)?.priority, r.original_priority?);
+        let (now, was) = (input.planned(&r.node)?.priority, r.original_priority?);
         let found = format!("{} is marked as done, but has priority {now} instead of its original {was}", r.node);
         let remedy = format!("set it to {was} (POST /admin/node/priority/{was}), or mark the node as not done");
         (now != was).then(|| Reason::new("priorityLeftLowered", found, "the node's original priority", remedy))
     });
-    let known = &scene.survey.members;
-    let wanted = scene.request.wanted_types();
-    let named = scene.request.nodes.iter().flatten().chain(resumed().map(|r| &r.node));
+    let known = &input.survey.members;
+    let wanted = input.request.wanted_types();
+    let named = input.request.nodes.iter().flatten().chain(resumed().map(|r| &r.node));
     let named = named.chain(wanted.iter().filter_map(|(node, _)| node.as_ref()));
     // Node names cannot be validated until the survey has found members.
     let unknown: BTreeSet<&NodeName> = named.filter(|node| !known.is_empty() && !known.contains_key(*node)).collect();
@@ -362,15 +362,15 @@ fn waive(check: &mut PlannedCheck, waivers: &[Waiver], wall: jiff::Timestamp) {
 }
 
 /// Runs one check, on the cluster or on each node.
-fn make_check(check: &Check, scene: &CheckInput<'_>, into: &mut Vec<PlannedCheck>, missing: &mut Vec<String>) {
+fn run_check(check: &Check, input: &CheckInput<'_>, into: &mut Vec<PlannedCheck>, missing: &mut Vec<String>) {
     let found: Vec<(Option<&NodeName>, CheckVerdict)> = match check.find {
-        Find::Elsewhere => return,
-        Find::Survey if scene.survey.members.is_empty() => return,
-        Find::Survey => vec![(None, CheckVerdict::Passed(check.holds.into()))],
-        Find::Cluster(find) => vec![(None, find(scene))],
-        Find::Member(find) => each_node(scene, find, |_| true),
-        Find::Node(find) => each_node(scene, find, |n| n.to_be_done),
-        Find::Changed(find) => each_node(scene, find, |n| n.to_be_done && !n.new_types.is_empty()),
+        Evaluation::External => return,
+        Evaluation::Survey if input.survey.members.is_empty() => return,
+        Evaluation::Survey => vec![(None, CheckVerdict::Passed(check.holds.into()))],
+        Evaluation::Cluster(find) => vec![(None, find(input))],
+        Evaluation::Member(find) => each_node(input, find, |_| true),
+        Evaluation::Node(find) => each_node(input, find, |n| n.to_be_done),
+        Evaluation::Changed(find) => each_node(input, find, |n| n.to_be_done && !n.new_types.is_empty()),
     };
     let mut passed: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
     for (node, verdict) in found {
@@ -395,14 +395,14 @@ fn make_check(check: &Check, scene: &CheckInput<'_>, into: &mut Vec<PlannedCheck
             severity: Some(severity),
             node: node.cloned(),
             wanted: Some(check.wanted.into()),
-            remedy: Some(remedy::of(check, scene, node)),
+            remedy: Some(remedy::of(check, input, node)),
             ..PlannedCheck::default()
         });
     }
     if !passed.is_empty() {
         into.push(PlannedCheck {
             code: check.code.into(),
-            found: told(&passed),
+            found: format_passed(&passed),
             outcome: Some(CheckOutcome::Passed),
             severity: Some(check.severity),
             ..PlannedCheck::default()
@@ -411,7 +411,7 @@ fn make_check(check: &Check, scene: &CheckInput<'_>, into: &mut Vec<PlannedCheck
 }
 
 /// Formats the passed results, grouping nodes that have the same text.
-fn told(passed: &BTreeMap<String, Vec<&NodeName>>) -> String {
+fn format_passed(passed: &BTreeMap<String, Vec<&NodeName>>) -> String {
     let texts = passed.iter().map(|(text, nodes)| {
         let names: Vec<&str> = nodes.iter().map(|n| n.as_str()).collect();
         if names.is_empty() { text.clone() } else { format!("{}: {text}", names.join(", ")) }
@@ -420,16 +420,16 @@ fn told(passed: &BTreeMap<String, Vec<&NodeName>>) -> String {
 }
 
 fn each_node<'a>(
-    scene: &'a CheckInput<'_>,
-    find: fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict,
-    keep: impl Fn(&OneNode<'_>) -> bool,
+    input: &'a CheckInput<'_>,
+    find: fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict,
+    keep: impl Fn(&NodeInput<'_>) -> bool,
 ) -> Vec<(Option<&'a NodeName>, CheckVerdict)> {
-    let nodes = scene.survey.members.iter().map(|(name, member)| {
+    let nodes = input.survey.members.iter().map(|(name, member)| {
         let instance = &member.instance;
-        let change = scene.request.strategy.change(scene.request, name, instance, &instance.instance_type);
+        let change = input.request.strategy.change(input.request, name, instance, &instance.instance_type);
         let new_types: Vec<InstanceType> =
             change.return_types.into_iter().filter(|t| *t != instance.instance_type).collect();
-        OneNode { name, member, instance, to_be_done: to_be_done(scene.request, name, instance), new_types }
+        NodeInput { name, member, instance, to_be_done: to_be_done(input.request, name, instance), new_types }
     });
-    nodes.filter(keep).map(|node| (Some(node.name), find(scene, &node))).collect()
+    nodes.filter(keep).map(|node| (Some(node.name), find(input, &node))).collect()
 }

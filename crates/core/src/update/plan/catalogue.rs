@@ -1,9 +1,9 @@
 //! The catalogue of preflight checks, in display order. Each row has a check's texts and the function that runs it.
 
 use super::check::Applies::{Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, ShutsDown, Stops, Tasks};
-use super::check::Find::{self, Changed, Cluster, Elsewhere, Member, Node, Survey};
+use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Survey};
 use super::check::{Check, Theme};
-use super::{account, cluster, instance, mapping, outlook, recovery, request, types};
+use super::{account, automation, cluster, estimate, instance, instance_type, mapping, recovery, request};
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
@@ -25,14 +25,14 @@ const fn check(
     code: &'static str,
     severity: Severity,
     flags: u8,
-    find: Find,
+    find: Evaluation,
     [holds, wanted, remedy]: [&'static str; 3],
 ) -> Check {
     let (waivable, digested, again) = (flags & W != 0, flags & D != 0, flags & A != 0);
     Check { code, holds, theme, severity, waivable, digested, again, wanted, remedy, find, applies: Always }
 }
 
-const NAME_IT: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \
+const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \
      configuration";
 const REPLACE: &str = "replace the instance instead";
 const ANOTHER_TYPE: &str = "choose another instance type";
@@ -42,19 +42,19 @@ const IAM: &str = "allow the action on these instances in the IAM policy of the 
 #[rustfmt::skip]
 pub const CATALOGUE: &[Check] = &[
     // The request. An invalid request is refused before the cluster is surveyed.
-    check(Theme::Request, "typeNotAllowed", Refuse, 0, Elsewhere, [
+    check(Theme::Request, "typeNotAllowed", Refuse, 0, External, [
         "instance type is allowed",
         "an instance type that matches the cluster's allowed_types",
         "request an allowed type, or extend the cluster's allowed_types in the worker's configuration"]),
-    check(Theme::Request, "unknownNode", Refuse, 0, Elsewhere, [
+    check(Theme::Request, "unknownNode", Refuse, 0, External, [
         "all requested nodes exist",
         "names of nodes in the cluster",
         "correct the node name"]),
-    check(Theme::Request, "priorityLeftLowered", Refuse, 0, Elsewhere, [
+    check(Theme::Request, "priorityLeftLowered", Refuse, 0, External, [
         "node priorities are restored",
         "the original priority on every node that is marked as done",
         "restore the priority (POST /admin/node/priority/N), or mark the node as not done"]),
-    check(Theme::Request, "planDigestDiffers", Refuse, 0, Elsewhere, [
+    check(Theme::Request, "planDigestDiffers", Refuse, 0, External, [
         "plan matches the requested digest",
         "the same plan that the request was created for",
         "review the new plan with `esdb-rollout plan`, and start the update with its digest"]),
@@ -63,7 +63,7 @@ pub const CATALOGUE: &[Check] = &[
         "the worker's [commands] section in the configuration that `plan` uses",
         "run `plan` with the worker's configuration; the worker always validates the command and its arguments"]),
     // The nodes.
-    check(Theme::Cluster, "clusterNotObservable", Refuse, 0, Elsewhere, [
+    check(Theme::Cluster, "clusterNotObservable", Refuse, 0, External, [
         "all members respond",
         "a response from every expected member, and its instance's state from EC2",
         "make sure that the worker can reach every node and describe its EC2 instance, then try again"]),
@@ -150,15 +150,15 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Mapping, "noInstance", Refuse, 0, Survey, [
         "every member has an instance",
         "exactly one instance for each member",
-        NAME_IT]),
+        MAP_EXPLICITLY]),
     check(Theme::Mapping, "severalInstances", Refuse, 0, Survey, [
         "no member matches several instances",
         "exactly one instance for each member",
-        NAME_IT]),
+        MAP_EXPLICITLY]),
     check(Theme::Mapping, "oneInstanceTwoNodes", Refuse, 0, Survey, [
         "no instance matches two members",
         "exactly one instance for each member",
-        NAME_IT]),
+        MAP_EXPLICITLY]),
     check(Theme::Mapping, "instanceAddressDiffers", Refuse, 0, Survey, [
         "configured instances match their addresses",
         "each configured node mapped to the instance that has its address",
@@ -264,66 +264,66 @@ pub const CATALOGUE: &[Check] = &[
         "the instance type's default CPU options",
         "be aware that a type change resets the CPU options, and a rollback does not restore them"]),
     // The target types.
-    check(Theme::Type, "unknownInstanceType", Refuse, A, Cluster(types::unknown_type), [
+    check(Theme::Type, "unknownInstanceType", Refuse, A, Cluster(instance_type::unknown_type), [
         "instance types exist",
         "an instance type that EC2 offers in the cluster's region",
         "correct the type name; `aws ec2 describe-instance-type-offerings` lists the valid ones"]),
-    check(Theme::Type, "typeNotOffered", Refuse, D | A, Node(types::not_offered), [
+    check(Theme::Type, "typeNotOffered", Refuse, D | A, Node(instance_type::not_offered), [
         "target type is offered",
         "an instance type that is offered in every node's Availability Zone",
         ANOTHER_TYPE]),
-    check(Theme::Type, "presentTypeNotOffered", Refuse, W | D | A, Node(types::present_not_offered), [
+    check(Theme::Type, "presentTypeNotOffered", Refuse, W | D | A, Node(instance_type::current_not_offered), [
         "current type is still offered",
         "each node's current type still offered in its Availability Zone, because a rollback needs it",
         "resize instead of restarting; for a resize, add a fallback type that is offered and waive this check, \
          accepting that a rollback may be impossible"]).only(Stops),
-    check(Theme::Type, "architectureDiffers", Refuse, D, Node(types::architecture), [
+    check(Theme::Type, "architectureDiffers", Refuse, D, Node(instance_type::architecture), [
         "same architecture",
         "an instance type with the same architecture",
         "choose another type, because an instance cannot change its architecture"]),
-    check(Theme::Type, "virtualizationDiffers", Refuse, D, Node(types::virtualization), [
+    check(Theme::Type, "virtualizationDiffers", Refuse, D, Node(instance_type::virtualization), [
         "virtualization type is supported",
         "an instance type that supports the image's virtualization type",
         "choose another type, or replace the instance with one launched from an HVM image"]),
-    check(Theme::Type, "bootModeDiffers", Refuse, D, Node(types::boot_mode), [
+    check(Theme::Type, "bootModeDiffers", Refuse, D, Node(instance_type::boot_mode), [
         "boot mode is supported",
         "an instance type that supports the image's boot mode",
         ANOTHER_TYPE]),
-    check(Theme::Type, "enaMissing", Refuse, D, Node(types::ena), [
+    check(Theme::Type, "enaMissing", Refuse, D, Node(instance_type::ena), [
         "ENA is enabled if required",
         "ENA enabled if the target type requires it",
         "choose a type that does not require ENA, or install the driver and enable ENA while an update keeps the \
          instance stopped"]),
-    check(Theme::Type, "ebsOptimizedUnsupported", Refuse, D, Node(types::ebs_optimized), [
+    check(Theme::Type, "ebsOptimizedUnsupported", Refuse, D, Node(instance_type::ebs_optimized), [
         "EBS optimization is supported",
         "an instance type that supports EBS optimization if the instance has it enabled",
         "choose a newer type, which is EBS-optimized by default, or disable the setting while an update keeps the \
          instance stopped"]),
-    check(Theme::Type, "tooManyInterfaces", Refuse, D | A, Node(types::too_many_interfaces), [
+    check(Theme::Type, "tooManyInterfaces", Refuse, D | A, Node(instance_type::too_many_interfaces), [
         "network interfaces are within the limit",
         "an instance type that supports all attached network interfaces",
         "choose a larger type, or detach network interfaces"]),
-    check(Theme::Type, "tooManyVolumes", Refuse, D | A, Node(types::too_many_volumes), [
+    check(Theme::Type, "tooManyVolumes", Refuse, D | A, Node(instance_type::too_many_volumes), [
         "volumes are within the limit",
         "an instance type that supports all attached volumes",
         "choose a larger type, or detach volumes"]),
-    check(Theme::Type, "hypervisorChanges", Warn, W | D, Node(types::hypervisor), [
+    check(Theme::Type, "hypervisorChanges", Warn, W | D, Node(instance_type::hypervisor), [
         "same device naming",
         "the same device names as before",
         "mount volumes by UUID or label instead of device name, and install the NVMe driver"]),
-    check(Theme::Type, "diskNamesMaySwap", Warn, W | D, Node(types::disk_names), [
+    check(Theme::Type, "diskNamesMaySwap", Warn, W | D, Node(instance_type::disk_names), [
         "no new risk of swapped device names",
         "mounts that do not depend on device names",
         "mount volumes by UUID or label instead of device name, then waive this check"]).only(Boots),
-    check(Theme::Type, "ebsIopsShrink", Warn, W | D, Node(types::ebs_iops), [
+    check(Theme::Type, "ebsIopsShrink", Warn, W | D, Node(instance_type::ebs_iops), [
         "enough EBS performance",
         "an instance type that sustains the volumes' provisioned performance, or at least that of the current type",
         "choose a larger type, or expect a slower catch-up"]),
-    check(Theme::Type, "burstableType", Warn, W | D, Node(types::burstable), [
+    check(Theme::Type, "burstableType", Warn, W | D, Node(instance_type::burstable), [
         "target type is not burstable",
         "an instance type with fixed CPU performance",
         "choose a type without CPU credits, or set the credit mode to unlimited"]),
-    check(Theme::Type, "memoryShrinks", Warn, W | D, Node(types::memory_shrinks), [
+    check(Theme::Type, "memoryShrinks", Warn, W | D, Node(instance_type::memory_shrinks), [
         "memory does not shrink",
         "at least as much memory as the current type",
         "make sure that the server's caches and index fit in memory"]),
@@ -332,11 +332,11 @@ pub const CATALOGUE: &[Check] = &[
         "permission to describe instances and types",
         "AWS credentials that can describe, stop, modify and start the cluster's instances",
         "give the worker a profile, a role or environment credentials for this cluster, and try again"]),
-    check(Theme::Account, "stopDenied", Refuse, A, Cluster(|scene| account::right(scene, IamAction::Stop)), [
+    check(Theme::Account, "stopDenied", Refuse, A, Cluster(|input| account::permission(input, IamAction::Stop)), [
         "permission to stop instances",
         "the ec2:StopInstances permission",
         IAM]).only(Stops),
-    check(Theme::Account, "startDenied", Refuse, A, Cluster(|scene| account::right(scene, IamAction::Start)), [
+    check(Theme::Account, "startDenied", Refuse, A, Cluster(|input| account::permission(input, IamAction::Start)), [
         "permission to start instances",
         "the ec2:StartInstances permission",
         IAM]).only(Stops),
@@ -358,16 +358,16 @@ pub const CATALOGUE: &[Check] = &[
         "enough vCPU quota in the account for the target types",
         "check the quota for running On-Demand Instances in Service Quotas"]).only(Stops),
     // Risks during and after the update.
-    check(Theme::Outlook, "infrastructureAsCode", Warn, W | D, Cluster(outlook::infrastructure_as_code), [
+    check(Theme::Outlook, "infrastructureAsCode", Warn, W | D, Cluster(automation::infrastructure_as_code), [
         "not managed by infrastructure as code",
         "instances whose type no other tool reverts",
         "set the target type in your infrastructure code before the next apply, which would otherwise stop several \
          nodes at once"]).only(Stops),
-    check(Theme::Outlook, "instanceScheduler", Warn, W | D, Cluster(outlook::instance_scheduler), [
+    check(Theme::Outlook, "instanceScheduler", Warn, W | D, Cluster(automation::instance_scheduler), [
         "no instance scheduler",
         "instances that no scheduler starts or stops during the update",
         "suspend the schedule for these instances until the update has finished, or remove the tag"]).only(Restarts),
-    check(Theme::Outlook, "exposure", Info, 0, Cluster(outlook::exposure_unknown), [
+    check(Theme::Outlook, "exposure", Info, 0, Cluster(estimate::time_out_of_service), [
         "time out of service can be estimated",
         "an estimate of how long the cluster runs with one node out of service",
         "no action; the first update measures it"]).only(Restarts),

@@ -16,7 +16,7 @@ use crate::update::spec::{Operation, Spec};
 
 /// How long an unhealthy cluster is observed before a check fails. Roles settle within seconds of an election, and a
 /// node that lags briefly soon catches up.
-const HEALTHY_WITHIN: Duration = Duration::from_secs(30);
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The category of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,25 +83,25 @@ impl CheckVerdict {
 }
 
 /// The verdict for a value that is missing from EC2's response.
-pub(super) fn untold(what: String) -> CheckVerdict {
+pub(super) fn not_reported(what: String) -> CheckVerdict {
     CheckVerdict::Unknown(format!("EC2 does not report {what}"))
 }
 
 /// How a check is evaluated.
 #[derive(Clone, Copy)]
-pub(super) enum Find {
+pub(super) enum Evaluation {
     /// Once for the whole cluster.
     Cluster(fn(&CheckInput<'_>) -> CheckVerdict),
     /// For each node that will be updated ([`to_be_done`]).
-    Node(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
+    Node(fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict),
     /// For each node that will be updated and may get another instance type.
-    Changed(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
+    Changed(fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict),
     /// For every member.
-    Member(fn(&CheckInput<'_>, &OneNode<'_>) -> CheckVerdict),
+    Member(fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict),
     /// By the survey. The check passes unless the survey reported a reason with its code.
     Survey,
     /// Outside the catalogue's functions, for example in request validation. It is listed only if it fails.
-    Elsewhere,
+    External,
 }
 
 /// The operations to which a check applies.
@@ -161,7 +161,7 @@ pub struct Check {
     /// The requirement.
     pub wanted: &'static str,
     pub remedy: &'static str,
-    pub(super) find: Find,
+    pub(super) find: Evaluation,
     pub(super) applies: Applies,
 }
 
@@ -204,13 +204,13 @@ impl CheckInput<'_> {
     }
 
     /// Whether an unhealthy cluster still has time to recover before checks fail.
-    pub fn is_patient(&self) -> bool {
-        self.now.since(self.since) <= HEALTHY_WITHIN
+    pub fn in_grace_period(&self) -> bool {
+        self.now.since(self.since) <= GRACE_PERIOD
     }
 
     /// Returns `Pending` during the grace period, and `verdict` afterwards.
-    pub fn unless_patient(&self, found: String, verdict: fn(String) -> CheckVerdict) -> CheckVerdict {
-        if self.is_patient() { CheckVerdict::Pending(found) } else { verdict(found) }
+    pub fn after_grace_period(&self, found: String, verdict: fn(String) -> CheckVerdict) -> CheckVerdict {
+        if self.in_grace_period() { CheckVerdict::Pending(found) } else { verdict(found) }
     }
 
     /// The verdict for a failed EC2 query: `Pending` for a transient error within the survey timeout, else `Unknown`.
@@ -223,7 +223,7 @@ impl CheckInput<'_> {
     }
 
     /// Evaluates an EC2 response. `subject` names what was queried and includes the verb, as in `i-0abc was`.
-    pub fn answered<T>(
+    pub fn with_response<T>(
         &self,
         answer: Option<&Ec2Answer<T>>,
         subject: &str,
@@ -232,32 +232,34 @@ impl CheckInput<'_> {
         match answer {
             None => CheckVerdict::Unknown(format!("{subject} not queried")),
             Some(Err(error)) => self.unanswered(error),
-            Some(Ok(said)) => judge(said),
+            Some(Ok(response)) => judge(response),
         }
     }
 
     /// Evaluates the volumes attached to a node's instance.
-    pub fn volumes_of(&self, node: &OneNode<'_>, judge: impl FnOnce(&[&Volume]) -> CheckVerdict) -> CheckVerdict {
-        self.answered(self.survey.inspection.volumes.as_ref(), &format!("the volumes of {} were", node.name), |all| {
-            judge(&all.iter().filter(|v| v.instance == node.instance.id).collect::<Vec<_>>())
-        })
+    pub fn volumes_of(&self, node: &NodeInput<'_>, judge: impl FnOnce(&[&Volume]) -> CheckVerdict) -> CheckVerdict {
+        self.with_response(
+            self.survey.inspection.volumes.as_ref(),
+            &format!("the volumes of {} were", node.name),
+            |all| judge(&all.iter().filter(|v| v.instance == node.instance.id).collect::<Vec<_>>()),
+        )
     }
 
     /// EC2's response about the instance's current type, if it was queried. `Ok(None)` means that the type is no longer
     /// offered.
-    pub fn offered_as_present(&self, instance: &Instance) -> Option<Result<Option<&TypeInfo>, &Unanswered>> {
+    pub fn current_type_response(&self, instance: &Instance) -> Option<Result<Option<&TypeInfo>, &Unanswered>> {
         let wanted = || self.survey.types.get(&instance.instance_type).map(|t| Ok(t.as_ref()));
         let present = self.survey.present_types.get(&instance.instance_type);
         present.map(|answer| answer.as_ref().map(Option::as_ref)).or_else(wanted)
     }
 
     /// The description of the instance's current type, if it is known.
-    pub fn present_type(&self, instance: &Instance) -> Option<&TypeInfo> {
-        self.offered_as_present(instance)?.ok().flatten()
+    pub fn current_type(&self, instance: &Instance) -> Option<&TypeInfo> {
+        self.current_type_response(instance)?.ok().flatten()
     }
 }
 
-pub(super) fn chosen(request: &UpdateRequested, node: &NodeName) -> bool {
+pub(super) fn is_selected(request: &UpdateRequested, node: &NodeName) -> bool {
     request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
 }
 
@@ -265,11 +267,11 @@ pub(super) fn chosen(request: &UpdateRequested, node: &NodeName) -> bool {
 pub fn to_be_done(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> bool {
     let change = request.strategy.change(request, node, instance, &instance.instance_type);
     let runs = instance.state == InstanceState::Running;
-    chosen(request, node) && !(change.already.is_some() && runs)
+    is_selected(request, node) && !(change.already.is_some() && runs)
 }
 
 /// One member, as the input of a per-node check.
-pub(super) struct OneNode<'a> {
+pub(super) struct NodeInput<'a> {
     pub name: &'a NodeName,
     pub member: &'a SurveyedMember,
     pub instance: &'a Instance,
@@ -279,16 +281,16 @@ pub(super) struct OneNode<'a> {
 }
 
 /// Formats as `i-0abc of esdb-1`. This text is hashed into the plan digest.
-impl fmt::Display for OneNode<'_> {
+impl fmt::Display for NodeInput<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {}", self.instance.id, self.name)
     }
 }
 
-impl OneNode<'_> {
+impl NodeInput<'_> {
     /// Evaluates each of `new_types` that EC2 knows, and returns the worst verdict.
-    pub fn each_type(&self, scene: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> CheckVerdict) -> CheckVerdict {
-        let known = self.new_types.iter().filter_map(|t| scene.survey.types.get(t).and_then(Option::as_ref));
+    pub fn each_type(&self, input: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> CheckVerdict) -> CheckVerdict {
+        let known = self.new_types.iter().filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref));
         CheckVerdict::worst(known.map(judge))
     }
 }

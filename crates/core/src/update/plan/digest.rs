@@ -13,7 +13,7 @@ const LENGTH: usize = 8;
 
 /// The length of the suffix of a task's digest. The suffix depends only on the operation, so that `start` can recognise
 /// another operation's digest without a survey.
-const MARK_LENGTH: usize = 2;
+const SUFFIX_LENGTH: usize = 2;
 
 /// The operation and its arguments, as hashed. Resize and restart keep their released names.
 fn describe(operation: &Operation) -> String {
@@ -29,13 +29,13 @@ fn hex(bytes: impl IntoIterator<Item = u8>, length: usize) -> String {
 }
 
 /// The suffix that all digests of this operation share.
-fn mark(operation: &Operation) -> String {
-    if operation.stops_the_instance() { String::new() } else { hex(Sha256::digest(describe(operation)), MARK_LENGTH) }
+fn suffix(operation: &Operation) -> String {
+    if operation.stops_the_instance() { String::new() } else { hex(Sha256::digest(describe(operation)), SUFFIX_LENGTH) }
 }
 
 /// Whether this digest can belong to a plan of this operation.
 pub(super) fn may_be_of(digest: &str, operation: &Operation) -> bool {
-    digest.ends_with(&mark(operation))
+    digest.ends_with(&suffix(operation))
 }
 
 /// Hashes the operation, fallback types, members, order and failed checks. Values that change on their own or depend on
@@ -65,13 +65,13 @@ pub(super) fn digest(
     // `plan` may not know what a command restarts, and must still compute the worker's digest.
     let is_command = matches!(operation, Operation::Run(_));
     let is_digested = |check: &Check| check.digested && (!is_command || check.applies == Applies::Always);
-    let wrong = |c: &&PlannedCheck| {
+    let is_hashed_failure = |c: &&PlannedCheck| {
         c.outcome == Some(CheckOutcome::Failed) && catalogue::find(&c.code).is_some_and(is_digested)
     };
-    for c in checks.iter().filter(wrong) {
+    for c in checks.iter().filter(is_hashed_failure) {
         let node = c.node.as_ref().map_or("-", NodeName::as_str);
         hash.update(format!("{} {node} {}\n", c.code, released_wording::restore(&c.code, &c.found)));
     }
-    let mark = mark(operation);
-    hex(hash.finalize(), LENGTH - mark.len() / 2) + &mark
+    let suffix = suffix(operation);
+    hex(hash.finalize(), LENGTH - suffix.len() / 2) + &suffix
 }

@@ -1,8 +1,8 @@
 //! Preflight checks of the mapping of nodes to instances, and of whether a node keeps its address after a stop.
 
-use super::check::{CheckInput, CheckVerdict, OneNode};
+use super::check::{CheckInput, CheckVerdict, NodeInput};
 
-pub(super) fn own_machine(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn own_machine(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     match node.member.is_own_machine {
         Some(true) => CheckVerdict::Failed(format!(
             "{} runs on {}, the same instance as this worker",
@@ -16,7 +16,7 @@ pub(super) fn own_machine(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdic
 }
 
 /// A stop releases a public IP address unless it is an Elastic IP. A node that advertises it becomes unreachable.
-pub(super) fn public_address(_: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn public_address(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     let host = &node.member.address.host;
     match node.instance.details.public_ip {
         None => CheckVerdict::Passed("no public address".into()),

@@ -4,30 +4,31 @@
 
 mod account;
 mod assess;
+mod automation;
 mod catalogue;
 mod check;
 mod cluster;
 mod digest;
+mod estimate;
 mod instance;
+mod instance_type;
 mod mapping;
 mod order;
-mod outlook;
 mod recovery;
 mod released_wording;
 mod remedy;
 mod request;
 pub(crate) mod resolved;
-mod types;
 mod waiver;
 
 pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan};
 pub(crate) use assess::{check_again_for, plan_for};
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme, to_be_done};
+pub use estimate::foretold;
+pub(crate) use estimate::seconds_per_node;
 pub(crate) use order::Standing;
 pub use order::rank;
-pub use outlook::foretold;
-pub(crate) use outlook::seconds_per_node;
 pub(crate) use recovery::allows_a_stop;
 pub use request::{check_request, matches_pattern};
 pub(crate) use resolved::ResolvedSpec;

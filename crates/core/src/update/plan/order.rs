@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::check::chosen;
+use super::check::is_selected;
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -35,12 +35,12 @@ impl Standing {
         let Some(track) = watch.node(node) else {
             return Self { role, level: Err(NotCaughtUp::Silent), restarted: false, is_down: false };
         };
-        let is_young = track.runs_for(now).is_some_and(|age| age < RESTART_REST);
+        let recently_started = track.runs_for(now).is_some_and(|age| age < RESTART_REST);
         Self {
             role,
             level: level(track, watch.samples(), max_delay, now),
             // Leaders are excluded: one that restarted no longer leads, and one elected since still costs an election.
-            restarted: role == Role::Follower && is_young && !track.is_begun_by_the_update(),
+            restarted: role == Role::Follower && recently_started && !track.is_begun_by_the_update(),
             is_down: watch.polls_failed_for(node, now) >= SILENT_FOR,
         }
     }
@@ -48,8 +48,8 @@ impl Standing {
     /// Whether the node is a voter that already does not count towards the quorum. Selecting it costs nothing, whereas
     /// selecting another voter could lose the quorum.
     pub fn is_ill(&self) -> bool {
-        let settles = matches!(self.level, Err(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
-        self.role != Role::ReadOnlyReplica && self.level.is_err() && !settles
+        let is_transient = matches!(self.level, Err(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
+        self.role != Role::ReadOnlyReplica && self.level.is_err() && !is_transient
     }
 
     /// Nodes are updated in ascending order of this key, then by name.
@@ -80,7 +80,7 @@ fn sorted<K: Ord>(
     members: &[PlannedMember],
     key: impl Fn(&PlannedMember) -> K,
 ) -> Vec<NodeName> {
-    let mut order: Vec<&PlannedMember> = members.iter().filter(|m| chosen(request, &m.node)).collect();
+    let mut order: Vec<&PlannedMember> = members.iter().filter(|m| is_selected(request, &m.node)).collect();
     order.sort_by_cached_key(|m| (key(m), m.node.clone()));
     order.into_iter().map(|m| m.node.clone()).collect()
 }

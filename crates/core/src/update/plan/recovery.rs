@@ -3,7 +3,7 @@
 //! worker then never stops that instance.
 
 use super::catalogue::CATALOGUE;
-use super::check::{CheckInput, CheckVerdict, Find, OneNode};
+use super::check::{CheckInput, CheckVerdict, Evaluation, NodeInput};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Severity, UpdatePlanned};
 
@@ -11,12 +11,12 @@ pub(super) const STOP_UNSAFE: &str = "recoveryStopUnsafe";
 
 /// Runs the checks that would refuse a restart but do not apply to this operation. Waivers are ignored, and an unknown
 /// result counts as unsafe.
-pub(super) fn stop_unsafe(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    let skipped = CATALOGUE.iter().filter(|check| check.severity == Severity::Refuse && !check.applies.to(scene.spec));
+pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    let skipped = CATALOGUE.iter().filter(|check| check.severity == Severity::Refuse && !check.applies.to(input.spec));
     let mut verdicts = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
-        Find::Node(find) => Some(find(scene, node)),
-        Find::Cluster(find) => Some(find(scene)),
-        Find::Changed(_) | Find::Member(_) | Find::Survey | Find::Elsewhere => None,
+        Evaluation::Node(find) => Some(find(input, node)),
+        Evaluation::Cluster(find) => Some(find(input)),
+        Evaluation::Changed(_) | Evaluation::Member(_) | Evaluation::Survey | Evaluation::External => None,
     });
     let first = verdicts.find_map(|verdict| match verdict {
         CheckVerdict::Failed(found) => Some(CheckVerdict::Failed(found)),

@@ -7,22 +7,22 @@ use crate::domain::instance::{FENCE_TAG, HOLD_TAG};
 use crate::update::event::PlannedMember;
 
 /// The remedy for a check that did not pass, for the cluster or for one node.
-pub(super) fn of(check: &Check, scene: &CheckInput<'_>, node: Option<&NodeName>) -> String {
-    let instance = node.and_then(|node| scene.survey.members.get(node)).map(|member| &member.instance.id);
+pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {
+    let instance = node.and_then(|node| input.survey.members.get(node)).map(|member| &member.instance.id);
     let found = match check.code {
-        "quorumMargin" => without_quorum(scene),
-        "leaderNotAgreed" => without_quorum(scene)
+        "quorumMargin" => without_quorum(input),
+        "leaderNotAgreed" => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
-        "votersDiffer" => too_many_voters(scene),
+        "votersDiffer" => too_many_voters(input),
         _ => node
             .zip(instance)
-            .and_then(|(node, id)| Some(format!("{}: {}", check.remedy, command(check.code, scene, node, id)?))),
+            .and_then(|(node, id)| Some(format!("{}: {}", check.remedy, command(check.code, input, node, id)?))),
     };
     found.unwrap_or_else(|| check.remedy.to_owned())
 }
 
 /// The command that applies a check's remedy.
-fn command(code: &str, scene: &CheckInput<'_>, node: &NodeName, id: &InstanceId) -> Option<String> {
+fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId) -> Option<String> {
     let modify = format!("aws ec2 modify-instance-attribute --instance-id {id}");
     let untag = |tag| format!("aws ec2 delete-tags --resources {id} --tags Key={tag}");
     // EC2 changes some attributes only on a stopped instance, so run a restart with the hold tag set.
@@ -31,7 +31,7 @@ fn command(code: &str, scene: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
             "aws ec2 create-tags --resources {id} --tags Key={HOLD_TAG},Value=1 && \
              esdb-rollout start --cluster {} --strategy Ec2InstanceRestart --nodes {node} && \
              until {modify} {change}; do sleep 5; done; {}",
-            scene.request.cluster,
+            input.request.cluster,
             untag(HOLD_TAG)
         )
     };
@@ -48,15 +48,15 @@ fn command(code: &str, scene: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
 
 /// The remedy for a cluster that has lost its quorum. It has no availability left to protect, so the operator updates
 /// the failed nodes manually.
-fn without_quorum(scene: &CheckInput<'_>) -> Option<String> {
-    let down: Vec<&PlannedMember> = scene.voting().filter(|m| is_down_for_all(scene, &m.node)).collect();
-    let up = scene.voting().count() - down.len();
-    if down.is_empty() || scene.voters?.is_majority(up) {
+fn without_quorum(input: &CheckInput<'_>) -> Option<String> {
+    let down: Vec<&PlannedMember> = input.voting().filter(|m| is_down_for_all(input, &m.node)).collect();
+    let up = input.voting().count() - down.len();
+    if down.is_empty() || input.voters?.is_majority(up) {
         return None;
     }
     let ids: Vec<&str> = down.iter().map(|m| m.instance.as_str()).collect();
     let ids = ids.join(" ");
-    let is_to_change = |m: &&&PlannedMember| m.old_type != m.new_type && scene.order.contains(&m.node);
+    let is_to_change = |m: &&&PlannedMember| m.old_type != m.new_type && input.order.contains(&m.node);
     let change = |m: &&PlannedMember| {
         format!("aws ec2 modify-instance-attribute --instance-id {} --instance-type Value={}", m.instance, m.new_type)
     };
@@ -72,9 +72,9 @@ fn without_quorum(scene: &CheckInput<'_>) -> Option<String> {
 }
 
 /// The remedy for more voters than configured. The extra one may belong elsewhere, so it must be identified first.
-fn too_many_voters(scene: &CheckInput<'_>) -> Option<String> {
-    let addresses: Vec<String> = scene.voting().map(|m| m.address.to_string()).collect();
-    (addresses.len() > scene.voters?.0 as usize).then(|| {
+fn too_many_voters(input: &CheckInput<'_>) -> Option<String> {
+    let addresses: Vec<String> = input.voting().map(|m| m.address.to_string()).collect();
+    (addresses.len() > input.voters?.0 as usize).then(|| {
         format!(
             "identify which of these voters does not belong to the cluster before you restart any node: {}; only if \
              all of them belong, correct the cluster's `voters` in the worker's configuration",

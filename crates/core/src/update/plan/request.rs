@@ -31,15 +31,15 @@ pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec
     let spent = request.resumes.iter().flatten().map(|r| ("spentSeconds", r.spent_seconds));
     let numbers = given.into_iter().chain(spent).filter_map(|(name, value)| Some((name, value?)));
     for (name, value) in numbers.filter(|(_, value)| !(0.0..=1e7).contains(value)) {
-        let again = "try again with a number in that range (`start --node-timeout-seconds`, `--dwell-seconds`)";
-        reasons.push(Reason::new("badNumber", format!("{name} {value}"), "seconds, from 0 to 10000000", again));
+        let remedy = "try again with a number in that range (`start --node-timeout-seconds`, `--dwell-seconds`)";
+        reasons.push(Reason::new("badNumber", format!("{name} {value}"), "seconds, from 0 to 10000000", remedy));
     }
     reasons
 }
 
-pub(super) fn command_not_checked(scene: &CheckInput<'_>) -> CheckVerdict {
-    match scene.spec.operation() {
-        Operation::Run(run) if scene.spec.is_unchecked() => CheckVerdict::Unknown(format!(
+pub(super) fn command_not_checked(input: &CheckInput<'_>) -> CheckVerdict {
+    match input.spec.operation() {
+        Operation::Run(run) if input.spec.is_unchecked() => CheckVerdict::Unknown(format!(
             "command `{}` and its arguments could not be checked, because this configuration has no [commands]; it is planned as if it restarts the machine",
             run.command
         )),
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_cannot_be_obeyed_to_the_letter_is_refused_for_its_reason() {
+    fn an_invalid_request_is_refused_with_its_code() {
         let of = |change: serde_json::Value| -> UpdateRequested {
             let mut request = serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
             request.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());

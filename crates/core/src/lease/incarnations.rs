@@ -8,7 +8,7 @@ use crate::domain::ids::Incarnation;
 
 /// The number of incarnations remembered. A worker that restarts every second needs twenty to see the first one's lease
 /// expire.
-const ELDERS_MAX: usize = 50;
+const INCARNATIONS_MAX: usize = 50;
 
 /// The previous incarnations of a worker, with the time since each one's last heartbeat.
 ///
@@ -21,15 +21,15 @@ pub struct Elders(BTreeMap<Incarnation, Duration>);
 impl Elders {
     /// Restores the list from a heartbeat.
     pub fn carried(silent: impl IntoIterator<Item = (Incarnation, Duration)>) -> Self {
-        Self(silent.into_iter().take(ELDERS_MAX).collect())
+        Self(silent.into_iter().take(INCARNATIONS_MAX).collect())
     }
 
     /// Records a heartbeat from another incarnation.
-    pub fn beat(&mut self, who: Incarnation) {
-        self.0.insert(who, Duration::ZERO);
-        while self.0.len() > ELDERS_MAX {
-            let longest = self.0.iter().max_by_key(|(_, silent)| **silent).map(|(who, _)| *who);
-            longest.and_then(|who| self.0.remove(&who));
+    pub fn beat(&mut self, incarnation: Incarnation) {
+        self.0.insert(incarnation, Duration::ZERO);
+        while self.0.len() > INCARNATIONS_MAX {
+            let longest = self.0.iter().max_by_key(|(_, silent)| **silent).map(|(incarnation, _)| *incarnation);
+            longest.and_then(|incarnation| self.0.remove(&incarnation));
         }
     }
 
@@ -39,13 +39,13 @@ impl Elders {
     }
 
     /// The time since that incarnation's last heartbeat, if it is in the list.
-    pub fn silent_for(&self, who: Incarnation) -> Option<Duration> {
-        self.0.get(&who).copied()
+    pub fn silent_for(&self, incarnation: Incarnation) -> Option<Duration> {
+        self.0.get(&incarnation).copied()
     }
 
     /// Each incarnation with the time since its last heartbeat.
     pub fn iter(&self) -> impl Iterator<Item = (Incarnation, Duration)> {
-        self.0.iter().map(|(who, silent)| (*who, *silent))
+        self.0.iter().map(|(incarnation, silent)| (*incarnation, *silent))
     }
 }
 
@@ -55,31 +55,31 @@ mod tests {
 
     use super::*;
 
-    fn who(n: u128) -> Incarnation {
+    fn incarnation(n: u128) -> Incarnation {
         Incarnation(Uuid::from_u128(n))
     }
 
     /// Each incarnation runs for seven seconds and passes its list on.
     #[test]
-    fn silence_is_counted_on_over_processes_that_live_shorter_than_a_lease() {
-        let mut elders = Elders::default();
-        elders.beat(who(0));
-        for life in 1..=3 {
-            elders.passed(Duration::from_secs(2));
-            elders.passed(Duration::from_secs(5));
-            elders = Elders::carried(elders.iter());
-            elders.beat(who(life));
+    fn time_accumulates_across_incarnations_shorter_than_a_lease() {
+        let mut previous = Elders::default();
+        previous.beat(incarnation(0));
+        for run in 1..=3 {
+            previous.passed(Duration::from_secs(2));
+            previous.passed(Duration::from_secs(5));
+            previous = Elders::carried(previous.iter());
+            previous.beat(incarnation(run));
         }
-        let silent = |n| elders.silent_for(who(n)).map(|d| d.as_secs());
+        let silent = |n| previous.silent_for(incarnation(n)).map(|d| d.as_secs());
         assert_eq!([0, 1, 2, 3, 4].map(silent), [Some(21), Some(14), Some(7), Some(0), None]);
         // The event store may have been unavailable for an hour.
-        elders.passed(Duration::from_secs(3600));
-        assert_eq!(elders.silent_for(who(3)), Some(Duration::from_secs(10)));
-        elders.beat(who(0));
-        assert_eq!(elders.silent_for(who(0)), Some(Duration::ZERO), "the incarnation is alive");
+        previous.passed(Duration::from_secs(3600));
+        assert_eq!(previous.silent_for(incarnation(3)), Some(Duration::from_secs(10)));
+        previous.beat(incarnation(0));
+        assert_eq!(previous.silent_for(incarnation(0)), Some(Duration::ZERO), "the incarnation is alive");
         for n in 10..100 {
-            elders.beat(who(n));
+            previous.beat(incarnation(n));
         }
-        assert_eq!(elders.iter().count(), ELDERS_MAX);
+        assert_eq!(previous.iter().count(), INCARNATIONS_MAX);
     }
 }

@@ -1,12 +1,12 @@
 //! Preflight checks of the target types: whether each instance will start with them and perform as well as before.
 
-use super::check::{CheckInput, CheckVerdict, OneNode, untold};
+use super::check::{CheckInput, CheckVerdict, NodeInput, not_reported};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::Volume;
 use crate::domain::instance::{TypeDetails, TypeInfo, UEFI_PREFERRED};
 
-pub(super) fn unknown_type(scene: &CheckInput<'_>) -> CheckVerdict {
-    let (known, unknown): (Vec<_>, Vec<_>) = scene.survey.types.iter().partition(|(_, info)| info.is_some());
+pub(super) fn unknown_type(input: &CheckInput<'_>) -> CheckVerdict {
+    let (known, unknown): (Vec<_>, Vec<_>) = input.survey.types.iter().partition(|(_, info)| info.is_some());
     let names =
         |of: &[(&InstanceType, &Option<TypeInfo>)]| of.iter().map(|(t, _)| t.as_str()).collect::<Vec<_>>().join(", ");
     match (known.is_empty(), unknown.is_empty()) {
@@ -17,12 +17,12 @@ pub(super) fn unknown_type(scene: &CheckInput<'_>) -> CheckVerdict {
 }
 
 /// Whether a type is offered in the zone of a node.
-fn offered(node: &OneNode<'_>, t: &TypeInfo) -> CheckVerdict {
+fn offered(node: &NodeInput<'_>, t: &TypeInfo) -> CheckVerdict {
     let Some(zone) = &node.instance.zone else {
-        return untold(format!("the Availability Zone of {}", node.name));
+        return not_reported(format!("the Availability Zone of {}", node.name));
     };
     if t.zones.is_empty() {
-        untold(format!("where {} is offered", t.instance_type))
+        not_reported(format!("where {} is offered", t.instance_type))
     } else if t.zones.contains(zone) {
         CheckVerdict::Passed(format!("{} in {zone}", t.instance_type))
     } else {
@@ -30,34 +30,34 @@ fn offered(node: &OneNode<'_>, t: &TypeInfo) -> CheckVerdict {
     }
 }
 
-pub(super) fn not_offered(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    node.each_type(scene, |t| offered(node, t))
+pub(super) fn not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    node.each_type(input, |t| offered(node, t))
 }
 
 /// The current type must still be offered: it is the last fallback of a resize, and the only type of a restart.
-pub(super) fn present_not_offered(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn current_not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     let present = &node.instance.instance_type;
-    match scene.offered_as_present(node.instance) {
+    match input.current_type_response(node.instance) {
         None => CheckVerdict::Unknown(format!("{present} of {} was not queried", node.name)),
-        Some(Err(error)) => scene.unanswered(error),
+        Some(Err(error)) => input.unanswered(error),
         Some(Ok(None)) => CheckVerdict::Failed(format!("EC2 no longer offers {present}, which {} uses", node.name)),
         Some(Ok(Some(t))) => offered(node, t),
     }
 }
 
 /// Checks that each target type lists a property of the instance as supported.
-fn must_list(
-    scene: &CheckInput<'_>,
-    node: &OneNode<'_>,
+fn must_support(
+    input: &CheckInput<'_>,
+    node: &NodeInput<'_>,
     what: &str,
     has: Option<&str>,
     supported: impl Fn(&TypeInfo) -> &[String],
 ) -> CheckVerdict {
-    node.each_type(scene, |t| {
+    node.each_type(input, |t| {
         let list = supported(t);
         match has {
-            _ if list.is_empty() => untold(format!("the {what} of {}", t.instance_type)),
-            None => untold(format!("the {what} of {}", node.instance.id)),
+            _ if list.is_empty() => not_reported(format!("the {what} of {}", t.instance_type)),
+            None => not_reported(format!("the {what} of {}", node.instance.id)),
             Some(has) if list.iter().any(|s| s == has) => CheckVerdict::Passed(has.to_owned()),
             Some(has) => {
                 CheckVerdict::Failed(format!("{} is {}, {} is {has}", t.instance_type, list.join("/"), node.name))
@@ -66,47 +66,47 @@ fn must_list(
     })
 }
 
-pub(super) fn architecture(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    must_list(scene, node, "architecture", node.instance.architecture.as_deref(), |t| &t.architectures)
+pub(super) fn architecture(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    must_support(input, node, "architecture", node.instance.architecture.as_deref(), |t| &t.architectures)
 }
 
-pub(super) fn virtualization(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    must_list(scene, node, "virtualization", node.instance.details.virtualization.as_deref(), |t| {
+pub(super) fn virtualization(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    must_support(input, node, "virtualization", node.instance.details.virtualization.as_deref(), |t| {
         &t.details.virtualization
     })
 }
 
-pub(super) fn boot_mode(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn boot_mode(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     let mode = node.instance.details.boot_mode.as_deref();
     // A `uefi-preferred` image boots in either mode. Without a boot mode, the architecture's default applies.
     if mode == Some(UEFI_PREFERRED) {
-        return node.each_type(scene, |_| CheckVerdict::Passed(UEFI_PREFERRED.into()));
+        return node.each_type(input, |_| CheckVerdict::Passed(UEFI_PREFERRED.into()));
     }
     let arm = node.instance.architecture.as_deref() == Some("arm64");
     let mode = mode.or(Some(if arm { "uefi" } else { "legacy-bios" }));
-    must_list(scene, node, "boot modes", mode, |t| &t.details.boot_modes)
+    must_support(input, node, "boot modes", mode, |t| &t.details.boot_modes)
 }
 
-pub(super) fn ena(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    node.each_type(scene, |t| match (t.details.ena.as_deref(), node.instance.details.ena) {
-        (None, _) => untold(format!("whether {} requires ENA", t.instance_type)),
+pub(super) fn ena(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    node.each_type(input, |t| match (t.details.ena.as_deref(), node.instance.details.ena) {
+        (None, _) => not_reported(format!("whether {} requires ENA", t.instance_type)),
         (Some("required"), Some(true)) => CheckVerdict::Passed("enabled".into()),
         (Some("required"), Some(false)) => {
             CheckVerdict::Failed(format!("{} requires ENA, but {node} does not have it enabled", t.instance_type))
         }
-        (Some("required"), None) => untold(format!("whether ENA is enabled for {}", node.instance.id)),
+        (Some("required"), None) => not_reported(format!("whether ENA is enabled for {}", node.instance.id)),
         (Some(_), _) => CheckVerdict::Passed(format!("not required by {}", t.instance_type)),
     })
 }
 
-pub(super) fn ebs_optimized(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    node.each_type(scene, |t| match (node.instance.details.ebs_optimized, t.details.ebs_optimized.as_deref()) {
+pub(super) fn ebs_optimized(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    node.each_type(input, |t| match (node.instance.details.ebs_optimized, t.details.ebs_optimized.as_deref()) {
         (Some(false), _) => CheckVerdict::Passed("not set".into()),
         (Some(true), Some("unsupported")) => {
             CheckVerdict::Failed(format!("{node} is set to be EBS-optimized, {} does not support it", t.instance_type))
         }
         (_, Some(support)) if support != "unsupported" => CheckVerdict::Passed(support.to_owned()),
-        (Some(true) | None, _) => untold(format!(
+        (Some(true) | None, _) => not_reported(format!(
             "whether {} is set to be EBS-optimized, or whether {} supports it",
             node.instance.id, t.instance_type
         )),
@@ -114,41 +114,41 @@ pub(super) fn ebs_optimized(scene: &CheckInput<'_>, node: &OneNode<'_>) -> Check
 }
 
 /// The hypervisor whose device naming a type uses. Bare metal has no hypervisor and names devices like Nitro.
-fn names_disks_as(t: &TypeInfo) -> Option<&str> {
+fn device_naming(t: &TypeInfo) -> Option<&str> {
     let bare = || Some("nitro").filter(|_| t.details.bare_metal == Some(true));
     t.details.hypervisor.as_deref().or_else(bare)
 }
 
 /// Device names change with the hypervisor, and when instance store volumes are added or removed.
-pub(super) fn hypervisor(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    let present = scene.present_type(node.instance);
-    node.each_type(scene, |t| {
+pub(super) fn hypervisor(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    let present = input.current_type(node.instance);
+    node.each_type(input, |t| {
         let types = format!("{} and {}", node.instance.instance_type, t.instance_type);
-        let own_disks = |t: &TypeInfo| t.details.instance_storage;
-        match (present.and_then(names_disks_as), names_disks_as(t)) {
+        let instance_store = |t: &TypeInfo| t.details.instance_storage;
+        match (present.and_then(device_naming), device_naming(t)) {
             (Some(from), Some(to)) if from != to => CheckVerdict::Failed(format!(
                 "{types} name disks as {from} and {to}: the device names on {} will change",
                 node.name
             )),
-            (Some(_), Some(to)) => match (present.and_then(own_disks), own_disks(t)) {
+            (Some(_), Some(to)) => match (present.and_then(instance_store), instance_store(t)) {
                 (Some(before), Some(after)) if before != after => CheckVerdict::Failed(format!(
                     "one of {types} has instance store volumes: the device names on {} may change",
                     node.name
                 )),
                 (Some(_), Some(_)) => CheckVerdict::Passed(to.to_owned()),
-                (None, _) | (_, None) => untold(format!("which of {types} has instance store volumes")),
+                (None, _) | (_, None) => not_reported(format!("which of {types} has instance store volumes")),
             },
-            (None, _) | (_, None) => untold(format!("the hypervisors of {types}")),
+            (None, _) | (_, None) => not_reported(format!("the hypervisors of {types}")),
         }
     })
 }
 
 /// NVMe assigns device names in the order in which devices respond, at every boot. If the current type already uses
 /// NVMe, earlier boots have shown that the mounts tolerate this.
-pub(super) fn disk_names(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn disk_names(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     let disks = node.instance.details.volumes.len();
-    let present = scene.present_type(node.instance);
-    let judge = |t: &TypeInfo| match (names_disks_as(t), present.and_then(names_disks_as)) {
+    let present = input.current_type(node.instance);
+    let judge = |t: &TypeInfo| match (device_naming(t), present.and_then(device_naming)) {
         _ if disks < 2 => CheckVerdict::Passed("single volume".into()),
         (Some("xen"), _) => CheckVerdict::Passed("names follow the attachments".into()),
         (Some(as_nvme), Some(now)) if as_nvme == now => {
@@ -159,49 +159,49 @@ pub(super) fn disk_names(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVer
              be checked remotely",
             node.name
         )),
-        (None, _) => untold(format!("how {} names its devices", t.instance_type)),
+        (None, _) => not_reported(format!("how {} names its devices", t.instance_type)),
     };
     match present.filter(|_| node.new_types.is_empty()) {
         Some(present) => judge(present),
-        None => node.each_type(scene, judge),
+        None => node.each_type(input, judge),
     }
 }
 
 /// Checks an attachment limit of a type. `what` names the limit, and `has` is the node's count and its unit.
-fn takes_all(node: &OneNode<'_>, t: &TypeInfo, most: Option<u32>, what: &str, has: (u32, &str)) -> CheckVerdict {
+fn within_limit(node: &NodeInput<'_>, t: &TypeInfo, limit: Option<u32>, what: &str, has: (u32, &str)) -> CheckVerdict {
     let (has, attached) = has;
-    match most {
-        None => untold(format!("how many {what} {} supports", t.instance_type)),
-        Some(most) => {
-            let found = || format!("{} has {has} {attached}, but {} supports {most}", node.name, t.instance_type);
-            CheckVerdict::unless((has > most).then(found), &format!("{has} of {most}"))
+    match limit {
+        None => not_reported(format!("how many {what} {} supports", t.instance_type)),
+        Some(limit) => {
+            let found = || format!("{} has {has} {attached}, but {} supports {limit}", node.name, t.instance_type);
+            CheckVerdict::unless((has > limit).then(found), &format!("{has} of {limit}"))
         }
     }
 }
 
-pub(super) fn too_many_interfaces(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn too_many_interfaces(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     let has = (node.instance.details.interfaces, "network interfaces");
-    node.each_type(scene, |t| takes_all(node, t, t.details.max_interfaces, "interfaces", has))
+    node.each_type(input, |t| within_limit(node, t, t.details.max_interfaces, "interfaces", has))
 }
 
-pub(super) fn too_many_volumes(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
+pub(super) fn too_many_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
     let details = &node.instance.details;
     let volumes = u32::try_from(details.volumes.len()).unwrap_or(u32::MAX);
-    node.each_type(scene, |t| {
+    node.each_type(input, |t| {
         let shared = t.details.shared_attachments && t.details.hypervisor.as_deref() != Some("xen");
         let has = if shared { volumes.saturating_add(details.interfaces.saturating_sub(1)) } else { volumes };
-        takes_all(node, t, t.details.max_volumes, "volumes", (has, "attachments"))
+        within_limit(node, t, t.details.max_volumes, "volumes", (has, "attachments"))
     })
 }
 
-pub(super) fn ebs_iops(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    scene.volumes_of(node, |volumes| {
+pub(super) fn ebs_iops(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    input.volumes_of(node, |volumes| {
         let sum = |of: fn(&Volume) -> Option<u32>| volumes.iter().filter_map(|v| of(v)).fold(0, u32::saturating_add);
         let (iops, throughput) = (sum(|v| v.iops), sum(|v| v.throughput));
-        node.each_type(scene, |t| {
+        node.each_type(input, |t| {
             CheckVerdict::worst([
-                sustained(scene, node, t, "IOPS", iops, |t| t.baseline_iops),
-                sustained(scene, node, t, "MB/s", throughput, |t| t.baseline_throughput),
+                sustained(input, node, t, "IOPS", iops, |t| t.baseline_iops),
+                sustained(input, node, t, "MB/s", throughput, |t| t.baseline_throughput),
             ])
         })
     })
@@ -209,16 +209,16 @@ pub(super) fn ebs_iops(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdi
 
 /// Checks that a type sustains the provisioned performance of a node's volumes, or at least that of the current type.
 fn sustained(
-    scene: &CheckInput<'_>,
-    node: &OneNode<'_>,
+    input: &CheckInput<'_>,
+    node: &NodeInput<'_>,
     t: &TypeInfo,
     unit: &str,
     provisioned: u32,
     of: fn(&TypeDetails) -> Option<u32>,
 ) -> CheckVerdict {
     let present = &node.instance.instance_type;
-    let unknown = |t: &InstanceType| untold(format!("how many {unit} {t} sustains"));
-    match (of(&t.details), scene.present_type(node.instance).and_then(|p| of(&p.details))) {
+    let unknown = |t: &InstanceType| not_reported(format!("how many {unit} {t} sustains"));
+    match (of(&t.details), input.current_type(node.instance).and_then(|p| of(&p.details))) {
         _ if provisioned == 0 => CheckVerdict::Passed(format!("no {unit} are provisioned")),
         (None, _) => unknown(&t.instance_type),
         (Some(after), _) if after >= provisioned => CheckVerdict::Passed(format!("{provisioned} of {after} {unit}")),
@@ -233,23 +233,23 @@ fn sustained(
     }
 }
 
-pub(super) fn burstable(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    node.each_type(scene, |t| match t.details.burstable {
-        None => untold(format!("whether {} is burstable", t.instance_type)),
+pub(super) fn burstable(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    node.each_type(input, |t| match t.details.burstable {
+        None => not_reported(format!("whether {} is burstable", t.instance_type)),
         Some(true) => CheckVerdict::Failed(format!("{} is burstable and depends on CPU credits", t.instance_type)),
         Some(false) => CheckVerdict::Passed("fixed performance".into()),
     })
 }
 
-pub(super) fn memory_shrinks(scene: &CheckInput<'_>, node: &OneNode<'_>) -> CheckVerdict {
-    let before = scene.present_type(node.instance).and_then(|t| t.details.memory_mib);
-    node.each_type(scene, |t| match (before, t.details.memory_mib) {
+pub(super) fn memory_shrinks(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    let before = input.current_type(node.instance).and_then(|t| t.details.memory_mib);
+    node.each_type(input, |t| match (before, t.details.memory_mib) {
         (Some(before), Some(after)) => {
             let found = format!("{before} MiB to {after} MiB");
             CheckVerdict::failed_if(after < before, found)
         }
         (None, _) | (_, None) => {
-            untold(format!("the memory of {} and {}", node.instance.instance_type, t.instance_type))
+            not_reported(format!("the memory of {} and {}", node.instance.instance_type, t.instance_type))
         }
     })
 }

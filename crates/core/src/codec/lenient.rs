@@ -9,13 +9,14 @@ use crate::update::event::Event;
 use crate::update::strategy::Strategy;
 
 /// Fields that are not normalized: free text, and node names, which come from EC2 tags and may contain anything.
-const AS_WRITTEN: [&str; 5] = ["by", "why", "node", "nodes", "resumes"];
+const VERBATIM_FIELDS: [&str; 5] = ["by", "why", "node", "nodes", "resumes"];
 
 /// Fields that hold instance types, which EC2 spells in lower case.
-const TYPES: [&str; 3] = ["targetInstanceType", "fallbackTypes", "TargetInstanceType"];
+const INSTANCE_TYPE_FIELDS: [&str; 3] = ["targetInstanceType", "fallbackTypes", "TargetInstanceType"];
 
 /// The enumerated values of all fields other than `strategy`.
-const WORDS: [&str; 7] = ["rollBackNode", "rollBackAll", "hold", "reboot", "beforeLeader", "afterFirst", "eachNode"];
+const ENUM_VALUES: [&str; 7] =
+    ["rollBackNode", "rollBackAll", "hold", "reboot", "beforeLeader", "afterFirst", "eachNode"];
 
 /// The most characters of a value that an error quotes.
 const QUOTED_MAX: usize = 60;
@@ -33,49 +34,49 @@ pub(super) fn command(type_name: &str, data: Value) -> Result<Event, String> {
     read(data, |data| Event::read(type_name, data))
 }
 
-fn read<T>(document: Value, as_is: impl Fn(Value) -> Result<T, serde_json::Error>) -> Result<T, String> {
-    let Value::Object(mut fields) = document else { return as_is(document).map_err(|e| e.to_string()) };
+fn read<T>(document: Value, parse: impl Fn(Value) -> Result<T, serde_json::Error>) -> Result<T, String> {
+    let Value::Object(mut fields) = document else { return parse(document).map_err(|e| e.to_string()) };
     for (name, value) in &mut fields {
-        tidy(name, value);
+        normalize(name, value);
     }
-    let error = match as_is(Value::Object(fields.clone())) {
+    let error = match parse(Value::Object(fields.clone())) {
         Ok(read) => return Ok(read),
         Err(error) => error.to_string(),
     };
-    let alone = |fields: Map<String, Value>| as_is(Value::Object(fields)).err().map(|e| e.to_string());
+    let alone = |fields: Map<String, Value>| parse(Value::Object(fields)).err().map(|e| e.to_string());
     // Each field is tested alone, so ignore the error about the other fields being missing.
     let missing = alone(Map::new());
-    let objection = |name: &str, value: &Value| {
+    let field_error = |name: &str, value: &Value| {
         alone(Map::from_iter([(name.to_owned(), value.clone())])).filter(|found| Some(found) != missing.as_ref())
     };
     for (name, value) in &mut fields {
-        let Some(found) = objection(name, value) else { continue };
-        match others(value).into_iter().find(|other| objection(name, other).is_none()) {
+        let Some(found) = field_error(name, value) else { continue };
+        match alternatives(value).into_iter().find(|other| field_error(name, other).is_none()) {
             Some(other) => *value = other,
             None => return Err(format!("`{name}` is {}: {}", quoted(value), expected(&found))),
         }
     }
-    as_is(Value::Object(fields)).map_err(|_| error)
+    parse(Value::Object(fields)).map_err(|_| error)
 }
 
-fn tidy(name: &str, value: &mut Value) {
+fn normalize(name: &str, value: &mut Value) {
     match value {
-        _ if AS_WRITTEN.contains(&name) => {}
+        _ if VERBATIM_FIELDS.contains(&name) => {}
         Value::String(text) => {
             // Text copied from a web page can contain these invisible characters, which are not whitespace.
             let trimmed = text.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&c));
-            *text = if TYPES.contains(&name) { small(trimmed) } else { trimmed.to_owned() };
-            if text.is_empty() && TYPES.contains(&name) {
+            *text = if INSTANCE_TYPE_FIELDS.contains(&name) { lowercase_types(trimmed) } else { trimmed.to_owned() };
+            if text.is_empty() && INSTANCE_TYPE_FIELDS.contains(&name) {
                 *value = Value::Null;
             }
         }
-        Value::Array(items) => items.iter_mut().filter(|item| item.is_string()).for_each(|item| tidy(name, item)),
+        Value::Array(items) => items.iter_mut().filter(|item| item.is_string()).for_each(|item| normalize(name, item)),
         _ => {}
     }
 }
 
 /// Converts instance types to lower case and preserves node names, as in `m6i.xlarge,ESDB-4=m6i.large`.
-fn small(types: &str) -> String {
+fn lowercase_types(types: &str) -> String {
     let each = types.split(',').map(|part| match part.rsplit_once('=') {
         Some((node, of_node)) => format!("{node}={}", of_node.to_lowercase()),
         None => part.to_lowercase(),
@@ -84,34 +85,34 @@ fn small(types: &str) -> String {
 }
 
 /// The alternative interpretations of a value.
-fn others(value: &Value) -> Vec<Value> {
+fn alternatives(value: &Value) -> Vec<Value> {
     match value {
         Value::String(text) => {
             let scalar =
                 serde_json::from_str(&text.to_lowercase()).ok().filter(|v: &Value| v.is_number() || v.is_boolean());
             let id = text.strip_prefix(UPDATE_PREFIX).map(Value::from);
             let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-            let list: Vec<Value> = parts.map(|part| word(part).unwrap_or_else(|| part.into())).collect();
+            let list: Vec<Value> = parts.map(|part| enum_value(part).unwrap_or_else(|| part.into())).collect();
             let list = Some(Value::Array(list)).filter(|list| *list != json!([]));
-            [scalar, word(text), id, list].into_iter().flatten().collect()
+            [scalar, enum_value(text), id, list].into_iter().flatten().collect()
         }
         Value::Array(items) => {
-            let meant = |item: &Value| item.as_str().and_then(word).unwrap_or_else(|| item.clone());
-            vec![items.iter().map(meant).collect()]
+            let interpret = |item: &Value| item.as_str().and_then(enum_value).unwrap_or_else(|| item.clone());
+            vec![items.iter().map(interpret).collect()]
         }
         _ => Vec::new(),
     }
 }
 
 /// Finds the enumerated value that matches `text`, ignoring case and separators.
-fn word(text: &str) -> Option<Value> {
+fn enum_value(text: &str) -> Option<Value> {
     let plain = |text: &str| text.replace(['-', '_', ' '], "").to_lowercase();
-    let mut words = Strategy::NAMES.iter().chain(&WORDS);
-    words.find(|word| plain(word) == plain(text)).map(|word| Value::from(*word))
+    let mut values = Strategy::NAMES.iter().chain(&ENUM_VALUES);
+    values.find(|enum_value| plain(enum_value) == plain(text)).map(|enum_value| Value::from(*enum_value))
 }
 
 fn quoted(value: &Value) -> String {
-    super::cut(&value.to_string(), QUOTED_MAX)
+    super::truncate(&value.to_string(), QUOTED_MAX)
 }
 
 /// Rewrites serde's "expected ..." message without Rust type names.
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_typed_otherwise_means_the_same() {
+    fn variations_in_spelling_are_accepted() {
         let id = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
         let table = [
             (json!({ "targetInstanceType": "M6I.XLARGE " }), json!({})),
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_cannot_be_read_is_named() {
+    fn an_invalid_field_is_named() {
         let table = [
             (json!({ "dwellSeconds": "soon" }), "`dwellSeconds` is \"soon\": expected a number"),
             (json!({ "cluster": 7 }), "`cluster` is 7: expected a string"),
@@ -174,9 +175,9 @@ mod tests {
             (json!({ "dwellSeconds": "x", "nodeTimeoutSeconds": "x" }), "`dwellSeconds` is \"x\""),
             (json!({ "supersedes": "6f1c" }), "`supersedes` is \"6f1c\": "),
         ];
-        for (typed, said) in table {
+        for (typed, expected) in table {
             let error = request(typed.clone()).unwrap_err();
-            assert!(error.starts_with(said), "{typed}: {error}");
+            assert!(error.starts_with(expected), "{typed}: {error}");
         }
         assert_eq!(read_meant::<UpdateRequested>(json!({})).unwrap_err(), "missing field `cluster`");
         let retry = |data: Value| command("RetryRequested", data);

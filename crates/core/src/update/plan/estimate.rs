@@ -1,0 +1,68 @@
+//! Estimates how long nodes will be out of service, from previous updates of the cluster.
+
+use std::collections::BTreeMap;
+
+use super::check::{CheckInput, CheckVerdict};
+use crate::domain::ids::NodeName;
+use crate::domain::words::count;
+use crate::update::event::UpdatePlanned;
+use crate::update::observed::{PastChange, Survey};
+use crate::update::state::round_ms;
+
+/// Predicts each node's seconds out of service from the cluster's past updates: the node's own median, or the median of
+/// all nodes if it has no history.
+pub fn exposure(survey: &Survey, nodes: &[NodeName]) -> BTreeMap<NodeName, f64> {
+    let Ok(past) = &survey.past else { return BTreeMap::new() };
+    let of = |keep: &dyn Fn(&PastChange) -> bool| {
+        let mut seconds: Vec<f64> = past.iter().filter(|p| keep(p)).map(|p| p.out_of_service).collect();
+        seconds.sort_by(f64::total_cmp);
+        seconds.get(seconds.len() / 2).copied()
+    };
+    let all = of(&|_| true);
+    let predicted = |n: &NodeName| Some((n.clone(), of(&|p| &p.node == n).or(all)?));
+    nodes.iter().filter_map(predicted).collect()
+}
+
+/// The mean of [`exposure`], if there is one.
+pub(crate) fn seconds_per_node(survey: &Survey, nodes: &[NodeName]) -> Option<f64> {
+    let predicted = exposure(survey, nodes);
+    (!predicted.is_empty()).then(|| round_ms(predicted.values().sum::<f64>() / predicted.len() as f64))
+}
+
+/// The prefix of the estimate in a check's text.
+const ESTIMATE_PREFIX: &str = "one node out of service for ";
+
+/// The same prefix in plans that earlier releases stored.
+const RELEASED_ESTIMATE_PREFIX: &str = "one node short for ";
+
+/// The predicted mean seconds out of service per node, parsed from a check's text, for plans that lack
+/// `secondsPerNode`.
+pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
+    let mut minutes = plan.checks.iter().filter_map(|check| {
+        let estimate =
+            [ESTIMATE_PREFIX, RELEASED_ESTIMATE_PREFIX].iter().find_map(|prefix| check.found.strip_prefix(prefix))?;
+        estimate.split(' ').next()?.parse::<f64>().ok()
+    });
+    minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
+}
+
+pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> CheckVerdict {
+    let operation = input.spec.operation();
+    let kind = operation.task_name().map_or_else(|| "update".to_owned(), |task| format!("`{task}` update"));
+    let past = match &input.survey.past {
+        Err(why) => return CheckVerdict::Unknown(why.clone()),
+        Ok(past) if past.is_empty() => {
+            return CheckVerdict::Unknown(format!("no previous {kind} of this cluster in the event store"));
+        }
+        Ok(past) => past,
+    };
+    let predicted = exposure(input.survey, &input.order);
+    let all: f64 = predicted.values().sum();
+    let longest = predicted.values().copied().fold(0.0, f64::max);
+    CheckVerdict::Passed(format!(
+        "{ESTIMATE_PREFIX}{:.1} minutes in total, at most {:.1} at a time, based on {}",
+        all / 60.0,
+        longest / 60.0,
+        count(past.len(), "previous node update")
+    ))
+}
