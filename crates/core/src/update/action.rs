@@ -1,4 +1,4 @@
-//! Things to do to the world, as data.
+//! Side effects on nodes and instances, represented as data.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::ids::{Address, InstanceId, InstanceType, NodeName, Revision};
 
-/// One call that changes something.
+/// A call that changes a node or an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
     /// Set a node's priority.
@@ -19,24 +19,24 @@ pub enum Call {
     ModifyType { instance: InstanceId, to: InstanceType },
     /// Start an instance.
     StartInstance { instance: InstanceId },
-    /// Reboot an instance that runs while its node is silent.
+    /// Reboot a running instance whose node is unresponsive.
     RebootInstance { instance: InstanceId },
-    /// Write the update's tag on an instance: the fence that is seen outside the store.
+    /// Write the update's fencing tag on an instance, where it is visible without the event store.
     Tag { instance: InstanceId, value: String },
-    /// Remove the update's tag, if it has this value and no other.
+    /// Remove the update's fencing tag, only if it has this value.
     Untag { instance: InstanceId, value: String },
 }
 
-/// What entitles to a call.
+/// The authorization for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Warrant {
     /// The intent at this revision.
     Intent(Revision),
-    /// The return ticket: the stop intent at this revision, while the store has no leader.
+    /// A recovery start, authorized by the stop intent at this revision while the event store accepts no writes.
     ReturnTicket(Revision),
 }
 
-/// A call, the node it is about, and what entitles to it.
+/// A call, the node that it affects, and its authorization.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Action {
     pub node: NodeName,
@@ -54,30 +54,31 @@ impl fmt::Display for Call {
             Call::StartInstance { instance } => write!(f, "start {instance}"),
             Call::RebootInstance { instance } => write!(f, "reboot {instance}"),
             Call::Tag { instance, value } => write!(f, "tag {instance} with {value}"),
-            Call::Untag { instance, value } => write!(f, "remove the tag {value} of {instance}"),
+            Call::Untag { instance, value } => write!(f, "remove the tag {value} from {instance}"),
         }
     }
 }
 
-/// What became of a call.
+/// The outcome of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallOutcome {
-    /// It was accepted.
+    /// The call was accepted.
     Accepted { request_id: Option<String> },
-    /// It was refused: nothing was done.
+    /// The call was refused, and had no effect.
     Refused { code: String, message: String, again: Again },
-    /// Whether it was done is unknown.
+    /// It is unknown whether the call took effect.
     Unknown { message: String },
 }
 
-/// Whether a refused call may succeed later.
+/// Whether a retry of a refused call can succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Again {
+    /// Yes, the error is transient.
     Soon,
-    /// Perhaps, when there is capacity for the type.
+    /// Yes, if capacity for the instance type becomes available.
     WithCapacity,
     /// Not with these arguments.
     Never,
-    /// Not before a person mends rights or credentials.
+    /// Only after an operator has fixed permissions or credentials.
     AfterMending,
 }

@@ -1,16 +1,16 @@
-//! The last look at a call, just before it is made. It shares nothing with [`super::safety`] but the data: whoever errs there is stopped here.
+//! An independent final check of every call, immediately before it is made. It shares only its input data with
+//! [`super::safety`], so that a bug there is caught here.
 //!
-//! It is short on purpose. For a stop it asks:
+//! It is deliberately short. A stop requires that:
 //!
-//! 1. This worker holds the update, and the stop is its newest intent, still within its window (S4).
-//! 2. The instance is the one that the plan names, and this worker does not run on it (S5, S9).
-//! 3. Every other voter is up, and one of them leads (S2, S3).
-//! 4. The instance carries this update's tag, and no other update's (S9).
-//! 5. The intent names the old type, so that the node can come back with it (S6).
+//! 1. This worker holds the lease, and the stop is its latest intent and still within its window (S4).
+//! 2. The instance is the one in the plan, and this worker does not run on it (S5, S9).
+//! 3. Every other voter is up, and one of them is the leader (S2, S3).
+//! 4. The instance has this update's fencing tag, and no other update's (S9).
+//! 5. The intent lists the original type, so that the node can be restored with it (S6).
+//! 6. If capacity is reserved, a reservation is free for both the target type and the current type (S6).
 //!
-//! 6. Where capacity is held, a place is free for the type that it is to have, and one for the type that it has (S6).
-//!
-//! A call that brings a node back needs no quorum.
+//! A call that recovers a node does not require a quorum.
 
 use std::fmt;
 use std::time::Duration;
@@ -26,13 +26,13 @@ use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::{InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 
-/// What was said longer ago than this of an instance's tag proves nothing.
+/// The maximum age of a description that is used to verify an instance's tag.
 const FENCE_LOOK: Duration = Duration::from_secs(5);
 
-/// The same of a place that was free: whoever launches an instance may have taken it.
+/// The maximum age of a description of a free capacity reservation. Any instance launch can consume it.
 const CAPACITY_LOOK: Duration = Duration::from_secs(8);
 
-/// A rule that the action would break.
+/// A rule that the action would violate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The rule, such as `S2`.
@@ -46,7 +46,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// A rule: `Err` with what speaks against the call.
+/// An audit rule. It returns `Err` with the reason if the call must not be made.
 type AuditRule = fn(&LastLook<'_>) -> Result<(), String>;
 
 const BEFORE_A_STOP: &[(&str, AuditRule)] = &[
@@ -62,21 +62,21 @@ const BEFORE_A_RESIGNATION: &[(&str, AuditRule)] = &[("S2", it_leads), ("S3", ev
 const BEFORE_A_REBOOT: &[(&str, AuditRule)] =
     &[("S9", is_another_machine), ("S6", a_reboot_is_allowed), ("S6", it_runs), ("S6", it_is_silent)];
 
-/// Everything that a rule may look at.
+/// The inputs of the audit rules.
 struct LastLook<'a> {
     warrant: Warrant,
-    /// `None`: the start of a task.
+    /// `None` when the start of a task is audited.
     call: Option<&'a Call>,
     state: &'a State,
     plan: &'a UpdatePlanned,
     hand: &'a InHand,
-    /// The node in hand, as planned.
+    /// The plan's entry for the current node.
     member: &'a PlannedMember,
     observed: &'a Observed<'a>,
     now: Moment,
 }
 
-/// Judges an action. `Err` with every rule that it would break.
+/// Audits an action. Returns `Err` with every rule that it would violate.
 pub fn audit(action: &Action, state: &State, observed: &Observed<'_>, now: Moment) -> Result<(), Vec<Violation>> {
     let by_warrant: &[(&str, AuditRule)] = match action.warrant {
         Warrant::Intent(_) => &[("S4", is_the_newest_intent)],
@@ -95,7 +95,8 @@ pub fn audit(action: &Action, state: &State, observed: &Observed<'_>, now: Momen
     judge(&action.node, action.warrant, Some(&action.call), [by_warrant, by_call], state, observed, now)
 }
 
-/// Judges the start of a reboot, command or scavenge. It may take the node out of service, so the rules of a stop apply.
+/// Audits the start of a reboot, command or scavenge. These can take the node out of service, so the rules for a stop
+/// apply.
 pub(crate) fn audit_task(
     node: &NodeName,
     intent: Revision,
@@ -118,7 +119,7 @@ fn judge(
 ) -> Result<(), Vec<Violation>> {
     let hand = state.in_hand.as_ref().filter(|hand| hand.node == *node);
     let (Some(plan), Some(hand), Some(member)) = (&state.plan, hand, state.member(node)) else {
-        return Err(vec![Violation { rule: "S5", found: format!("{node} is not the node in hand") }]);
+        return Err(vec![Violation { rule: "S5", found: format!("{node} is not the current node") }]);
     };
     let look = LastLook { warrant, call, state, plan, hand, member, observed, now };
     let of_all: &[(&str, AuditRule)] = &[("S4", holds_the_update), ("S5", is_the_planned_one)];
@@ -134,24 +135,25 @@ fn ensure(holds: bool, found: impl Into<String>) -> Result<(), String> {
 
 fn holds_the_update(look: &LastLook<'_>) -> Result<(), String> {
     let mine = look.state.holder.as_ref().is_some_and(|holder| holder.incarnation == look.observed.me);
-    ensure(mine && look.state.end.is_none(), "this worker does not hold the update, or it has ended")
+    ensure(mine && look.state.end.is_none(), "this worker does not hold the lease, or the update has ended")
 }
 
-/// The call follows its intent within seconds, once: the append of the intent is what tells two workers apart.
+/// A call is made once, within seconds of its intent. The conditional append of the intent is what prevents two workers
+/// from both acting.
 fn is_the_newest_intent(look: &LastLook<'_>) -> Result<(), String> {
     let newest = look.hand.intent.as_ref().map(|open| open.revision);
     let mine = look.observed.intent.filter(|i| Some(i.revision) == newest);
     let Some(mine) = mine.filter(|i| look.warrant == Warrant::Intent(i.revision)) else {
-        return Err("it is not the newest intent, or another worker's".into());
+        return Err("the intent is not the latest, or belongs to another worker".into());
     };
-    ensure(mine.called.is_none(), "its call was made already")?;
-    ensure(mine.acknowledged.is_some(), "the store has not acknowledged the intent")?;
+    ensure(mine.called.is_none(), "the intent's call has already been made")?;
+    ensure(mine.acknowledged.is_some(), "the event store has not acknowledged the intent")?;
     let age = look.now.since(mine.first_sent);
     ensure(age <= ACT_WINDOW, format!("the intent is {:.1} s old", age.as_secs_f64()))?;
-    // A call of the worker before may still be under way; only the return of the node in hand does not wait for it.
+    // A call by the previous worker may still be in flight. Only the recovery of the current node does not wait for it.
     let returns = matches!(look.call, Some(Call::ModifyType { .. } | Call::StartInstance { .. }));
     let is_quiet = look.observed.took_over_at.is_none_or(|at| look.now.since(at) >= TAKE_OVER_QUIET);
-    ensure(returns || is_quiet, "the update was taken over a moment ago")
+    ensure(returns || is_quiet, "the update was taken over too recently")
 }
 
 fn is_the_planned_one(look: &LastLook<'_>) -> Result<(), String> {
@@ -165,7 +167,7 @@ fn is_the_planned_one(look: &LastLook<'_>) -> Result<(), String> {
         | Call::Untag { instance, .. } => instance == &look.member.instance,
     });
     let planned = look.plan.members.iter().filter(|m| m.instance == look.member.instance || m.node == look.member.node);
-    ensure(named && planned.count() == 1, format!("the call is not about {} alone", look.member.node))
+    ensure(named && planned.count() == 1, format!("the call does not target exactly {}", look.member.node))
 }
 
 fn is_another_machine(look: &LastLook<'_>) -> Result<(), String> {
@@ -185,12 +187,12 @@ impl LastLook<'_> {
         self.plan.members.iter().filter(|m| m.node != self.member.node && self.is_voter(m)).map(|m| &m.node)
     }
 
-    /// What a node says of itself now.
+    /// A node's own gossip entry, if it is recent.
     fn own(&self, node: &NodeName) -> Option<&MemberEntry> {
         self.observed.watch.node(node)?.own(self.now)
     }
 
-    /// Whether the cluster has fewer voters than a majority can spare one of, and the request accepts that it takes no writes for a while.
+    /// Whether the cluster has too few voters to keep a quorum without one, and the request accepts downtime.
     fn may_lose_its_quorum(&self) -> bool {
         self.plan.voters.0 < 3 && self.state.request.as_ref().is_some_and(|r| r.accept_downtime == Some(true))
     }
@@ -205,25 +207,26 @@ impl LastLook<'_> {
     }
 }
 
-/// Exactly one of them says that it leads, and the others say that they follow, in the same epoch.
+/// Exactly one other voter reports that it is the leader, and the others are in the same epoch.
 fn another_voter_leads(look: &LastLook<'_>) -> Result<(), String> {
     let own = look.own(&look.member.node);
     let leads = own.is_some_and(|own| matches!(own.state, NodeState::Leader | NodeState::PreLeader));
     if look.may_lose_its_quorum() {
-        // The one that leads is made to resign first, where there is another.
-        return ensure(!leads || look.plan.voters.0 == 1, "it leads");
+        // The leader must still resign first, unless it is the only voter.
+        return ensure(!leads || look.plan.voters.0 == 1, "the node is the leader");
     }
-    ensure(!leads, "it leads, or is about to")?;
+    ensure(!leads, "the node is the leader, or is about to become it")?;
     let voters: Vec<&MemberEntry> = look.other_voters().filter_map(|node| look.own(node)).collect();
     let leaders: Vec<i32> = voters.iter().filter(|own| own.state == NodeState::Leader).map(|own| own.epoch).collect();
     match leaders[..] {
-        [epoch] => ensure(voters.iter().all(|own| own.epoch == epoch), "another voter does not follow in its epoch"),
-        [] => Err("no other voter leads".into()),
-        [_, _, ..] => Err("several voters say that they lead".into()),
+        [epoch] => ensure(voters.iter().all(|own| own.epoch == epoch), "another voter is not in the leader's epoch"),
+        [] => Err("no other voter is the leader".into()),
+        [_, _, ..] => Err("several voters report that they are the leader".into()),
     }
 }
 
-/// By their own, fresh words they lead, or follow and have caught up. Together they are a majority.
+/// Every other voter has recently reported that it is the leader or a follower that has caught up, and together they
+/// form a majority.
 fn every_other_voter_is_up(look: &LastLook<'_>) -> Result<(), String> {
     let max_delay = look.observed.policy.max_replication_delay;
     let has_caught_up = |node: &NodeName| {
@@ -231,7 +234,7 @@ fn every_other_voter_is_up(look: &LastLook<'_>) -> Result<(), String> {
         delay.is_some_and(|delay| delay.replication.within(max_delay) && delay.index.within(max_delay))
     };
     let is_up = |node: &NodeName| {
-        // With the node in hand down, the other one of two has nobody to lead.
+        // In a cluster of two, the other voter cannot be the leader while the current node is down.
         let is_enough = |own: &MemberEntry| match own.state == NodeState::Follower {
             true => has_caught_up(node),
             false => own.state == NodeState::Leader || look.may_lose_its_quorum(),
@@ -243,19 +246,19 @@ fn every_other_voter_is_up(look: &LastLook<'_>) -> Result<(), String> {
     }
     let (up, voters) = (look.other_voters().filter(|node| is_up(node)).count(), look.plan.voters.0 as usize);
     ensure(up + 1 == voters, format!("{up} of {} other voters are up", voters.saturating_sub(1)))?;
-    ensure(up > voters / 2 || look.may_lose_its_quorum(), format!("{up} of {voters} voters are no majority"))
+    ensure(up > voters / 2 || look.may_lose_its_quorum(), format!("{up} of {voters} voters are not a majority"))
 }
 
 fn it_leads(look: &LastLook<'_>) -> Result<(), String> {
     let leads = look.own(&look.member.node).is_some_and(|own| own.state == NodeState::Leader);
     let others = look.other_voters().any(|node| look.own(node).is_some_and(|own| own.state == NodeState::Leader));
-    ensure(leads && !others, "it does not lead, or another says so as well")
+    ensure(leads && !others, "the node is not the leader, or another node also reports that it is")
 }
 
-/// EC2 says of an instance what was true a while ago.
+/// The instance's description is recent. An older one may no longer be true.
 fn is_described(look: &LastLook<'_>) -> Result<(), String> {
     let is_fresh = look.seen().is_some_and(|seen| look.now.since(seen.at) <= FENCE_LOOK);
-    ensure(is_fresh, format!("{} has not been described for a while", look.member.instance))
+    ensure(is_fresh, format!("{} has not been described recently", look.member.instance))
 }
 
 fn carries_our_tag(look: &LastLook<'_>) -> Result<(), String> {
@@ -265,10 +268,10 @@ fn carries_our_tag(look: &LastLook<'_>) -> Result<(), String> {
     is_described(look)?;
     let tag = look.seen().and_then(|seen| seen.instance.fence());
     let ours = tag.is_some_and(|tag| is_fence_of(tag, look.observed.update));
-    ensure(ours, format!("{} does not carry this update's tag", look.member.instance))
+    ensure(ours, format!("{} does not have this update's tag", look.member.instance))
 }
 
-/// The tag on a member's instance that is neither this update's nor one that a person took for left behind.
+/// The fencing tag on a member's instance, unless it belongs to this update or an operator declared it stale.
 fn anothers_tag<'a>(look: &'a LastLook<'_>, member: &PlannedMember) -> Option<&'a str> {
     let tag = look.observed.instances.get(&member.instance)?.instance.fence()?;
     (!is_fence_of(tag, look.observed.update) && member.stale_fence.as_deref() != Some(tag)).then_some(tag)
@@ -276,29 +279,33 @@ fn anothers_tag<'a>(look: &'a LastLook<'_>, member: &PlannedMember) -> Option<&'
 
 fn carries_no_other_tag(look: &LastLook<'_>) -> Result<(), String> {
     let another = anothers_tag(look, look.member).filter(|_| look.observed.policy.fence);
-    ensure(another.is_none(), format!("{} carries another's tag", look.member.instance))
+    ensure(another.is_none(), format!("{} has another update's tag", look.member.instance))
 }
 
 fn nobody_else_is_at_work(look: &LastLook<'_>) -> Result<(), String> {
     let another = look.plan.members.iter().find(|member| anothers_tag(look, member).is_some());
-    let on = another.map_or(String::new(), |member| format!("{} carries another's tag", member.instance));
+    let on = another.map_or(String::new(), |member| format!("{} has another update's tag", member.instance));
     ensure(another.is_none(), on)
 }
 
-/// The type that it had surely starts. One that was stopped before is stopped again only to be as it was.
+/// The node can be restored with its original type, which is known to start. A second stop is allowed only to restore
+/// it.
 fn can_come_back(look: &LastLook<'_>) -> Result<(), String> {
-    ensure(look.state.broken.is_none(), "the history cannot be trusted")?;
+    ensure(look.state.broken.is_none(), "the update's history is invalid")?;
     if look.hand.has_a_task() {
-        // It keeps its type, and its instance runs on.
-        return ensure(look.hand.started_type.is_none(), "it had its task done");
+        // A task neither changes the type nor stops the instance.
+        return ensure(look.hand.started_type.is_none(), "the node's task has already run");
     }
     let names_it = look.hand.return_types.last() == Some(&look.hand.old_type);
     ensure(
         names_it && look.hand.step == Step::Stopping,
-        "the intent does not name the old type as the last to return with",
+        "the intent does not list the original type as the last fallback",
     )?;
     let is_unwanted = look.state.cancelled.is_some() || look.state.rollback.is_some() || look.state.failure.is_some();
-    ensure(look.hand.started_type.is_none() || is_unwanted, "nobody wants it as it was")
+    ensure(
+        look.hand.started_type.is_none() || is_unwanted,
+        "a second stop requires a cancellation, rollback or failure",
+    )
 }
 
 fn priority_is_known(look: &LastLook<'_>) -> Result<(), String> {
@@ -309,7 +316,7 @@ fn priority_is_known(look: &LastLook<'_>) -> Result<(), String> {
 
 fn type_is_named(look: &LastLook<'_>) -> Result<(), String> {
     let Some(Call::ModifyType { to, .. }) = look.call else { return Ok(()) };
-    ensure(look.hand.return_types.contains(to), format!("the intent to stop it does not name {to}"))
+    ensure(look.hand.return_types.contains(to), format!("the stop intent does not list {to}"))
 }
 
 fn it_is_stopped(look: &LastLook<'_>) -> Result<(), String> {
@@ -325,51 +332,56 @@ fn tag_is_asked_for(look: &LastLook<'_>) -> Result<(), String> {
         let asked = look.hand.fence.as_ref().and_then(|fence| fence.remove.as_ref());
         asked == Some(value) && is_fence_of(value, look.observed.update) && !look.hand.step.out_of_service()
     } else if let (Some(Call::Tag { value, .. }), Warrant::Intent(revision)) = (look.call, look.warrant) {
-        // The cluster's name may follow.
+        // The cluster name may follow this prefix.
         let by_this_intent = format!("{}@{revision}", look.observed.update);
         let says_so = value.split(' ').next() == Some(&by_this_intent);
         look.hand.step == Step::Tagging && look.observed.policy.fence && says_so
     } else {
         false
     };
-    ensure(asked_for, "the intent does not ask for this tag, or for its removal")
+    ensure(asked_for, "the intent does not request this tag or its removal")
 }
 
 fn a_reboot_is_allowed(look: &LastLook<'_>) -> Result<(), String> {
     let asked = look.state.request.as_ref().and_then(|r| r.on_silent_node) == Some(OnSilentNode::Reboot);
-    ensure(asked && look.hand.step == Step::Rebooting, "nobody allowed a reboot")
+    ensure(asked && look.hand.step == Step::Rebooting, "the request does not allow a reboot")
 }
 
-/// It has been silent for long while others answered, and none of them sees it alive: it is not just this worker that does not reach it.
+/// The node has been unresponsive for the whole timeout while others responded, and none of them reports it alive. This
+/// rules out a connection problem of this worker.
 fn it_is_silent(look: &LastLook<'_>) -> Result<(), String> {
     let (watch, node) = (look.observed.watch, &look.member.node);
-    ensure(look.own(node).is_none(), "the node answers")?;
+    ensure(look.own(node).is_none(), "the node is responding")?;
     let silent = watch.silent_for(node, look.now);
     let is_long = silent >= look.observed.policy.first_answer_timeout;
-    ensure(is_long, format!("it has been silent for {} s while others answered", silent.as_secs()))?;
+    ensure(is_long, format!("the node has been unresponsive for only {} s while others responded", silent.as_secs()))?;
     let mut views =
         watch.nodes().filter(|(name, _)| *name != node).filter_map(|(_, t)| t.fresh_view(look.now)).peekable();
-    ensure(views.peek().is_some() || look.plan.members.len() == 1, "no other node answers either")?;
+    ensure(views.peek().is_some() || look.plan.members.len() == 1, "no other node is responding either")?;
     let is_alive = views.flat_map(|view| &view.members).any(|m| m.is_alive && m.address == look.member.address);
-    ensure(!is_alive, "another member sees it alive")
+    ensure(!is_alive, "another member reports the node as alive")
 }
 
-/// The return ticket: the store is gone, and the last intent to stop the node is the right to start it as it is.
+/// A recovery start is allowed: the event store is unavailable, and the latest stop intent authorizes starting the
+/// instance unchanged.
 fn ticket_is_open(look: &LastLook<'_>) -> Result<(), String> {
     let observed = look.observed;
     let starts = matches!(look.call, Some(Call::StartInstance { .. }));
-    ensure(starts, "a return ticket starts a node as it is, and does nothing else")?;
+    ensure(starts, "a recovery start can only start an instance unchanged")?;
     let is_last = look.hand.ticket.is_some_and(|ticket| look.warrant == Warrant::ReturnTicket(ticket));
-    ensure(is_last, "the ticket is not the last stop's")?;
-    ensure(!observed.ticket_spent, "the node has been back since its stop")?;
+    ensure(is_last, "the recovery start does not refer to the latest stop")?;
+    ensure(!observed.ticket_spent, "the node has already recovered since its stop")?;
     let lasts = |since: Option<Moment>, needed| since.is_some_and(|since| look.now.since(since) >= needed);
     let leaderless = lasts(observed.store.away_since, TICKET_AFTER) && observed.store.leader_reported == Some(false);
     let takes_nothing = lasts(observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
-    ensure(leaderless || takes_nothing, "the store may have a leader, or has not been away for long enough")
+    ensure(
+        leaderless || takes_nothing,
+        "the event store may have a leader, or has not been unavailable for long enough",
+    )
 }
 
-/// Judges a stop where capacity is held, by what EC2 said of the reservations, and when. Whoever did not come back with the new type is stopped once more
-/// to be as it was, whatever is free.
+/// Audits a stop against the capacity reservations that EC2 reported, and the time of that report. A node that failed
+/// to rejoin with its new type may be stopped again to restore it, even if no reservation is free.
 pub fn audit_capacity(
     action: &Action,
     state: &State,
@@ -383,29 +395,31 @@ pub fn audit_capacity(
     let is_free =
         |t: &&InstanceType| fresh.iter().any(|r| r.is_free && r.instance_type == **t && r.zone.as_ref() == zone);
     let needed = [hand.return_types.first(), Some(&hand.old_type)].into_iter().flatten();
-    let lacking = needed.filter(|t| !is_free(t)).map(|t| format!("no place is free for {t}"));
+    let lacking = needed.filter(|t| !is_free(t)).map(|t| format!("no capacity reservation is free for {t}"));
     let found: Vec<Violation> = lacking.map(|found| Violation { rule: "S6", found }).collect();
     if found.is_empty() { Ok(()) } else { Err(found) }
 }
 
-/// What a worker that does not hold the update knows of a node that is down while the store takes nothing.
+/// The observations of a worker without the lease about a node that is down while the event store accepts no writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranded {
-    /// For how long nothing could be written to the store, as far as this process knows.
+    /// How long the event store has not accepted writes, as far as this process knows.
     pub away_for: Duration,
-    /// How often in a row EC2 said `stopped`.
+    /// The number of consecutive descriptions in which the instance was `stopped`.
     pub stopped_times: u32,
-    /// For how long it has said so.
+    /// How long EC2 has reported it as `stopped`.
     pub stopped_for: Duration,
-    /// Whether the store has a leader, asked just now, which takes nothing that this worker sends.
+    /// Whether the event store currently reports a leader, although it accepts no writes from this worker.
     pub leads: bool,
-    /// Whether the instance carries the tag of another update.
+    /// Whether the instance has another update's tag.
     pub anothers: bool,
 }
 
-/// Judges a start by a worker that does not hold the update, while nothing can be written to the store: as it is, of the instance that the last stop
-/// intent names, after a minute. Where the store leads, the holder may be at it, and is left a minute as well. The program's own workers do so by the
-/// instance's tag, without the history.
+/// Audits a recovery start by a worker that does not hold the lease. After the event store has accepted no writes for a
+/// minute, that worker may start the instance of the latest stop intent, unchanged. If the store has a leader, the
+/// lease holder may still be active, so the instance must also have been stopped for a minute.
+///
+/// The built-in workers do not use the history for this: they find the instance by its tag.
 pub fn audit_rescue(action: &Action, state: &State, scene: &Stranded) -> Result<(), Vec<Violation>> {
     let is_open = state.end.is_none() && state.broken.is_none();
     let hand = state.in_hand.as_ref().filter(|hand| is_open && hand.step.out_of_service());
@@ -415,11 +429,15 @@ pub fn audit_rescue(action: &Action, state: &State, scene: &Stranded) -> Result<
     });
     let is_left_alone = !scene.leads || scene.stopped_for >= TICKET_AFTER_APPENDS_FAIL;
     let rules = [
-        ("S4", start.as_ref() == Some(action), "it is not the start of a node that this update left down"),
-        ("S4", scene.away_for >= TICKET_AFTER_REPLACEMENT, "the store has not been away for a minute"),
-        ("S4", is_left_alone, "the store may have a leader, and the node somebody who brings it back"),
-        ("S9", !scene.anothers, "the instance carries another's tag"),
-        ("S6", scene.stopped_times >= 2, "EC2 has not said twice that it is stopped"),
+        ("S4", start.as_ref() == Some(action), "the action is not the start of a node that this update stopped"),
+        (
+            "S4",
+            scene.away_for >= TICKET_AFTER_REPLACEMENT,
+            "the event store has been unavailable for less than a minute",
+        ),
+        ("S4", is_left_alone, "the event store may have a leader, so the lease holder may still recover the node"),
+        ("S9", !scene.anothers, "the instance has another update's tag"),
+        ("S6", scene.stopped_times >= 2, "EC2 has not confirmed twice that the instance is stopped"),
     ];
     let broken = rules.into_iter().filter(|(_, holds, _)| !holds);
     let found: Vec<Violation> = broken.map(|(rule, _, found)| Violation { rule, found: found.into() }).collect();

@@ -1,4 +1,4 @@
-//! Time-outs and windows of an update. Each says why it is what it is.
+//! The timeouts, retry limits and backoff intervals of an update, each with the reason for its value.
 
 use std::time::Duration;
 
@@ -6,165 +6,182 @@ use sha2::{Digest, Sha256};
 
 use crate::domain::ids::InstanceId;
 
-/// From the first send of an intent to its call. An append takes milliseconds, an election up to 2 s; a worker that needed longer than
-/// this to learn that its intent stands may have been replaced meanwhile.
+/// The maximum time from first sending an intent to making its call. An append takes milliseconds, and an election up
+/// to 2 s. A worker that waited longer for the acknowledgement may have been replaced.
 pub const ACT_WINDOW: Duration = Duration::from_secs(5);
 
-/// A call to EC2. Its control plane answers in well under a second; longer means a lost answer, and the call may have been carried out.
+/// The timeout of an EC2 call. The control plane responds in well under a second, so a timeout means that the response
+/// was lost. The call may still have taken effect.
 pub const EC2_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A call to a node. A frozen process accepts the connection and never answers.
+/// The timeout of a call to a node. A frozen process accepts the connection and never responds.
 pub const NODE_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An intent whose call may have been lost is settled this long after window and call time-out: EC2's state is eventually consistent,
-/// usually within seconds.
+/// How long after [`ACT_WINDOW`] and the call timeout a lost call is assumed to have had all its effects. EC2 is
+/// eventually consistent, usually within seconds.
 pub const SETTLE_AFTER: Duration = Duration::from_secs(30);
 
-/// After a take-over nothing but the return of the node in hand is called before this has passed: a call of the worker before us may
-/// still be on its way.
+/// The quiet period after a takeover, in which a call by the previous worker may still be in flight. Only calls that
+/// recover the current node are made during it.
 pub const TAKE_OVER_QUIET: Duration = ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT);
 
-/// From StopInstances to `stopped`. EC2 stops hard after a few minutes of an OS that does not; a host fault takes longer and needs AWS.
+/// The timeout from StopInstances to `stopped`. EC2 forces a stop after a few minutes if the OS does not shut down. A
+/// host fault takes longer, and needs AWS Support.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// From StartInstances to `running`. EC2 takes a minute at most; longer means a host that does not come up.
+/// The timeout from StartInstances to `running`. EC2 takes at most a minute unless the host is faulty.
 pub const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// From `running` to the first answer of the process. Verifying chunks and rebuilding the index of a large database takes minutes.
+/// The timeout from `running` to the node's first response. Verifying chunks and rebuilding the index of a large
+/// database takes minutes.
 pub const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
-/// An instance that a person asked to stay stopped is started after so long all the same: time for a command or two, and a voter is down meanwhile.
+/// The maximum time that the hold tag keeps an instance stopped. It is enough for a command or two, and short because a
+/// voter is down meanwhile.
 pub const HELD_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// So often a node that has rejoined may end and be started again by its supervisor: to truncate it does so once, twice from 24.6 on.
+/// How often a supervisor may restart a node after it has rejoined. A truncation takes one restart, or two from version
+/// 24.6 on.
 pub const SUPERVISED_STARTS: usize = 3;
 
-/// Catch-up without any progress. A node that builds its index, or verifies what it fetched, may show none for minutes.
+/// How long a node may make no progress while catching up. Building the index or verifying replicated data can show no
+/// progress for minutes.
 pub const CATCH_UP_STALL: Duration = Duration::from_secs(10 * 60);
 
-/// A try to make the leader resign. Recorded: all roles settled after 1.5 s in the median, once 7.6 s, once 16.8 s.
+/// The timeout of one resignation. In measurements, roles settled after a median of 1.5 s, with outliers of 7.6 s and
+/// 16.8 s.
 pub const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Tries to make the leader resign. Recorded: with its priority lowered, 0 of 120 won again.
+/// The maximum number of resignations. In measurements, 0 of 120 leaders with a lowered priority were re-elected.
 pub const RESIGNATIONS_MAX: u32 = 5;
 
-/// A try to change a priority. It is a field in memory, gossiped at the next tick of at most 2 s.
+/// The timeout of one priority change. The priority is held in memory, and gossiped within 2 s.
 pub const PRIORITY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tries to change a priority: with the call's time-out half a minute, in which a node that restarts is back.
+/// The maximum number of attempts to change a priority. With their timeouts they span half a minute, which is enough
+/// for a node to restart.
 pub const PRIORITY_TRIES_MAX: u32 = 5;
 
-/// Starts on the return ticket are not counted any more.
+/// Unused: recovery starts are not limited.
 #[doc(hidden)]
 pub const TICKET_STARTS_MAX: u32 = 3;
 
-/// Calls that EC2 asks to repeat (throttling, internal errors), per step, before the step counts as failed: with the rests between them a minute
-/// and a half, in which a throttled account's bucket has filled again several times.
+/// The maximum number of attempts per step for retryable EC2 errors (throttling, internal errors). With backoff they
+/// span a minute and a half, in which a throttled account's token bucket refills several times.
 pub const CALL_TRIES_MAX: u32 = 10;
 
-/// Starts of one type that EC2 refuses as one that cannot succeed, before the type is given up: a few seconds after a stop and a change of type it
-/// may judge by what was true before them.
+/// The number of permanent start errors after which a type is abandoned. It is more than one because, for a few seconds
+/// after a stop and a type change, EC2 can validate against the previous state.
 pub const START_REFUSALS_MAX: usize = 3;
 
-/// Starts of one type that lacks capacity before the next type is tried: capacity shifts within a minute or two or not at all, and a
-/// voter is down meanwhile.
+/// The number of starts that fail for lack of capacity before the next type is tried. Capacity returns within a minute
+/// or two or not at all, and a voter is down meanwhile.
 pub const CAPACITY_TRIES_MAX: usize = 3;
 
-/// Rest before a start of the same type is tried again: three of them are a minute, the time within which capacity shifts. Of the last type it
-/// grows with the tries: nothing else is left to do.
+/// The backoff before another start with the same type. Three of these make a minute, in which capacity can return. For
+/// the last type it grows with each attempt, because no alternative is left.
 pub const CAPACITY_RETRY_AFTER: Duration = Duration::from_secs(20);
 
-/// The longest rest between two starts of the last type: a voter is down, and capacity or a right may come back at any moment.
+/// The maximum backoff between starts with the last type. A voter is down, and capacity or a permission can return at
+/// any time.
 pub const START_RETRY_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// What settles within seconds after any change, and has not within this, is told: recorded elections took 17 s at the most.
+/// How long a condition that normally clears within seconds may last before it is recorded as a delay. The longest
+/// measured election took 17 s.
 pub const LASTING: Duration = Duration::from_secs(60);
 
-/// What was told of the node in hand while it is out of service, and goes on for this long, calls a person: long after everything that ever passed
-/// by itself in a recording, and early in the night.
+/// How long a delay may last while the current node is out of service before the update parks and alerts. This is far
+/// longer than any measured delay that cleared by itself, yet early in an overnight update.
 pub const DELAY_CALLS_AFTER: Duration = Duration::from_secs(10 * 60);
 
-/// A node that has not answered for this long is down, and not just slow: three calls in a row ran into their time-out.
+/// How long a node must be unresponsive to count as down rather than slow: three consecutive call timeouts.
 pub const SILENT_FOR: Duration = Duration::from_secs(10);
 
-/// A voter whose process began by none of our doing has to run for this long before the next one is stopped: longer than a node is down for its change
-/// as a rule, so that what ends every few minutes does so before that and not while another voter is down.
+/// The minimum uptime of a voter that restarted outside this update before the next voter is stopped. It exceeds a
+/// node's usual downtime, so that a process which crashes every few minutes does so before the stop, not while another
+/// voter is down.
 pub const RESTART_REST: Duration = Duration::from_secs(5 * 60);
 
-/// Restarts are not counted any more.
+/// Unused: restarts are not counted.
 #[doc(hidden)]
 pub const RESTART_COUNTS_FOR: Duration = Duration::from_secs(60 * 60);
 
-/// A cluster that was started as a whole is as young as its voters.
+/// Unused: a cluster that was started all at once is not exempt from [`RESTART_REST`].
 #[doc(hidden)]
 pub const STARTED_TOGETHER: Duration = Duration::from_secs(2 * 60);
 
-/// What holds an update up for long calls a person, whatever it is: see [`HOLD_CALLS_AFTER`].
+/// Unused: any long delay sends an alert, see [`HOLD_CALLS_AFTER`].
 #[doc(hidden)]
 pub const RESTARTS_CALL: usize = 3;
 
-/// What holds an update up for this long while every node serves, calls a person. Nothing that passes by itself takes as long.
+/// How long a delay may last while every node is in service before the update parks and alerts. No transient problem
+/// lasts this long.
 pub const HOLD_CALLS_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// What keeps the node in hand down, and may pass by itself, for this long calls a person, who may be asleep: long enough for a throttled call and a
-/// short lack of capacity. What will not pass calls at once.
+/// How long a transient problem may keep the current node down before the update parks and alerts. An alert may wake an
+/// operator, so this allows for throttling and a brief lack of capacity. A permanent problem alerts at once.
 pub const PERSON_AFTER: Duration = Duration::from_secs(2 * 60);
 
-/// A type that lacked capacity in a zone is not asked for there by the next node before this has passed: as long as such a lack is taken to
-/// last elsewhere in the field, too. That node goes on serving meanwhile.
+/// How long the next node waits, in service, after its type lacked capacity in its zone. Other tools assume the same
+/// duration for a capacity shortage.
 pub const CAPACITY_COOLS: Duration = Duration::from_secs(3 * 60);
 
-/// A type that lacked capacity in a zone is not the first that the next node there is started with, where the request names others to fall back on:
-/// trying it in vain costs the better part of a minute with a voter down. Longer than a cluster's nodes take one after the other.
+/// How long a type that lacked capacity in a zone is tried after the request's fallback types there. A failed attempt
+/// costs almost a minute with a voter down. The value exceeds the time to update all nodes of a cluster.
 pub const CAPACITY_REMEMBERED: Duration = Duration::from_secs(60 * 60);
 
-/// EC2 has not described the instances for this long: nothing in service is touched, and it is said. Two descriptions in a row were lost by then,
-/// with their time-outs.
+/// How long EC2 may fail to describe the instances before that is recorded as a delay. Two consecutive describe calls
+/// have timed out by then. No node in service is changed meanwhile.
 pub const UNSEEN_AFTER: Duration = Duration::from_secs(30);
 
-/// Rest before an EC2 call that was throttled, or failed inside EC2, gets a new intent; grows linearly with the tries. See [`spread`].
+/// The base backoff before an EC2 call that was throttled, or failed with an internal error, gets a new intent. It
+/// grows linearly with the attempts, and [`spread`] adds jitter.
 pub const CALL_RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// The store must have been without a leader for this long before the return ticket opens: an election takes 2 s, one after a frozen
-/// leader 8 s (recorded).
+/// How long the event store must have had no leader before a recovery start. In measurements, an election takes 2 s, or
+/// 8 s after a frozen leader.
 pub const TICKET_AFTER: Duration = Duration::from_secs(10);
 
-/// The same for a worker that does not hold the update: the holder is given several tries before.
+/// Like [`TICKET_AFTER`], for a worker that does not hold the lease. It leaves the lease holder time for several
+/// attempts.
 pub const TICKET_AFTER_REPLACEMENT: Duration = Duration::from_secs(60);
 
-/// A store with a leader that takes no append, as when a volume hangs whose sockets live, is for the node in hand as one without a leader once
-/// nothing could be written for this long; leaders that come and go meanwhile do not start that anew. No recording shows one; the longest that a
-/// served store was seen to take nothing is an election.
+/// How long appends must have failed before a recovery start, even though the event store has a leader. This covers a
+/// hung volume on a node whose sockets still work. Leader changes do not reset the time. No recording shows this case:
+/// the longest measured write outage is an election.
 pub const TICKET_AFTER_APPENDS_FAIL: Duration = Duration::from_secs(60);
 
-/// Time to make the survey before a request is refused: nodes and EC2 must answer.
+/// How long the nodes and EC2 have to respond to the preflight inspection before the request is rejected.
 pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node's whole time limit where the request names none. Stop, start, first answer and a long catch-up fit; it never stops a node that
-/// makes progress.
+/// The default node timeout. It covers the stop, the start, the first response and a long catch-up. Its expiry never
+/// stops a node that is making progress.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
 
-/// A description on which the fence's tag is written, or an instance stopped, or started on the return ticket, is no older than this: what
-/// two installations may miss of each other is what happened since.
+/// The maximum age of the description on which a tag write, a stop or a recovery start is based. It bounds the time in
+/// which two installations can miss each other's changes.
 pub const FENCE_FRESH: Duration = Duration::from_secs(3);
 
-/// Between the first description that says so of an instance's tag and the one that is believed: a tag that was written at the same moment
-/// shows by then.
+/// The minimum interval between the two descriptions that confirm a tag. A tag that was written concurrently is visible
+/// by then.
 pub const FENCE_APART: Duration = Duration::from_secs(1);
 
-/// Another update's tag is waited for this long: a node's turn takes minutes, with a slow catch-up perhaps half an hour.
+/// How long to wait for another update's tag to be removed. A node update takes minutes, or about half an hour with a
+/// slow catch-up.
 pub const FENCE_PATIENCE: Duration = Duration::from_secs(30 * 60);
 
-/// Tries to remove the tag. A tag that stands keeps nobody's data waiting, so a person may do it.
+/// The maximum number of attempts to remove the tag. A leftover tag does not affect the database, so an operator can
+/// remove it later.
 pub const UNTAG_TRIES_MAX: u32 = 5;
 
-/// An instance that has not been described for this long is not waited for: neither in order to see its tag gone, nor to say at an end
-/// whether it runs. As long as [`PERSON_AFTER`]: by then it is no passing fault.
+/// How long to wait for a description of an instance, either to confirm that its tag is gone or to report in the final
+/// event whether it is running. Equal to [`PERSON_AFTER`], after which a fault is not considered transient.
 pub const FENCE_UNSEEN_MAX: Duration = Duration::from_secs(2 * 60);
 
-/// A rest after that many tries: between three quarters and five quarters of `after`. EC2's bucket is one for the whole account, and what was
-/// throttled at one moment must not come back at one moment. Drawn from the instance and the number of the try, so that the same history
-/// rests for the same time, also in the worker that takes it over.
+/// Adds jitter to a backoff: the result is between 75% and 125% of `after`.
+///
+/// EC2 throttles per account, so calls that were throttled together must not be retried together. The jitter is derived
+/// from the instance id and the attempt number, so the same history gives the same backoff, even after a takeover.
 pub fn spread(after: Duration, instance: &InstanceId, tries: u32) -> Duration {
     let drawn = Sha256::new().chain_update(instance.as_str()).chain_update(tries.to_be_bytes()).finalize();
     let share = f64::from(u16::from_be_bytes([drawn[0], drawn[1]])) / f64::from(u16::MAX);
@@ -184,7 +201,10 @@ mod tests {
         let mean = rests.iter().map(Duration::as_secs_f64).sum::<f64>() / 200.0;
         assert!((19.0..21.0).contains(&mean), "{mean}");
         let early = rests.iter().filter(|r| r.as_secs_f64() < 17.5).count();
-        assert!((30..70).contains(&early), "a quarter comes in the first quarter of the time: {early}");
+        assert!(
+            (30..70).contains(&early),
+            "about a quarter of the values fall in the first quarter of the range: {early}"
+        );
         let one = InstanceId("i-0a".into());
         assert_eq!(spread(after, &one, 3), spread(after, &one, 3));
         assert_ne!(spread(after, &one, 3), spread(after, &one, 4));

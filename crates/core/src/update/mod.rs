@@ -1,9 +1,10 @@
-//! The process manager of one update: what was recorded ([`event`]), what follows from it ([`state`]), what comes next
-//! ([`react`]), what must never be done ([`safety`]) and the second look before doing it ([`audit`]).
+//! The node lifecycle of an update: its stored events ([`event`]), the state folded from them ([`state`]), the
+//! preflight checks ([`plan`]), the next step ([`react`]), the pre-stop checks ([`safety`]), and the final check of
+//! each call ([`audit`]).
 //!
-//! Pure: no I/O, no clock, no randomness. Knows [`crate::domain`] only.
+//! This module is pure: it uses no I/O, clock or randomness, and depends only on [`crate::domain`].
 
-// A new event or state must be thought about everywhere.
+// Adding an event or a state must force a review of every match.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 pub mod action;

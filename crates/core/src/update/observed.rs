@@ -1,4 +1,4 @@
-//! What a decision may rest on beside the stream: all of it fresh, none of it recorded.
+//! The inputs of a decision other than the stream: current observations, which are not stored.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,93 +13,95 @@ use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::Reason;
 
-/// An instance as last described.
+/// EC2's latest description of an instance.
 #[derive(Clone, Debug)]
 pub struct InstanceSeen {
     pub instance: Instance,
     pub at: Moment,
-    /// Since when, without interruption, EC2 has said this state; and how often.
+    /// Since when EC2 has continuously reported this state.
     pub state_since: Moment,
-    /// Descriptions in a row with this state.
+    /// The number of consecutive descriptions with this state.
     pub times: u32,
-    /// Whether `pending` was seen since the last start call (a start that falls back to `stopped` failed).
+    /// Whether `pending` was seen since the last start call. A start that returns to `stopped` has failed.
     pub pending_seen: bool,
-    /// Since when, without interruption, EC2 has said this value of the fence's tag, or that there is none.
+    /// Since when EC2 has continuously reported this value of the fencing tag, or its absence.
     pub fence_since: Moment,
-    /// Descriptions in a row with it, since the last call that wrote or removed it.
+    /// The number of consecutive descriptions with that value since the last call that wrote or removed the tag.
     pub fence_times: u32,
 }
 
 impl InstanceSeen {
-    /// An instance described for the first time.
+    /// Starts tracking an instance from its first description.
     pub fn first(instance: Instance, at: Moment) -> Self {
         let pending_seen = instance.state == InstanceState::Pending;
         Self { instance, at, state_since: at, times: 1, pending_seen, fence_since: at, fence_times: 1 }
     }
 
-    /// Whether it was terminated: said once, that may be another's word.
+    /// Whether two consecutive descriptions report the instance as terminated. A single one may be wrong.
     pub fn is_gone(&self) -> bool {
         self.times >= 2 && self.instance.state == InstanceState::Terminated
     }
 }
 
-/// The intent this worker wrote last: it may be acted upon once, within the window.
+/// The latest intent that this worker wrote. Its call may be made once, within the act window.
 #[derive(Clone, Debug)]
 pub struct IntentInHand {
     pub revision: Revision,
-    /// When its append was first sent.
+    /// When the append was first sent.
     pub first_sent: Moment,
-    /// When the store acknowledged it. Of one that was only read back nobody knows how many voters hold it: no call is made for it.
+    /// When the event store acknowledged the append. An intent that was only read back may not have reached a quorum,
+    /// so no call is made for it.
     pub acknowledged: Option<Moment>,
-    /// When its call was made, and what came of it.
+    /// When the call was made, and its outcome if known.
     pub called: Option<(Moment, Option<CallOutcome>)>,
 }
 
-/// The store, as this worker experiences it.
+/// The availability of the event store, as this worker observes it.
 #[derive(Clone, Debug, Default)]
 pub struct StoreSeen {
-    /// Since when appends and reads got no answer or a no-leader answer; `None` while they succeed.
+    /// Since when appends and reads have timed out or reported no leader. `None` while they succeed.
     pub away_since: Option<Moment>,
-    /// Whether an answering node of the store reports a leader; `None` if nobody has been asked since.
+    /// Whether a responding node of the store reports a leader. `None` if none has been polled since the outage began.
     pub leader_reported: Option<bool>,
-    /// Its voters, as the same nodes said; 0 if nobody has been asked since.
+    /// The number of voters that those nodes report, or 0 if none has been polled.
     pub voters: u32,
-    /// `false`: without the leader no history is read.
+    /// Always `false`: no history is read while the store has no leader.
     pub folded_from_majority: bool,
 }
 
-/// What the plan is made of: found before acceptance, from configuration, nodes and EC2.
+/// The input of the plan, collected from the configuration, the nodes and EC2 before the request is accepted.
 #[derive(Clone, Debug)]
 pub struct Survey {
     pub voters: Option<Voters>,
-    /// Expected members and the instance of each.
+    /// The expected members, each with its instance.
     pub members: BTreeMap<NodeName, SurveyedMember>,
-    /// The wanted types: what EC2 offers under each name (`None`: no such type).
+    /// EC2's description of each requested type. `None` if the type does not exist.
     pub types: BTreeMap<InstanceType, Option<TypeInfo>>,
-    /// The types that the instances have now, those among the wanted ones aside (`None`: no such type any more).
+    /// EC2's description of the instances' current types, except those in `types`. `None` if the type no longer exists.
     pub present_types: BTreeMap<InstanceType, Ec2Answer<Option<TypeInfo>>>,
-    /// What else EC2 says of the instances.
+    /// Further details of the instances from EC2.
     pub inspection: Inspection,
-    /// Scavenges that run, by node (`Err`: the node does not say).
+    /// The scavenge running on each node. `Err` if the node did not report it.
     pub scavenges: BTreeMap<NodeName, Asked<Option<String>>>,
-    /// Seconds out of service of each node in past updates of this cluster, the latest first.
+    /// Each node's time out of service in previous updates of this cluster, latest first.
     pub past: Asked<Vec<PastChange>>,
-    /// What the configuration names and no member knows, for people.
+    /// Descriptions of configured nodes that no member reports.
     pub absent: Vec<String>,
-    /// What speaks against the update already: mapping, rights, names.
+    /// Reasons to reject the update that were found during collection: instance mapping, permissions, names.
     pub reasons: Vec<Reason>,
-    /// What is still missing, for people; empty when complete.
+    /// Descriptions of the data that is still missing. Empty when the survey is complete.
     pub missing: Vec<String>,
 }
 
 impl Survey {
-    /// Whether another survey may find what this one did not: a member or an instance, or what EC2 left unanswered for now.
+    /// Whether repeating the survey could find more: a missing member or instance, or a response that EC2 temporarily
+    /// failed to give.
     pub fn is_worth_another(&self) -> bool {
         let types = self.present_types.values().filter_map(|answer| answer.as_ref().err());
         !self.missing.is_empty() || self.inspection.unanswered().chain(types).any(Unanswered::may_pass)
     }
 
-    /// This survey; or the one before it, which found everybody, where this one was to hear more from EC2 and found less.
+    /// Returns this survey, or `before` if that one found every member and this repeat did not.
     pub fn or_before(self, before: Option<Survey>) -> Survey {
         match before {
             Some(before) if before.missing.is_empty() && !self.missing.is_empty() && self.reasons.is_empty() => before,
@@ -108,77 +110,78 @@ impl Survey {
     }
 }
 
-/// One expected member, as surveyed.
+/// An expected member, as the survey found it.
 #[derive(Clone, Debug)]
 pub struct SurveyedMember {
     pub address: crate::domain::ids::Address,
-    /// What its address resolves to, seen from here; empty if it does not.
+    /// The IP addresses that `address` resolves to on this worker. Empty if it does not resolve.
     pub resolved: Vec<IpAddr>,
     pub instance: Instance,
-    /// Whether it is the machine this worker runs on; `None` where that cannot be told.
+    /// Whether this worker runs on the member's instance. `None` if that cannot be determined.
     pub is_own_machine: Option<bool>,
 }
 
-/// One node of a past update.
+/// One node's downtime in a previous update.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PastChange {
     pub node: NodeName,
-    /// From the request to stop it until it had caught up, seconds.
+    /// Seconds from the stop request until the node had caught up.
     pub out_of_service: f64,
 }
 
 /// Limits from the worker's own configuration.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// Patterns of instance types a request may ask for; empty: any.
+    /// Patterns of the instance types that a request may use. Empty allows any type.
     pub allowed_types: Vec<String>,
     pub max_replication_delay: Duration,
-    /// From `running` to the first answer of the process; then a silent node is rebooted, or a person is called.
+    /// The timeout from `running` to the node's first response. After it, the instance is rebooted or the update parks.
     pub first_answer_timeout: Duration,
-    /// Whether instances are tagged while they are in hand, and another update's tag is respected.
+    /// Whether to write a fencing tag on the current node's instance, and to respect other updates' tags.
     pub fence: bool,
 }
 
-/// Why EC2 did not describe all planned instances the last time it was asked.
+/// The reason why the last describe call did not return all planned instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FleetTrouble {
-    /// What it said, or whom it left out.
+    /// EC2's error, or the instances that it omitted.
     pub why: String,
-    /// Since when there has been trouble without interruption.
+    /// Since when describe calls have failed continuously.
     pub since: Moment,
 }
 
-/// Everything a decision may rest on beside the stream.
+/// All inputs of a decision other than the stream.
 #[derive(Clone, Debug)]
 pub struct Observed<'a> {
     /// This worker's incarnation.
     pub me: Incarnation,
-    /// The update: its tag is told from another's by it.
+    /// The update's id, which distinguishes its fencing tag from others.
     pub update: UpdateId,
     pub watch: &'a ClusterWatch,
     pub instances: &'a BTreeMap<InstanceId, InstanceSeen>,
-    /// The last failure to describe them, if the last try failed.
+    /// The error of the last describe call, if it failed.
     pub fleet_trouble: Option<&'a FleetTrouble>,
     pub intent: Option<&'a IntentInHand>,
-    /// When the return ticket was last used.
+    /// When the last recovery start was made.
     pub ticket_called: Option<Moment>,
-    /// The type that the next update wants for the node in hand, where this one is to end for it and finds no room for any other type.
+    /// The type that a superseding update requests for the current node. It is tried if there is no capacity for any
+    /// other type.
     pub ticket_type: Option<&'a InstanceType>,
     pub store: &'a StoreSeen,
-    /// Since when the store has taken nothing from this worker within the act window: no two heartbeats in a row, and nothing of this update that a call could
-    /// follow. `None` where it does.
+    /// Since when the event store has acknowledged nothing from this worker within the act window: neither two
+    /// consecutive heartbeats nor an event of this update that could authorize a call. `None` while appends succeed.
     pub appends_fail_since: Option<Moment>,
-    /// The survey; only before the plan stands.
+    /// The survey for the preflight checks, when they are due.
     pub survey: Option<&'a Survey>,
     pub policy: &'a Policy,
-    /// The instance that this worker runs on, as far as it is known to be one of the cluster's.
+    /// The instance that this worker runs on, if it is known to belong to the cluster.
     pub own_instance: Option<&'a InstanceId>,
-    /// When this worker's `WorkerAssigned` was first sent, if it took the update over from another.
+    /// When this worker first sent its `WorkerAssigned` event, if it took over from another worker.
     pub took_over_at: Option<Moment>,
-    /// Whether the node in hand was back once since its stop: then the return ticket has done what it is for.
+    /// Whether the current node has recovered since its stop, which ends the permission for a recovery start.
     pub ticket_spent: bool,
-    /// `false`: what comes of starts on the return ticket is not counted.
+    /// Always `false`: failed recovery starts are not counted.
     pub ticket_in_vain: bool,
-    /// The calendar, for `notBefore` only.
+    /// The wall clock, for `notBefore`, maintenance windows and reported durations.
     pub wall: jiff::Timestamp,
 }

@@ -1,6 +1,6 @@
-//! The wish that a client writes to the cluster for as long as its update goes on, to see what that costs.
+//! The write probe option of a request: a client writes to the cluster during the update to measure write availability.
 //!
-//! It is told by the name of the strategy, whatever that is, so that a worker too old for it refuses the request.
+//! The option is encoded as a suffix of the strategy name, so that a worker too old to support it rejects the request.
 
 use std::time::Duration;
 
@@ -9,35 +9,35 @@ use serde_json::{Value, json};
 use super::strategy::Strategy;
 use super::task::Task;
 
-/// Ends the name of a strategy, such as `Ec2InstanceRestartWithProbe`.
+/// The suffix of the strategy name, as in `Ec2InstanceRestartWithProbe`.
 pub const WITH_PROBE: &str = "WithProbe";
 
-/// The field that says more.
+/// The request field that holds the probe's options.
 const FIELD: &str = "probe";
 
-/// A client writes meanwhile.
+/// The options of a write probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Probing {
-    /// Where a write waited for longer, no further node is taken before a person says so.
+    /// If a write takes longer than this, no further node is selected until an operator allows it.
     pub max_write_gap: Option<Duration>,
-    /// What is done to each node, where that is neither a change of type nor a restart.
+    /// The task to run on each node, if the update is not a plain resize or restart.
     pub task: Option<Box<Task>>,
 }
 
 impl Probing {
-    /// With this limit, if any.
+    /// Creates a probe with an optional limit on the write gap.
     pub fn new(max_write_gap: Option<Duration>) -> Self {
         Self { max_write_gap, task: None }
     }
 
-    /// The same beside that task.
+    /// Combines the probe with `task`.
     #[must_use]
     pub fn with(self, task: Option<Task>) -> Self {
         Self { task: task.map(Box::new), ..self }
     }
 
-    /// Takes the wish out of a request's data. A document may have the field alone.
+    /// Removes the probe option from a request's JSON. The `probe` field enables it even without the strategy suffix.
     pub(super) fn take(data: &mut Value) -> Result<Option<Self>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
         let how = fields.remove(FIELD).filter(|how| !how.is_null());
@@ -55,7 +55,7 @@ impl Probing {
         }
     }
 
-    /// Puts it into the data of a request.
+    /// Writes the probe option into a request's JSON.
     pub(super) fn put(&self, data: &mut Value) {
         if let Some(task) = &self.task {
             task.put(data);
@@ -78,7 +78,7 @@ fn limit(how: &Value) -> Result<Option<Duration>, String> {
     let Some(limit) = fields.get("maxWriteGapSeconds").filter(|limit| !limit.is_null()) else { return Ok(None) };
     let seconds = limit.as_f64().filter(|seconds| (0.1..=3600.0).contains(seconds));
     let seconds =
-        seconds.ok_or_else(|| format!("`{FIELD}`: maxWriteGapSeconds is {limit}, and must be from 0.1 to 3600"))?;
+        seconds.ok_or_else(|| format!("`{FIELD}`: maxWriteGapSeconds is {limit}, but must be from 0.1 to 3600"))?;
     Ok(Some(Duration::from_secs_f64(seconds)))
 }
 

@@ -1,7 +1,8 @@
-//! When a node may be stopped, or a leader made to resign: a list of rules, [`BEFORE_A_STOP`] and [`resign_blockers`]. Each names what speaks against it,
-//! or nothing. What is not known speaks against it.
+//! The pre-stop checks on quorum and leadership: whether a node may be stopped ([`BEFORE_A_STOP`]), or a leader made to
+//! resign ([`resign_blockers`]). Each check returns its blockers, if any. Missing information counts as a blocker.
 //!
-//! `crates/core/tests/rules/audit.rs` has examples of each rule.
+//! `react/pre_stop_checks.rs` acts on the results. `crates/core/tests/rules/audit/pre_stop_checks.rs` has examples of each
+//! check.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,29 +20,29 @@ use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
 use crate::domain::words::count;
 
-/// Why a node must not be stopped, or made to resign, now.
+/// A reason why a node must not be stopped, or made to resign, now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Blocker {
     /// The cluster does not agree on a leader (S2).
     NoAgreement(Vec<Doubt>),
-    /// The node leads (S2).
+    /// The node is the leader (S2).
     Leads,
-    /// Most voters take it for the leader (S2).
+    /// Most voters still report the node as the leader (S2).
     CalledLeader,
-    /// Another voter is not up and caught up (S3).
+    /// Another voter is down or has not caught up (S3).
     VoterNotReady(NodeName, NotCaughtUp),
-    /// Too few voters for a change without downtime (S3).
+    /// There are too few voters to stop one without downtime (S3).
     TooFewVoters(Voters),
-    /// Another node is out of service by our doing (S1).
+    /// This update has already taken another node out of service (S1).
     OutOfService(NodeName),
     /// The node is not in the plan (S5).
     NotPlanned,
-    /// Gossip shows a voter that nobody expects, or misses one that is expected (S3).
+    /// Gossip shows an unexpected member, or lacks an expected voter (S3).
     UnexpectedMember(String),
 }
 
 impl Blocker {
-    /// The nodes that block because they do not answer.
+    /// The nodes that cause this blocker by not responding.
     pub(crate) fn unresponsive(&self) -> impl Iterator<Item = &NodeName> {
         let voter = if let Blocker::VoterNotReady(node, NotCaughtUp::Silent) = self { Some(node) } else { None };
         let doubts = if let Blocker::NoAgreement(doubts) = self { doubts.as_slice() } else { &[] };
@@ -69,41 +70,41 @@ impl fmt::Display for Blocker {
             Blocker::NoAgreement(doubts) => {
                 write!(f, "the cluster does not agree on its leader yet: {}", agreement::in_words(doubts))
             }
-            Blocker::Leads => write!(f, "it leads"),
-            Blocker::CalledLeader => write!(f, "most voters still see it as the leader"),
+            Blocker::Leads => write!(f, "the node is the leader"),
+            Blocker::CalledLeader => write!(f, "most voters still report the node as the leader"),
             Blocker::VoterNotReady(node, why) => write!(f, "voter {node} {why}"),
             Blocker::TooFewVoters(voters) => {
                 write!(
                     f,
-                    "a cluster of {} cannot lose one without downtime, which acceptDowntime accepts",
+                    "a cluster of {} cannot lose one without downtime; set acceptDowntime to allow that",
                     count(voters.0 as usize, "voter")
                 )
             }
             Blocker::OutOfService(node) => write!(f, "{node} is out of service"),
-            Blocker::NotPlanned => write!(f, "it is not in the plan"),
+            Blocker::NotPlanned => write!(f, "the node is not in the plan"),
             Blocker::UnexpectedMember(who) => write!(f, "{who}"),
         }
     }
 }
 
-/// A voter whose process began a short while ago, by none of our doing: it may end again while the next voter is down.
+/// A voter that restarted recently outside this update. It may crash again while the next voter is down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restarted {
     pub node: NodeName,
-    /// Always 1: how often it restarted makes no difference.
+    /// Always 1: the number of restarts is not used.
     pub times: usize,
     pub runs_for: Duration,
-    /// For how long it has to run: [`RESTART_REST`].
+    /// The required uptime: [`RESTART_REST`].
     pub needed: Duration,
 }
 
 impl fmt::Display for Restarted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "voter {} restarted {} s ago, and not because of this update", self.node, self.runs_for.as_secs())
+        write!(f, "voter {} restarted {} s ago, outside this update", self.node, self.runs_for.as_secs())
     }
 }
 
-/// What a safety judgement needs to know.
+/// The input of the pre-stop checks: the update's state and plan, and the observations of the cluster.
 #[derive(Clone, Copy)]
 pub struct Scene<'a> {
     pub state: &'a State,
@@ -114,12 +115,12 @@ pub struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    /// Expected members.
+    /// The members in the plan.
     pub fn expected(&self) -> BTreeSet<NodeName> {
         self.plan.members.iter().map(|m| m.node.clone()).collect()
     }
 
-    /// Voters among the expected members, by their own last word, else by the plan.
+    /// Whether a node is a voter, according to its last gossip entry or else the plan.
     pub fn is_voter(&self, node: &NodeName) -> bool {
         match self.watch.node(node).and_then(|t| t.last_own()) {
             Some(own) => !own.is_read_only_replica,
@@ -127,38 +128,38 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// The members beside a node that vote.
+    /// All voters except `node`.
     pub fn other_voters(&self, node: &NodeName) -> impl Iterator<Item = &'a NodeName> {
         self.plan.members.iter().map(|m| &m.node).filter(move |n| *n != node && self.is_voter(n))
     }
 
-    /// Agreement of all expected members but `excepted`.
+    /// Whether all expected members except `excepted` agree on the leader.
     pub fn agreement(&self, excepted: Option<&NodeName>) -> Agreement {
         self.agreement_without(&excepted.into_iter().cloned().collect())
     }
 
-    /// Agreement of all expected members but these.
+    /// Like [`Self::agreement`], but excludes a set of members.
     pub fn agreement_without(&self, excepted: &BTreeSet<NodeName>) -> Agreement {
         agreement::judge(self.watch, &self.expected(), excepted, self.now)
     }
 
-    /// Whether a node answers at all.
+    /// Whether a node is responding.
     pub fn answers(&self, node: &NodeName) -> bool {
         self.watch.node(node).and_then(|t| t.own(self.now)).is_some()
     }
 
-    /// Whether a node says of itself that it leads.
+    /// Whether a node reports itself as the leader.
     fn says_that_it_leads(&self, node: &NodeName) -> bool {
         let own = self.watch.node(node).and_then(|t| t.own(self.now));
         own.is_some_and(|own| own.state == NodeState::Leader)
     }
 
-    /// Whether a node is down: one lost answer does not say so.
+    /// Whether a node has been unresponsive for [`SILENT_FOR`]. A single lost response does not count.
     pub fn is_down(&self, node: &NodeName) -> bool {
         self.watch.polls_failed_for(node, self.now) >= SILENT_FOR
     }
 
-    /// Another member that sees the node alive, whether or not it answers this worker.
+    /// Another member that reports `node` as alive, whether or not this worker can reach `node`.
     pub fn seen_alive_by(&self, node: &NodeName) -> Option<&'a NodeName> {
         let address = &self.state.member(node)?.address;
         let sees = |view: &View| view.members.iter().any(|m| m.is_alive && m.address == *address);
@@ -166,7 +167,7 @@ impl<'a> Scene<'a> {
         others.filter(|(_, track)| track.fresh_view(self.now).is_some_and(sees)).map(|(name, _)| name).next()
     }
 
-    /// Voters other than `node` that are not up and caught up.
+    /// The voters other than `node` that are down or have not caught up.
     pub fn voters_not_ready(&self, node: &NodeName) -> Vec<(NodeName, NotCaughtUp)> {
         let why = |voter: &NodeName| match self.watch.node(voter) {
             Some(track) => level(track, self.watch.samples(), self.max_delay, self.now).err(),
@@ -175,49 +176,53 @@ impl<'a> Scene<'a> {
         self.other_voters(node).filter_map(|voter| Some((voter.clone(), why(voter)?))).collect()
     }
 
-    /// Whether a voter's process is young, and neither this update nor the one before it began it. One that does not tell its age keeps nobody waiting.
+    /// Detects a recent restart of a voter that neither this update nor the previous one caused. A node that does not
+    /// report its uptime never blocks.
     pub fn restarted(&self, node: &NodeName) -> Option<Restarted> {
         let track = self.watch.node(node).filter(|track| self.is_voter(node) && !track.is_begun_by_the_update())?;
         let runs_for = track.runs_for(self.now).filter(|age| *age < RESTART_REST)?;
         Some(Restarted { node: node.clone(), times: 1, runs_for, needed: RESTART_REST })
     }
 
-    /// Whether the request accepts that the cluster takes no writes for a while.
+    /// Whether the request accepts a temporary loss of write availability.
     fn accepts_downtime(&self) -> bool {
         self.state.request.as_ref().is_some_and(|r| r.accept_downtime == Some(true))
     }
 
-    /// Whether the node was stopped by this update, and has not come back.
+    /// Whether this update has stopped and started the node, and has not finished it yet.
     fn is_out(&self, node: &NodeName) -> bool {
         self.state.in_hand.as_ref().is_some_and(|h| &h.node == node && h.started_type.is_some())
     }
 
-    /// Whether all others must agree without this one: it is down, it fetches what the leader holds, or it has not come back from its stop.
+    /// Whether the node is excluded from the agreement on the leader: it is down, is still replicating, or has not
+    /// recovered from its stop.
     fn has_no_say(&self, node: &NodeName) -> bool {
         self.is_down(node) || self.watch.node(node).is_some_and(|t| t.fetches(self.now)) || self.is_out(node)
     }
 
-    /// Whether the node is one of two voters, and is out: the other one has nobody to lead, and nothing to lose.
+    /// Whether the node is one of two voters and has not recovered. The cluster then has no leader, so stopping the
+    /// node again costs nothing.
     fn is_half_of_the_cluster(&self, node: &NodeName) -> bool {
         self.is_out(node) && self.is_down(node) && self.plan.voters.0 == 2
     }
 
-    /// The voters that are not ready, where that matters for a stop of `node`: a replica has no part in the quorum.
+    /// The unready voters that block a stop of `node`. None block the stop of a read-only replica, which is not part of
+    /// the quorum.
     fn voters_not_ready_beside(&self, node: &NodeName) -> Vec<(NodeName, NotCaughtUp)> {
         let mut found = if self.is_voter(node) { self.voters_not_ready(node) } else { Vec::new() };
         found.retain(|(_, why)| !self.is_half_of_the_cluster(node) || *why == NotCaughtUp::Silent);
         found
     }
 
-    /// A living member that the plan does not know, and who sees it.
+    /// A live member that is not in the plan: the node that reports it, and its address.
     pub fn stranger(&self) -> Option<(&'a NodeName, &'a Address)> {
         self.watch.stranger(&self.plan.members.iter().map(|m| &m.address).collect(), self.now)
     }
 
-    /// Members that gossip shows alive and the plan does not know, and the reverse count (S3, S5).
+    /// Describes a live member that is not in the plan, or a number of voters that differs from the plan (S3, S5).
     pub fn unexpected_members(&self) -> Option<String> {
         if let Some((name, address)) = self.stranger() {
-            return Some(format!("{name} sees a living member {address} that the plan does not know"));
+            return Some(format!("{name} reports a live member {address} that is not in the plan"));
         }
         let voters = self.plan.members.iter().filter(|m| self.is_voter(&m.node)).count();
         if voters != self.plan.voters.0 as usize {
@@ -227,10 +232,10 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// A rule: what speaks against stopping the node.
+/// A pre-stop check. It returns the reasons not to stop the node.
 type SafetyRule = fn(&Scene<'_>, &NodeName) -> Vec<Blocker>;
 
-/// What must hold before a node is stopped, in the order in which people are told.
+/// The pre-stop checks, in the order in which their blockers are reported.
 pub const BEFORE_A_STOP: [SafetyRule; 6] = [
     nobody_else_is_out_of_service,
     the_members_are_those_of_the_plan,
@@ -240,7 +245,7 @@ pub const BEFORE_A_STOP: [SafetyRule; 6] = [
     every_other_voter_is_ready,
 ];
 
-/// Why `node` must not be stopped now; empty if it may.
+/// The reasons why `node` must not be stopped now. Empty if the stop is safe.
 pub fn stop_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     if scene.state.member(node).is_none() {
         return vec![Blocker::NotPlanned];
@@ -248,24 +253,24 @@ pub fn stop_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     BEFORE_A_STOP.iter().flat_map(|rule| rule(scene, node)).collect()
 }
 
-/// S1: one node at a time.
+/// S1: only one node is out of service at a time.
 fn nobody_else_is_out_of_service(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let hand = scene.state.in_hand.as_ref().filter(|h| &h.node != node && h.step.out_of_service());
     hand.map(|hand| Blocker::OutOfService(hand.node.clone())).into_iter().collect()
 }
 
-/// S5: whoever joined the cluster since may vote, or hold data.
+/// S5: the membership matches the plan. A member that joined since may vote or hold data.
 fn the_members_are_those_of_the_plan(scene: &Scene<'_>, _: &NodeName) -> Vec<Blocker> {
     scene.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect()
 }
 
-/// S3: of one or two voters none can be spared, unless the request accepts that.
+/// S3: a voter is stopped only if there are at least three, or the request accepts downtime.
 fn the_cluster_can_spare_it(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let spares_one = scene.plan.voters.0 >= 3 || scene.accepts_downtime() || !scene.is_voter(node);
     if spares_one { vec![] } else { vec![Blocker::TooFewVoters(scene.plan.voters)] }
 }
 
-/// S2: by their own words one node leads and all others follow it, and it is not this one.
+/// S2: another node reports that it is the leader, and all others report that they follow it.
 fn another_node_leads(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let is_sole = scene.plan.voters.0 == 1;
     match scene.agreement(scene.has_no_say(node).then_some(node)) {
@@ -274,7 +279,7 @@ fn another_node_leads(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
         }
         Agreement::Yes { .. } => vec![],
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
-            // A sole voter that is down leaves nobody to agree with.
+            // If the only voter is down, no agreement is possible.
             let is_nobody_left = (is_sole || scene.is_half_of_the_cluster(node))
                 && scene.is_voter(node)
                 && scene.is_down(node)
@@ -290,7 +295,7 @@ fn another_node_leads(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     }
 }
 
-/// S2: most voters have heard of the last election.
+/// S2: most voters have learned the result of the last election.
 fn nobody_takes_it_for_the_leader(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let process = scene.watch.node(node).and_then(|t| t.last_own()).map(|own| own.process);
     let is_called = process.is_some_and(|process| scene.watch.called_leader().contains(&process));
@@ -302,14 +307,14 @@ fn nobody_takes_it_for_the_leader(scene: &Scene<'_>, node: &NodeName) -> Vec<Blo
     }
 }
 
-/// S3: the others are up and have caught up, so that they are a majority without this one.
+/// S3: all other voters are up and have caught up, so that they form a majority without this node.
 fn every_other_voter_is_ready(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let not_ready = scene.voters_not_ready_beside(node).into_iter();
     not_ready.map(|(voter, why)| Blocker::VoterNotReady(voter, why)).collect()
 }
 
-/// S3: the voter for whose sake `node` must not be stopped, or made to resign, yet although it is up and level: its process is young. Of several the
-/// youngest. Where the node is down already, or the quorum is lost with it anyway, there is nothing to wait for.
+/// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although it is up and has
+/// caught up. Nothing blocks if `node` is already down, or if stopping it loses the quorum anyway.
 pub fn restarted_beside(scene: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
     if scene.plan.voters.0 < 3 || !scene.is_voter(node) || scene.is_down(node) {
         return None;
@@ -317,7 +322,7 @@ pub fn restarted_beside(scene: &Scene<'_>, node: &NodeName) -> Option<Restarted>
     scene.other_voters(node).filter_map(|n| scene.restarted(n)).min_by_key(|found| found.runs_for)
 }
 
-/// Whether all that is missing for an agreement are voters that are not ready: what they lack says more.
+/// Whether unready voters explain every doubt about the leader. Their own blockers are then more informative.
 fn told_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
     let told = |doubt: &Doubt| match doubt {
         Doubt::NamesNobody(n) | Doubt::NamesAnother(n) => not_ready.iter().any(|(voter, _)| voter == n),
@@ -331,7 +336,7 @@ fn told_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
     !doubts.is_empty() && doubts.iter().all(told)
 }
 
-/// Why the leader must not be made to resign now; empty if it may.
+/// The reasons why the leader must not resign now. Empty if the resignation is safe.
 pub fn resign_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let mut blockers: Vec<Blocker> = scene.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect();
     let not_ready = scene.voters_not_ready(node);
@@ -345,12 +350,12 @@ pub fn resign_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
             blockers.push(Blocker::NoAgreement(vec![Doubt::LeaderDenies(node.clone())]));
         }
     }
-    // Whoever leads next must have everything, and a resignation without a majority is answered 200 and does nothing.
+    // The next leader must have all the data. Also, without a majority a resignation returns 200 and has no effect.
     blockers.extend(not_ready.into_iter().map(|(n, why)| Blocker::VoterNotReady(n, why)));
     blockers
 }
 
-/// The evidence behind a judgement, for the fact that rests on it.
+/// The gossip entries behind a decision, to store in the resulting event.
 pub fn evidence(scene: &Scene<'_>) -> Vec<Evidence> {
     scene
         .watch

@@ -1,6 +1,6 @@
-//! What a request asks for: the operation on each node, and its options.
+//! The spec of an update: the operation to perform on each node, and its options.
 //!
-//! The released [`Strategy`] and [`Task`] convert to a [`Spec`]. This is the only place that knows how.
+//! This is the only module that converts between a [`Spec`] and the released [`Strategy`] and [`Task`] types.
 
 use std::time::Duration;
 
@@ -14,26 +14,26 @@ use super::task::{Run, Task};
 use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
 
-/// The field of a request that names the update which it undoes.
+/// The request field that names the update to undo.
 const ROLLBACK_OF: &str = "rollbackOf";
 
-/// How long the scavenge of one node may take by default: a night, and the next day as well.
+/// The default node timeout for a scavenge: one night and the following day.
 pub(crate) const SCAVENGE_TIMEOUT: Duration = Duration::from_secs(36 * 3600);
 
-/// What is done to each node.
+/// The operation to perform on each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "name", rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Operation {
-    /// Stop the instance, change its type, start it. The request names the types.
+    /// Stop the instance, change its type, and start it. The request specifies the types.
     #[default]
     Resize,
     /// Stop the instance and start it, which moves it to another host.
     Restart,
     /// Reboot the instance.
     Reboot,
-    /// Run a command of the worker's configuration.
+    /// Run a command that is defined in the worker's configuration.
     #[serde(rename = "command")]
     Run(Run),
     /// Scavenge the node's database.
@@ -41,7 +41,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Its name in JSON and in metrics.
+    /// The operation's name in JSON and in metrics.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Resize => "resize",
@@ -52,7 +52,7 @@ impl Operation {
         }
     }
 
-    /// The `strategy` of a request for it, without options.
+    /// The `strategy` of a request for this operation, without option suffixes.
     pub fn strategy_name(&self) -> &'static str {
         match self {
             Self::Resize => Strategy::NAMES[0],
@@ -63,7 +63,7 @@ impl Operation {
         }
     }
 
-    /// The `task` of its `TaskStarted` events. `None`: it stops the instance instead.
+    /// The `task` field of the operation's `TaskStarted` events. `None` for an operation that stops the instance.
     pub fn task_name(&self) -> Option<&str> {
         match self {
             Self::Resize | Self::Restart => None,
@@ -77,17 +77,17 @@ impl Operation {
         matches!(self, Self::Resize | Self::Restart)
     }
 
-    /// Whether the node serves throughout, and continues the operation without a worker.
+    /// Whether the node stays in service throughout, and continues the operation without a worker.
     pub fn leaves_the_node_serving(&self) -> bool {
         matches!(self, Self::Scavenge(_))
     }
 
-    /// Whether a rollback can undo it.
+    /// Whether a rollback can undo the operation.
     pub fn is_reversible(&self) -> bool {
         matches!(self, Self::Resize)
     }
 
-    /// How long a node may take, unless the request says otherwise.
+    /// The node timeout if the request does not set one.
     pub fn default_node_timeout(&self) -> Duration {
         if matches!(self, Self::Scavenge(_)) { SCAVENGE_TIMEOUT } else { NODE_TIMEOUT }
     }
@@ -110,24 +110,24 @@ impl Operation {
     }
 }
 
-/// A client that writes to the cluster during the update.
+/// The write probe: a client that writes to the cluster during the update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ProbeSpec {
-    /// A write that waits longer blocks the next node, seconds.
+    /// The longest allowed write gap, in seconds. A longer gap blocks the next node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_write_gap_seconds: Option<f64>,
 }
 
 impl ProbeSpec {
-    /// A probe with this limit, if any.
+    /// Creates a probe with an optional limit on the write gap.
     pub fn new(max_write_gap: Option<Duration>) -> Self {
         Self { max_write_gap_seconds: max_write_gap.map(|gap| gap.as_secs_f64()) }
     }
 
-    /// A write that waits longer blocks the next node.
+    /// The longest allowed write gap. A longer gap blocks the next node.
     pub fn max_write_gap(&self) -> Option<Duration> {
         self.max_write_gap_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
     }
@@ -139,7 +139,7 @@ impl ProbeSpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Spec {
-    /// What is done to each node.
+    /// The operation to perform on each node.
     pub operation: Operation,
     /// Whether capacity is reserved before each stop.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -147,18 +147,18 @@ pub struct Spec {
     /// Whether write availability is measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe: Option<ProbeSpec>,
-    /// The ended update that this one undoes. A freeze does not block it.
+    /// The finished update that this one undoes. A change freeze does not block such a rollback.
     #[serde(default, rename = "rollbackOf", skip_serializing_if = "Option::is_none")]
     pub rolls_back: Option<UpdateId>,
 }
 
 impl Spec {
-    /// This operation, without options.
+    /// Creates a spec without options.
     pub fn new(operation: Operation) -> Self {
         Self { operation, ..Self::default() }
     }
 
-    /// Converts the released types.
+    /// Converts from the released types.
     pub fn of(strategy: Strategy, task: Option<Task>) -> Self {
         let (probing, task) = task.map(Task::parted).unwrap_or_default();
         let hold_capacity = task == Some(Task::HoldCapacity);
@@ -182,15 +182,15 @@ impl Spec {
         }
     }
 
-    /// Removes the spec from the data of a request. What is left reads as an `UpdateRequested`.
+    /// Removes the spec from a request's JSON. The remainder parses as an `UpdateRequested`.
     ///
     /// # Errors
-    /// The field that cannot be read.
+    /// Returns a message that names the invalid field.
     pub fn take(data: &mut Value) -> Result<Self, String> {
         let task = Task::take(data)?;
         let undone = data.as_object_mut().and_then(|fields| fields.remove(ROLLBACK_OF)).unwrap_or_default();
         let rolls_back = serde_json::from_value(undone).map_err(|error| format!("`{ROLLBACK_OF}`: {error}"))?;
-        // The request is read as it was meant, so `ec2-instance-restart` is a restart as well.
+        // Requests are parsed leniently, so `ec2-instance-restart` is also a restart.
         let strategy = data.get("strategy").and_then(Value::as_str).unwrap_or_default();
         let strategy: String = strategy.chars().filter(char::is_ascii_alphanumeric).collect();
         let restarts = strategy.eq_ignore_ascii_case(Operation::Restart.strategy_name());
@@ -198,8 +198,8 @@ impl Spec {
         Ok(Self { rolls_back, ..Self::of(strategy, task) })
     }
 
-    /// Writes the spec into the data of a request. Each option changes the name of the strategy, so that a worker which is too old for it refuses
-    /// the request.
+    /// Writes the spec into a request's JSON. Each option changes the strategy name, so that a worker too old to
+    /// support it rejects the request.
     pub fn put(&self, data: &mut Value) {
         let Some(fields) = data.as_object_mut() else { return };
         fields.insert("strategy".into(), json!(self.operation.lifecycle_strategy()));

@@ -1,9 +1,9 @@
-//! What is done to each node in place of a stop and a start, where a request asks for that: its instance is rebooted, a command is run, or
-//! it scavenges. Or what is done beside them: capacity is held.
+//! Tasks: operations that replace the stop and start of a node (reboot, command, scavenge), and options that accompany
+//! them (capacity reservation, write probe).
 //!
-//! Such a request has a strategy of its own, so that a worker too old for it refuses it. To the fold it is one of [`Strategy`]: the same order, the
-//! same checks, the same way back into service. A task in place of a stop is an `Ec2InstanceRestart` to it, and only the call differs by which the node
-//! goes out of service.
+//! Each task has its own strategy name, so that a worker too old to support it rejects the request. The fold treats it
+//! as a [`Strategy`], with the same node order, checks and return to service. A task that replaces the stop is folded
+//! as `Ec2InstanceRestart`; only the call that takes the node out of service differs.
 
 use std::collections::BTreeMap;
 
@@ -17,36 +17,36 @@ use super::strategy::Strategy;
 use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
 
-/// Namespace of the ids of runs.
+/// The UUID namespace of run ids.
 const RUNS: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0002);
 
-/// What is done to each node.
+/// An operation or option that [`Strategy`] cannot express.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Task {
     Reboot,
-    /// A command of the worker's configuration is run.
+    /// Run a command that is defined in the worker's configuration.
     Command(Run),
-    /// It scavenges.
+    /// Scavenge the node's database.
     Scavenge(Scavenge),
-    /// It is stopped and started as ever, while EC2 holds a place for its new type, and one for its way back.
+    /// Stop and start the instance as usual, with capacity reserved for both its new and its original type.
     HoldCapacity,
-    /// Whatever is done to it, a client writes to the cluster meanwhile.
+    /// Run a write probe during the update, whatever the operation.
     Probed(Probing),
 }
 
-/// Which command is run, and with what.
+/// A command to run, with its arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Run {
-    /// Its name in the worker's configuration.
+    /// The command's name in the worker's configuration.
     pub command: String,
-    /// Its arguments, by name.
+    /// The command's arguments, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub arguments: BTreeMap<String, String>,
-    /// The version that the server of each node has afterwards.
+    /// The server version that each node must report afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect_version: Option<String>,
 }
@@ -59,19 +59,19 @@ impl Run {
 }
 
 impl Task {
-    /// Strategy of a request to reboot each instance.
+    /// The strategy name for rebooting each instance.
     pub const REBOOT: &'static str = "Ec2InstanceReboot";
 
-    /// Strategy of a request to run a command for each node. Its field `run` says which.
+    /// The strategy name for running a command on each node. The request's `run` field selects the command.
     pub const COMMAND: &'static str = "Command";
 
-    /// Strategy of a request to have each node scavenge. Its field `scavenge` says how.
+    /// The strategy name for scavenging each node. The request's `scavenge` field holds the options.
     pub const SCAVENGE: &'static str = "Scavenge";
 
-    /// Ends the name of a strategy, such as `Ec2InstanceTypeUpdateWithCapacity`, where capacity is held.
+    /// The strategy name suffix for reserving capacity, as in `Ec2InstanceTypeUpdateWithCapacity`.
     pub const WITH_CAPACITY: &'static str = "WithCapacity";
 
-    /// Whether it takes the place of a stop and a start.
+    /// Whether the task replaces the stop and start.
     pub fn replaces_the_stop(&self) -> bool {
         match self {
             Task::HoldCapacity => false,
@@ -80,7 +80,7 @@ impl Task {
         }
     }
 
-    /// What people and facts call it.
+    /// The task's name in messages and events.
     pub fn name(&self) -> &str {
         match self {
             Task::Reboot => "reboot",
@@ -91,7 +91,7 @@ impl Task {
         }
     }
 
-    /// What was asked for: the strategy, or the command with its arguments.
+    /// Describes the task: its strategy name, or the command with its arguments.
     pub fn in_words(&self) -> String {
         match self {
             Task::Reboot => Self::REBOOT.to_owned(),
@@ -107,17 +107,17 @@ impl Task {
         }
     }
 
-    /// The wish for a client that writes meanwhile, and what is done to each node.
+    /// Splits the task into its write probe and its per-node task.
     pub fn parted(self) -> (Option<Probing>, Option<Task>) {
         let Task::Probed(probing) = self else { return (None, Some(self)) };
         let task = probing.task.as_deref().cloned();
         (Some(probing), task)
     }
 
-    /// Takes the task out of a request's data, and leaves one with a strategy that the fold knows.
+    /// Removes the task from a request's JSON, and leaves a strategy that the fold supports.
     ///
     /// # Errors
-    /// What cannot be read of it.
+    /// Returns a message that names the invalid field.
     pub fn take(data: &mut Value) -> Result<Option<Task>, String> {
         let probing = Probing::take(data)?;
         let task = Self::take_done(data)?;
@@ -127,7 +127,7 @@ impl Task {
         })
     }
 
-    /// The same of what is done to each node.
+    /// Like [`Self::take`], without the write probe.
     fn take_done(data: &mut Value) -> Result<Option<Task>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
         let strategy = fields.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
@@ -145,7 +145,7 @@ impl Task {
             let how = fields.remove("scavenge").unwrap_or_else(|| json!({}));
             let how: Scavenge = serde_json::from_value(how).map_err(|error| format!("`scavenge`: {error}"))?;
             if let Some(percent) = how.throttle_percent.filter(|percent| !(1..=100).contains(percent)) {
-                return Err(format!("`scavenge`: throttlePercent is {percent}, and must be from 1 to 100"));
+                return Err(format!("`scavenge`: throttlePercent is {percent}, but must be from 1 to 100"));
             }
             Task::Scavenge(how)
         } else {
@@ -155,7 +155,7 @@ impl Task {
         Ok(Some(task))
     }
 
-    /// Puts the task into the data of a request, which is one to restart each node where the task takes the place of a stop.
+    /// Writes the task into a request's JSON. For a task that replaces the stop, `data` must be a restart request.
     pub fn put(&self, data: &mut Value) {
         let Some(fields) = data.as_object_mut() else { return };
         match self {
@@ -178,9 +178,10 @@ impl Task {
     }
 }
 
-/// The id of a task's run on the node in hand. It is the same for whoever begins it again after a crash, and another when the node is taken anew.
+/// The id of a task's run on the current node. It stays the same when the task is repeated after a crash, and changes
+/// when the node is selected again.
 pub fn run_id(update: UpdateId, hand: &InHand) -> Uuid {
-    // Whoever wrote that knows it more exactly than whoever read it.
+    // Truncated to milliseconds, because the writer of the event has a more precise timestamp than its readers.
     let taken = hand.marks.get(&Step::Selected).map_or(0, |at| at.as_millisecond());
     Uuid::new_v5(&RUNS, format!("{update}\n{}\n{taken}", hand.node).as_bytes())
 }

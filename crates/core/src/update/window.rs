@@ -1,4 +1,4 @@
-//! Maintenance windows: when they open by a cron pattern in a time zone, and for how long they stay open.
+//! Maintenance windows, defined by a cron pattern, a time zone and a duration.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds};
@@ -8,14 +8,14 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 use super::event::{Reason, Window};
 use crate::domain::words::count;
 
-/// The longest window, minutes: a week.
+/// The maximum duration of a window in minutes: one week.
 const MINUTES_MAX: u32 = 7 * 24 * 60;
 
-/// What is wrong with a window.
+/// Validates a window, and returns its problems.
 pub fn check(window: &Window) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut bad = |found: String, wanted: &str| {
-        let again = "ask again with a corrected window (`start --window CRON/MINUTES/ZONE`)";
+        let again = "repeat the request with a valid window (`start --window CRON/MINUTES/ZONE`)";
         reasons.push(Reason::new("badWindow", found, wanted, again));
     };
     match openings(window) {
@@ -24,23 +24,23 @@ pub fn check(window: &Window) -> Vec<Reason> {
             "minute, hour, day of month, month, day of week: `0 2 * * SAT`",
         ),
         Ok(openings) if next(&openings, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).is_none() => {
-            bad(format!("cron {:?}, which never opens", window.cron), "a day that comes: `0 2 * * SAT`");
+            bad(format!("cron {:?}, which never opens", window.cron), "a date that exists: `0 2 * * SAT`");
         }
         Ok(_) => {}
     }
     if !(1..=MINUTES_MAX).contains(&window.minutes) {
-        bad(format!("minutes {}", window.minutes), "from 1 to 10080, a week");
+        bad(format!("minutes {}", window.minutes), "from 1 to 10080 (one week)");
     }
     if zone(window).is_none() {
-        bad(format!("timeZone {:?}", window.time_zone), "a name of the IANA time zone database: `Europe/Madrid`");
+        bad(format!("timeZone {:?}", window.time_zone), "an IANA time zone name: `Europe/Madrid`");
     }
     reasons
 }
 
-/// Whether the window is open: whether it opened within its length before `now`. A window that cannot be read is never open.
+/// Whether the window is open at `now`. An invalid window is never open.
 ///
-/// It opens at a local time. In an hour that the clocks skip it opens when that hour is over, and in one that comes twice it opens once; but one that opens
-/// every hour, or every few minutes, keeps doing so.
+/// A window opens at a local time. If daylight saving time skips that hour, it opens at the end of the hour; if the
+/// hour occurs twice, it opens once. A window that opens every hour, or every few minutes, keeps its interval.
 pub fn is_open(window: &Window, now: Timestamp) -> bool {
     let (Ok(openings), Some(zone)) = (openings(window), zone(window)) else { return false };
     let local = now.to_zoned(zone);
@@ -49,18 +49,18 @@ pub fn is_open(window: &Window, now: Timestamp) -> bool {
     last.is_some_and(|at| now.duration_since(at.timestamp()) < SignedDuration::from_mins(minutes))
 }
 
-/// When the window opens the next time after `now`, in its own time zone; `None` if it never does.
+/// The next opening after `now`, in the window's time zone. `None` if it never opens again.
 pub fn next_opening(window: &Window, now: Timestamp) -> Option<Zoned> {
     next(&openings(window).ok()?, &now.to_zoned(zone(window)?))
 }
 
-/// Says that the window is closed, and when it opens; `None` while it is open, and where it never opens again.
+/// A message with the next opening of a closed window. `None` if the window is open or never opens again.
 pub fn closed(window: &Window, now: Timestamp) -> Option<String> {
     let at = next_opening(window, now).filter(|_| !is_open(window, now))?;
-    Some(format!("its window is closed; it opens {}", in_words(&at, now)))
+    Some(format!("the maintenance window is closed; it opens {}", in_words(&at, now)))
 }
 
-/// A moment to come, for people: `Sat 26 Dec 02:00 (Europe/Madrid), in 5 days`.
+/// Formats a future time: `Sat 26 Dec 02:00 (Europe/Madrid), in 5 days`.
 pub fn in_words(at: &Zoned, now: Timestamp) -> String {
     let minutes = at.timestamp().duration_since(now).as_secs_f64() / 60.0;
     let ahead = match minutes {
@@ -71,7 +71,7 @@ pub fn in_words(at: &Zoned, now: Timestamp) -> String {
     format!("{}, in {ahead}", date(at, now))
 }
 
-/// The same without how far ahead it is, which is not true for long.
+/// Like [`in_words`], without the relative time, which soon becomes outdated.
 pub fn date(at: &Zoned, now: Timestamp) -> String {
     let is_this_year = at.year() == now.to_zoned(at.time_zone().clone()).year();
     at.strftime(if is_this_year { "%a %-d %b %H:%M (%Q)" } else { "%a %-d %b %Y %H:%M (%Q)" }).to_string()
@@ -81,8 +81,9 @@ fn next(openings: &[Cron], now: &Zoned) -> Option<Zoned> {
     openings.iter().filter_map(|cron| cron.find_next_occurrence(now, false).ok()).min()
 }
 
-/// The pattern, as one for each time of day that it names: such a one croner carries over a skipped hour, and takes once in a doubled one. A pattern with `*`
-/// for the hour or the minute stays as it is: it loses nothing by either.
+/// Splits the pattern into one pattern per time of day. Only for such patterns does croner postpone an opening in a
+/// skipped hour, and open once in a repeated hour. A pattern with `*` as its hour or minute needs neither, and is kept
+/// whole.
 fn openings(window: &Window) -> Result<Vec<Cron>, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).build();
     let parse = |text: &str| parser.parse(text).map_err(|e| e.to_string());
@@ -97,7 +98,7 @@ fn openings(window: &Window) -> Result<Vec<Cron>, String> {
     times.map(|(minute, hour)| parse(&format!("{minute} {hour} {days}"))).collect()
 }
 
-/// From the data that this program brings along: the same on every worker.
+/// Looks up the time zone in the bundled database, so that every worker gets the same result.
 fn zone(window: &Window) -> Option<TimeZone> {
     TimeZoneDatabase::bundled().get(&window.time_zone).ok()
 }
@@ -114,16 +115,16 @@ mod tests {
     fn table() {
         let nights = window("0 2 * * SAT,SUN", 180, "Europe/Madrid");
         let rows = [
-            // In summer Madrid is two hours ahead.
+            // Madrid is UTC+2 in summer.
             (&nights, "2026-07-03T23:59:59Z", false),
             (&nights, "2026-07-04T00:00:00Z", true),
             (&nights, "2026-07-04T02:59:59Z", true),
             (&nights, "2026-07-04T03:00:00Z", false),
             (&nights, "2026-07-06T00:30:00Z", false),
-            // In winter one.
+            // It is UTC+1 in winter.
             (&nights, "2026-01-03T00:30:00Z", false),
             (&nights, "2026-01-03T01:00:00Z", true),
-            // On that Sunday the clocks go from 02:00 to 03:00: it opens at 03:00, for its whole length.
+            // On this Sunday the clocks go from 02:00 to 03:00. The window opens at 03:00, for its full duration.
             (&nights, "2026-03-29T00:59:59Z", false),
             (&nights, "2026-03-29T01:00:00Z", true),
             (&nights, "2026-03-29T03:59:59Z", true),
@@ -131,19 +132,19 @@ mod tests {
             (&window("30 2 * * *", 20, "America/New_York"), "2027-03-14T07:00:00Z", true),
             (&window("30 2 * * *", 20, "America/New_York"), "2027-03-14T07:20:00Z", false),
             (&window("0 2,14 * * *", 60, "Europe/Madrid"), "2027-03-28T01:30:00Z", true),
-            // And on this one 02:00 comes twice: the first one counts.
+            // On this Sunday 02:00 occurs twice. The first occurrence counts.
             (&nights, "2026-10-25T00:00:00Z", true),
             (&nights, "2026-10-25T02:59:59Z", true),
             (&nights, "2026-10-25T03:00:00Z", false),
             (&window("0 1-2 * * *", 60, "Europe/Madrid"), "2026-10-25T01:30:00Z", false),
-            // What opens every hour does so in each of the two.
+            // An hourly window opens in both occurrences of the hour.
             (&window("0 * * * *", 10, "Europe/Madrid"), "2026-10-25T00:05:00Z", true),
             (&window("0 * * * *", 10, "Europe/Madrid"), "2026-10-25T00:15:00Z", false),
             (&window("0 * * * *", 10, "Europe/Madrid"), "2026-10-25T01:05:00Z", true),
-            // Past midnight.
+            // A window can span midnight.
             (&window("30 23 * * *", 60, "UTC"), "2026-07-04T00:29:00Z", true),
             (&window("30 23 * * *", 60, "UTC"), "2026-07-04T00:30:00Z", false),
-            // What cannot be read is never open.
+            // An invalid window is never open.
             (&window("every night", 60, "UTC"), "2026-07-04T00:29:00Z", false),
             (&window("* * * * *", 1, "Mars/Olympus"), "2026-07-04T00:29:00Z", false),
         ];
@@ -161,7 +162,7 @@ mod tests {
             .collect();
         assert_eq!(found.len(), 3, "{found:?}");
         assert!(found.iter().all(|f| f.starts_with("badWindow")), "{found:?}");
-        assert_eq!(check(&window("0 0 2 * * SAT", 60, "UTC")).len(), 1, "seconds are not taken");
+        assert_eq!(check(&window("0 0 2 * * SAT", 60, "UTC")).len(), 1, "a seconds field is not allowed");
     }
 
     #[test]
@@ -184,7 +185,7 @@ mod tests {
             ("0 2 * * *", "UTC", "Mon 21 Dec 02:00 (UTC), in 75 minutes"),
             ("46 0 * * *", "UTC", "Mon 21 Dec 00:46 (UTC), in 1 minute"),
             ("0 2 * * SAT", "America/New_York", "Sat 26 Dec 02:00 (America/New_York), in 5 days"),
-            // Skipped.
+            // Daylight saving time skips 02:00 on this day.
             ("0 2 28 3 *", "Europe/Madrid", "Sun 28 Mar 2027 03:00 (Europe/Madrid), in 97 days"),
         ];
         for (cron, time_zone, told) in rows {

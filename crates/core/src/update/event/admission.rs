@@ -1,4 +1,4 @@
-//! A cluster's stream, which says which update is its active one.
+//! The events of a cluster's admission stream, which records the cluster's active update.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,17 +10,17 @@ use crate::domain::stored::stored;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(tag = "type", content = "data")]
 pub enum AdmissionEvent {
-    /// The update is the cluster's active one.
+    /// The update became the cluster's active update.
     UpdateAdmitted(Admission),
-    /// The cluster is free again.
+    /// The cluster no longer has an active update.
     UpdateReleased(Admission),
 }
 
 stored! {
-    /// Names an update in an admission stream.
+    /// Identifies an update in an admission stream.
     #[derive(Eq)]
     struct Admission {
-        /// The update.
+        /// The update's id.
         update: UpdateId,
     }
 }

@@ -1,66 +1,70 @@
-//! Commands: what anyone may ask for.
+//! Commands: the events that any client may append.
 
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::stored::stored;
 use crate::update::strategy::Strategy;
 
 asked! {
-    /// Asks for an update: the first event of its stream.
+    /// Requests an update. This is the first event of the update's stream.
     struct UpdateRequested {
-        /// The cluster, by its configured name.
+        /// The cluster's name in the worker's configuration.
         cluster: ClusterName,
-        /// What is done to each node.
+        /// The operation to perform on each node.
         #[serde(default)]
         strategy: Strategy,
-        /// The wanted type; for `Ec2InstanceTypeUpdate` only. `m6i.xlarge,esdb-4=m6i.large` gives one node another type than all others.
+        /// The target instance type, for `Ec2InstanceTypeUpdate` only. `m6i.xlarge,esdb-4=m6i.large` sets a different
+        /// type for one node.
         target_instance_type?: InstanceType,
-        /// The nodes to be done; all, if absent.
+        /// The nodes to update. Defaults to all nodes.
         nodes?: Vec<NodeName>,
-        /// Types to try, in order, where the wanted one will not start. Not of a restart, which keeps the type.
+        /// The types to try, in order, if the target type fails to start. Not allowed for a restart, which keeps the
+        /// type.
         fallback_types?: Vec<InstanceType>,
-        /// What to do after a failure.
+        /// The action to take after a failure.
         on_failure?: OnFailure,
-        /// What to do with a node that runs and does not answer.
+        /// The action to take if an instance is running but its node does not respond.
         on_silent_node?: OnSilentNode,
-        /// Time limit of each node, seconds.
+        /// The timeout for each node, in seconds.
         node_timeout_seconds?: f64,
-        /// Refuse if the plan's digest is another one.
+        /// The expected digest of the plan. The request is rejected if the digest differs.
         plan_digest?: String,
-        /// Where to wait for an approval.
+        /// The gates at which the update waits for an approval.
         gates?: Vec<Gate>,
-        /// Not before this moment. What it supersedes is ended before.
+        /// The earliest start time. An update that this one supersedes is cancelled without waiting for it.
         not_before?: jiff::Timestamp,
-        /// Take nodes out of service within this window only.
+        /// The maintenance window. Nodes are taken out of service only while it is open.
         window?: Window,
-        /// Rest between two nodes, seconds.
+        /// The delay between two nodes, in seconds.
         dwell_seconds?: f64,
-        /// Accept that fewer than three voters cannot be changed without downtime.
+        /// Allows downtime, which is unavoidable in a cluster with fewer than three voters.
         accept_downtime?: bool,
-        /// Take the read-only replicas together.
+        /// Not supported: a request that sets this to `true` is always refused. Read-only replicas are updated one at a
+        /// time.
         replicas_together?: bool,
-        /// End that update of the same cluster in favour of this one, which waits until it has ended. It is asked to end at once, as by a
-        /// `CancelRequested`, whatever `notBefore` and `window` say of this one: they say when this one begins.
+        /// An update of the same cluster to cancel and replace. This update waits until that one has ended. The
+        /// cancellation is requested immediately, as with `CancelRequested`; `notBefore` and `window` only delay the
+        /// start of this update.
         supersedes?: UpdateId,
-        /// What another run has done to the nodes, where this update goes on from there.
+        /// The progress of a previous run that this update continues.
         resumes?: Vec<ResumedNode>,
     }
 
-    /// Asks to pause before the next stop.
+    /// Requests a pause before the next stop.
     #[derive(Default)]
     struct PauseRequested {}
 
-    /// Asks to go on after a pause.
+    /// Requests that a paused update continue.
     #[derive(Default)]
     struct ResumeRequested {}
 
-    /// Asks to bring the nodes changed so far back to their old types.
+    /// Requests that the nodes changed so far be restored to their original types.
     #[derive(Default)]
     struct RollbackRequested {}
 
-    /// Asks to end the update with every node running.
+    /// Requests that the update end, with every node running.
     #[derive(Default)]
     struct CancelRequested {
-        /// The update of the same cluster in whose favour it shall end, if that is why.
+        /// The update of the same cluster that replaces this one, if any.
         superseded_by?: UpdateId,
     }
 }
@@ -69,84 +73,84 @@ macro_rules! answers {
     ($( $(#[$about:meta])* struct $name:ident; )*) => { asked! { $(
         $(#[$about])*
         struct $name {
-            /// Revision of the fact it answers.
+            /// The revision of the event that this command responds to.
             answers: Revision,
-            /// The check it is about.
+            /// The check that the command applies to.
             check?: String,
-            /// The node it is about.
+            /// The node that the command applies to.
             node?: NodeName,
-            /// Until when it holds.
+            /// The expiry time.
             until?: jiff::Timestamp,
         }
     )* } };
 }
 
 answers! {
-    /// Asks to try again what a fact says has failed.
+    /// Requests a retry after the update was parked or a node failed.
     struct RetryRequested;
-    /// Grants what an `ApprovalAwaited` waits for.
+    /// Grants the approval that an `ApprovalAwaited` event requested.
     struct ApprovalGranted;
-    /// Waives a named check.
+    /// Waives the named check.
     struct CheckWaived;
 }
 
 stored! {
-    /// What another run says of a node. What can be seen is looked at anew: this only adds what cannot.
+    /// A node's progress in a previous run. It only adds what cannot be observed; everything else is checked again.
     struct ResumedNode {
-        /// The node.
+        /// The node's name.
         node: NodeName,
-        /// Whether it is said to be done.
+        /// Whether the previous run finished the node.
         #[serde(default)]
         done: bool,
-        /// Its priority before that run.
+        /// The node's priority before the previous run.
         original_priority?: i32,
-        /// Time already spent on it, seconds: it counts towards its time limit.
+        /// The time already spent on the node, in seconds. It counts towards the node timeout.
         spent_seconds?: f64,
     }
 
-    /// What to do after a failure.
+    /// The action to take after a failure.
     enum OnFailure {
-        /// Bring the node in hand back as it was.
+        /// Roll back the current node.
         RollBackNode,
-        /// Bring all nodes done so far back. Not where one lost its data: that a person decides.
+        /// Roll back all nodes updated so far. If a node lost its data, the rollback needs an operator's request.
         RollBackAll,
-        /// Leave everything as it runs.
+        /// Leave all nodes running as they are, and wait for an operator.
         Hold,
     }
 
-    /// What to do with a node whose instance runs and that does not answer.
+    /// The action to take if an instance is running but its node does not respond.
     enum OnSilentNode {
-        /// Wait for a person.
+        /// Wait for an operator.
         Hold,
         /// Reboot the instance once.
         Reboot,
     }
 
-    /// A point at which an approval can be asked for.
+    /// An approval gate: a point at which the update can wait for an approval.
     enum Gate {
-        /// Before the leader is taken, or a node in hand that has come to lead resigns.
+        /// Before the leader is selected, or before a current node that has become the leader resigns.
         BeforeLeader,
         /// After the first node.
         AfterFirst,
-        /// Before each node but the first.
+        /// Before each node except the first.
         EachNode,
-        /// Before the next voter, where it is unknown whether a node kept its data.
+        /// Before the next voter, if it is unknown whether a node kept its data.
         DataUnknown,
     }
 
-    /// A time window.
+    /// A maintenance window.
     struct Window {
-        /// When it opens.
+        /// The cron pattern of the opening times.
         cron: String,
-        /// For how long, minutes.
+        /// How long the window stays open, in minutes.
         minutes: u32,
-        /// IANA name.
+        /// The IANA name of the time zone.
         time_zone: String,
     }
 }
 
 impl UpdateRequested {
-    /// What another run says of a node.
+    /// The progress of `node` in the previous run, if the request includes it.
     pub fn resumed(&self, node: &NodeName) -> Option<&ResumedNode> {
         self.resumes.iter().flatten().find(|r| &r.node == node)
     }

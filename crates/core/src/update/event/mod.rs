@@ -1,17 +1,18 @@
-//! What stands in the streams.
+//! The events that are stored in the streams.
 //!
-//! **A storage contract.** Type names, field names and meanings are stored for good and scripted against by others: new fields may come,
-//! nothing is renamed or reused. `tests/fixtures/events/` holds the stored JSON of each type, frozen.
+//! **This is a storage contract.** Type names, field names and their meanings are stored permanently, and users'
+//! scripts depend on them. Fields may be added, but nothing is renamed or reused. `tests/fixtures/events/` holds the
+//! frozen JSON of each type.
 
-/// Declares commands, and facts that answer them: they end with who asks, and why.
+/// Declares commands and the events that acknowledge them, adding the `by` and `why` fields.
 macro_rules! asked {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
         $(#[$about])*
         struct $name {
             $($fields)*
-            /// Who asks.
+            /// The user who made the request.
             by?: String,
-            /// Why.
+            /// The reason given for the request.
             why?: String,
         }
     )* } };
@@ -33,9 +34,9 @@ pub use facts::*;
 /// Who may append an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Anyone.
+    /// Any client may append a command.
     Command,
-    /// The worker that holds the update.
+    /// Only the lease holder may append a fact.
     Fact,
 }
 
@@ -46,7 +47,8 @@ struct Stored {
     data: Value,
 }
 
-/// Not derived: that would read each type in two more ways, and the compiler would need a fifth more time for this crate.
+/// Written by hand: the derived version would generate two more deserializers per type, and add a fifth to this crate's
+/// compile time.
 impl<'de> Deserialize<'de> for Event {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Stored { type_name, data } = Stored::deserialize(deserializer)?;
@@ -54,7 +56,7 @@ impl<'de> Deserialize<'de> for Event {
     }
 }
 
-/// What the word before some events says of them. A `Turn` is a fact about one node.
+/// Maps a group label in `events!` to a [`Kind`]. The `Node` group holds the facts about a single node.
 macro_rules! kind {
     (Command) => {
         Kind::Command
@@ -75,42 +77,42 @@ macro_rules! node {
 
 macro_rules! events {
     ($( $word:ident: $($name:ident)*; )*) => {
-        /// An event of an update's stream. The stored type is the variant's name.
+        /// An event in an update's stream. The stored event type is the name of the variant.
         #[derive(Clone, Debug, PartialEq, Serialize)]
         #[cfg_attr(test, derive(schemars::JsonSchema))]
         #[serde(tag = "type", content = "data")]
-        #[expect(missing_docs, reason = "what an event says stands with its data")]
+        #[expect(missing_docs, reason = "each event is documented on its data type")]
         pub enum Event {
             $($( $name($name), )*)*
         }
 
         impl Event {
-            /// The event of a stored type with this data.
+            /// Parses the data of a stored event type.
             pub(crate) fn read(type_name: &str, data: Value) -> serde_json::Result<Event> {
                 match type_name {
                     $($( stringify!($name) => serde_json::from_value(data).map(Event::$name), )*)*
-                    _ => Err(de::Error::custom("no type of this contract")),
+                    _ => Err(de::Error::custom("unknown event type")),
                 }
             }
 
-            /// Every stored type, in the order of the contract.
+            /// All stored event types, in declaration order.
             pub const TYPES: &'static [&'static str] = &[$($( stringify!($name) ),*),*];
 
-            /// The stored type.
+            /// The stored event type.
             pub fn type_name(&self) -> &'static str {
                 match self {
                     $($( Event::$name(_) => stringify!($name), )*)*
                 }
             }
 
-            /// Whether anyone may append it (a command) or only the worker that holds the update (a fact).
+            /// Whether the event is a command, which any client may append, or a fact, which only the lease holder may.
             pub fn kind(&self) -> Kind {
                 match self {
                     $($( Event::$name(_) => kind!($word), )*)*
                 }
             }
 
-            /// The kind of a stored type, if it is one of ours.
+            /// The kind of a stored event type, or `None` if the type is unknown.
             pub fn kind_of(type_name: &str) -> Option<Kind> {
                 match type_name {
                     $($( stringify!($name) => Some(kind!($word)), )*)*
@@ -118,7 +120,7 @@ macro_rules! events {
                 }
             }
 
-            /// The node that it is about, where it belongs to a node's turn.
+            /// The node that the event concerns, if the event is part of a node update.
             pub fn node_in_turn(&self) -> Option<&NodeName> {
                 match self {
                     $($( Event::$name(_event) => node!($word _event), )*)*

@@ -1,4 +1,5 @@
-//! Between two nodes: the reasons to hold, in order. `end.rs` says when nothing is left to do, `select.rs` which node is next.
+//! The reasons to wait between two nodes, in order of priority. `end.rs` decides when the update is finished, and
+//! `select.rs` selects the next node.
 
 use super::super::event::*;
 use super::super::state::{
@@ -20,8 +21,8 @@ impl Situation<'_> {
         }
         if let Some(paused) = &state.paused {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
-            let detail = format!("paused{by}, until somebody resumes it (esdb-rollout resume {})", observed.update);
-            // Whoever asks how it stands is told of a node that somebody stopped meanwhile, and that it runs again.
+            let detail = format!("paused{by}; to continue: esdb-rollout resume {}", observed.update);
+            // Even while paused, record that a node was stopped externally, and that it is running again.
             return match (self.stopped_by_others(None), &state.delayed) {
                 (Some((member, found)), _) => self.for_the_sake_of(&member.node, OTHER_OFF, found, vec![]),
                 (None, Some(told)) if told.reason == OTHER_OFF => self.delayed("paused", detail, vec![]),
@@ -38,44 +39,46 @@ impl Situation<'_> {
         waits.or_else(|| self.dwelling()).unwrap_or_else(|| self.select())
     }
 
-    /// The rest after any node that was in hand, also one that is taken again since it has no result any more.
+    /// Waits for the requested delay between nodes. The delay follows every node update, including one whose result was
+    /// cleared so that the node is selected again.
     fn dwelling(&self) -> Option<Next> {
         let dwell = self.state.request.as_ref().filter(|_| !self.state.goes_back())?.dwell_seconds?;
-        // By this process's own clock: a calendar may be set back by hours.
+        // Measured on the monotonic clock, because the wall clock can be set back by hours.
         let rested = self.now.since(self.state.turn_ended?).as_secs_f64();
         let left = vec![number("seconds left", round_ms(dwell - rested))];
-        (rested < dwell).then(|| self.delayed(DWELLING, "the pause between two nodes that the request asks for", left))
+        (rested < dwell).then(|| self.delayed(DWELLING, "waiting for the requested delay between nodes", left))
     }
 
-    /// Whether every node runs, and which do not.
+    /// Lists the nodes that are down, or reports that every node is running.
     fn how_nodes_are(&self) -> String {
         let off = not_running(self.state, self.observed, self.now);
         let silent =
             self.scene.plan.members.iter().map(|m| &m.node).filter(|n| self.scene.is_down(n) && !off.contains(n));
         let off = off.iter().map(|n| format!("{n} is not running"));
-        let down: Vec<String> = off.chain(silent.map(|n| format!("{n} does not answer"))).collect();
+        let down: Vec<String> = off.chain(silent.map(|n| format!("{n} is not responding"))).collect();
         if down.is_empty() { "every node is running".to_owned() } else { down.join(", ") }
     }
 
-    /// What a person can do with an update that is held after this failure. Where the plan does not fit the cluster any more only a new one does.
+    /// The remedy for an update that is on hold after `failure`. If the plan no longer matches the cluster, the only
+    /// option is a new update.
     fn ways_on(&self, failure: &str) -> String {
         let id = self.observed.update;
         let is_gone = [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&failure);
         let first = if is_gone || self.terminated_members().next().is_some() {
-            "replace the node whose instance was terminated, and stop no other before"
+            "replace the node whose instance was terminated before you stop any other node"
         } else if failure == UNEXPECTED_MEMBER {
-            "find out whose the new member is, and stop or restart nothing before"
+            "identify the new member before you stop or restart any node"
         } else if failure == INSTANCE_NOT_THE_NODES {
-            "correct instance_id and address of the node in the worker's configuration"
+            "correct the node's instance_id and address in the worker's configuration"
         } else {
             let again = if failure == DATA_LOST {
-                "once you know why the node's volume was missing, go on"
+                "to continue once you know why the node's volume was missing"
             } else {
-                "to try the node again"
+                "to retry the node"
             };
             let back =
                 self.state.to_roll_back().next().map(|_| {
-                    format!("to give the nodes done so far their old type back: esdb-rollout rollback {id}; ")
+                    format!("to restore the original type of the updated nodes: esdb-rollout rollback {id}; ")
                 });
             return format!(
                 "{again}: esdb-rollout retry {id}; {}to leave everything as it is: esdb-rollout cancel {id}",
@@ -83,7 +86,8 @@ impl Situation<'_> {
             );
         };
         format!(
-            "{first}; then end this update: esdb-rollout cancel {id}; and once it has ended, update the remaining nodes: esdb-rollout retry {id}"
+            "{first}; then cancel this update: esdb-rollout cancel {id}; after it has ended, update the remaining \
+             nodes: esdb-rollout retry {id}"
         )
     }
 }

@@ -1,4 +1,4 @@
-//! The life of an announced call, from the fact that announces it until its effect is seen, or until it has come to nothing.
+//! Follows a call from its recorded intent until its effect is observed or it fails, including retries.
 
 use std::time::Duration;
 
@@ -16,34 +16,34 @@ use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
-/// Code of a call of which nobody knows what came of it, after the last try.
+/// Error code: the outcome of the call is still unknown after the last attempt.
 pub(super) const UNANSWERED: &str = "unanswered";
 
-/// Code of a call that was never made, since the store saved too late each time that it was to come.
+/// Error code: the call was never made, because the event store acknowledged every intent too late.
 pub(super) const STORE_SLOW: &str = "storeSlow";
 
-/// Code of a call that was never made, since each time something spoke against it once it was announced.
+/// Error code: the call was never made, because a check failed after every intent was recorded.
 pub(super) const CALLED_OFF: &str = "calledOff";
 
-/// How a fact tells of a call that came to nothing: its code, and what was said.
+/// Formats the code and message of a failed call for an event.
 pub(super) fn refusal(code: &str, message: &str) -> String {
     if message.is_empty() { code.to_owned() } else { format!("{code}: {message}") }
 }
 
-/// What became of the open intent.
+/// The status of the open intent.
 pub(super) enum IntentStatus<'a> {
-    /// It stands, within its window, and its call has not been made.
+    /// The intent is acknowledged and within [`ACT_WINDOW`], and the call has not been made.
     MayCall,
-    /// Its call is being made, or was accepted.
+    /// The call is in flight or was accepted.
     Called,
-    /// Its call was refused.
+    /// The call was refused.
     Refused { code: &'a str, message: &'a str, again: Again, at: Moment },
-    /// Whether a call was made, and with which outcome, is unknown: a call may still be under way until `settled`.
+    /// It is unknown whether the call was made, or what its outcome was. It may be in flight until `settled` is true.
     Unresolved { settled: bool },
 }
 
 impl Hand<'_> {
-    /// What comes next once a call was announced.
+    /// Decides the next step after the intent for a call has been recorded.
     pub(super) fn announced(&self, of: &Announced) -> Next {
         if let Some(next) = (of.seen)(self) {
             return next;
@@ -53,13 +53,13 @@ impl Hand<'_> {
             IntentStatus::Called if self.intent_age() < of.shows_within => (of.awaited)(self),
             IntentStatus::Refused { code, message, again, at } => self.after_refusal(of, code, message, again, at),
             IntentStatus::Unresolved { settled: false } if !self.may_have_called() => {
-                self.wait("storeAwaited", "the store has yet to save what is to be done next", vec![])
+                self.wait("storeAwaited", "waiting for the event store to acknowledge the next step", vec![])
             }
             IntentStatus::Called | IntentStatus::Unresolved { .. } => self.after_silence(of),
         }
     }
 
-    /// What passes is tried again, after a rest.
+    /// Retries a transient error after a backoff. Any other error fails the step.
     fn after_refusal(&self, of: &Announced, code: &str, message: &str, again: Again, at: Moment) -> Next {
         let tries = self.hand.attempt;
         let may_pass =
@@ -80,7 +80,7 @@ impl Hand<'_> {
         (of.again)(self)
     }
 
-    /// Its effect does not show, and nobody knows whether it will.
+    /// Handles a call that has had no visible effect, and whose outcome is unknown.
     fn after_silence(&self, of: &Announced) -> Next {
         let (tries, never_called) = (self.hand.attempt, self.never_called());
         if !never_called && let Some(waits) = (of.unknown)(self) {
@@ -90,7 +90,8 @@ impl Hand<'_> {
         if announced < self.rest_after(tries) && !self.is_called_off() {
             return self.outcome_awaited();
         }
-        // A call that was never made says nothing against the next one, and a node that is down is brought back whatever it takes.
+        // A call that was never made does not predict that the next one fails, so attempts are unlimited while the node
+        // is down.
         let is_down = self.hand.step > Step::Stopping && self.hand.step.out_of_service();
         if tries < of.tries || never_called && is_down {
             return self.and_tell_of_the_slow_store((of.again)(self));
@@ -103,7 +104,8 @@ impl Hand<'_> {
         (of.refused)(self, code, "")
     }
 
-    /// What comes next, and with it, once a minute, that the store was too slow for the call before it.
+    /// Appends a `StepDelayed` event to `next` if the event store was too slow for the previous call, at most once a
+    /// minute.
     fn and_tell_of_the_slow_store(&self, next: Next) -> Next {
         let is_told = self.state.delayed_seen.is_some_and(|at| self.now.since(at) <= LASTING);
         match (next, self.outcome_awaited()) {
@@ -121,22 +123,24 @@ impl Hand<'_> {
         if self.came_too_late() {
             let seconds = ACT_WINDOW.as_secs();
             let detail = format!(
-                "the store took more than {seconds} s to save what was to be done next, so it was not done; it is tried again"
+                "the event store took more than {seconds} s to acknowledge the next step, so the step did not run; \
+                 retrying"
             );
             return self.delayed(STORE_SLOW, detail, vec![]);
         }
         if self.never_called() {
-            return self.wait(CALLED_OFF, "the call was not made in time; it is announced anew", numbers);
+            return self.wait(CALLED_OFF, "the call was not made in time; retrying", numbers);
         }
         let (code, detail) = if self.asks_the_node() {
-            ("nodeUnanswered", "the node has not said whether it did what it was asked for")
+            ("nodeUnanswered", "the node has not confirmed the request")
         } else {
-            ("ec2Unanswered", "EC2 has not said whether it did what it was asked for")
+            ("ec2Unanswered", "EC2 has not confirmed the request")
         };
         Next::Wait(self.waiting(code, detail.to_owned(), numbers, tries > 1))
     }
 
-    /// What there is to wait for while EC2 has said nothing since the call. While the node serves, whoever waits for EC2 says so elsewhere.
+    /// Waits until EC2 has described the instance after the call. While the node is in service, a long EC2 outage is
+    /// reported by the pre-stop checks instead.
     pub(super) fn unheard_since_call(&self) -> Option<Next> {
         let seen = self.seen()?;
         let is_heard = seen.times > 0 && seen.fence_times > 0;
@@ -147,18 +151,20 @@ impl Hand<'_> {
         })
     }
 
-    /// Whether the open call is one to the node, and not to EC2.
+    /// Whether the open intent is for a call to the node rather than to EC2.
     fn asks_the_node(&self) -> bool {
         matches!(self.hand.step, Step::LoweringPriority | Step::Resigning | Step::RestoringPriority)
     }
 
-    /// Whether nobody wants the announced call any more, or not now, and the node serves: then nothing is waited for in order to repeat it.
+    /// Whether the call is no longer wanted, for now or for good, while the node is still in service. No backoff
+    /// applies in that case.
     fn is_called_off(&self) -> bool {
         self.hand.step <= Step::Stopping && !self.has_run() && self.turning_back()
     }
 
-    /// A call was refused for the credentials: none will succeed before they are renewed, and the first sign of that is that the instances are
-    /// described again. Nothing has failed; a person is called where it lasts. `None`: try it again.
+    /// Waits after a call was refused because of invalid credentials. No call can succeed until they are renewed, and
+    /// the first sign of renewal is a successful describe call. This is not a failure, but the update parks if it
+    /// persists. `None` means that the call can be retried.
     pub(super) fn unauthenticated(&self, code: &str, refused: Moment, tries: u32) -> Option<Next> {
         if classify(code) != CallClass::Unauthenticated {
             return None;
@@ -168,16 +174,17 @@ impl Hand<'_> {
         if described && waited >= self.rest_after(tries.min(CALL_TRIES_MAX)) {
             return None;
         }
-        let found = format!("EC2 does not accept the worker's credentials: {}", self.why_refused(code));
+        let found = format!("EC2 rejected the worker's credentials: {}", self.why_refused(code));
         if waited > PERSON_AFTER {
-            let remedy = "renew them in the worker's profile or role, and the update goes on by itself; only if they are in the worker's environment, \
-                          change them there, end the worker with two SIGTERM (one is not enough while a node is down), and start it again";
+            let remedy = "renew the credentials in the worker's profile or role, and the update continues automatically; \
+                 if they are set in the worker's environment, change them there, stop the worker with two SIGTERM \
+                 signals (one is not enough while a node is down), and start it again";
             return Some(self.parked("credentialsRefused", found, remedy));
         }
         Some(self.delayed("credentialsRefused", found, vec![number("try", f64::from(tries))]))
     }
 
-    /// Rest before a call that did not succeed is tried again.
+    /// The backoff before the next attempt of a call: linear, capped, and with jitter.
     pub(super) fn rest_after(&self, tries: u32) -> Duration {
         spread(CALL_RETRY_AFTER.saturating_mul(tries).min(START_RETRY_MAX), &self.hand.instance, tries)
     }
@@ -191,30 +198,30 @@ impl Hand<'_> {
         self.hand.intent.as_ref().map_or(Duration::ZERO, |i| self.now.since(i.seen))
     }
 
-    /// The open intent, where this worker appended it.
+    /// The open intent, if this worker appended it.
     fn own_intent(&self) -> Option<&IntentInHand> {
         let open = self.hand.intent.as_ref()?.revision;
         self.observed.intent.filter(|i| i.revision == open)
     }
 
-    /// Whether the call that the open intent announces was accepted.
+    /// Whether the call of the open intent was accepted.
     pub(super) fn accepted(&self) -> bool {
         let called = self.own_intent().and_then(|i| i.called.as_ref());
         matches!(called, Some((_, Some(CallOutcome::Accepted { .. }))))
     }
 
-    /// Whether the announced call was made, as far as is known: of another process's nobody knows.
+    /// Whether the call may have been made. This is always true for an intent that another process recorded.
     pub(super) fn may_have_called(&self) -> bool {
         self.own_intent().is_none_or(|i| i.called.is_some())
     }
 
-    /// Whether the call was not made, and now never will be.
+    /// Whether the call was not made and its window has expired.
     pub(super) fn never_called(&self) -> bool {
         let passed = |i: &IntentInHand| i.called.is_none() && self.now.since(i.first_sent) > ACT_WINDOW;
         self.own_intent().is_some_and(passed)
     }
 
-    /// Whether that is since the store did not acknowledge it in time.
+    /// Whether the call was never made because the event store acknowledged the intent too late.
     fn came_too_late(&self) -> bool {
         let in_time = |i: &IntentInHand| i.acknowledged.is_some_and(|at| at.since(i.first_sent) <= ACT_WINDOW);
         self.never_called() && self.own_intent().is_some_and(|i| !in_time(i))
@@ -235,7 +242,7 @@ impl Hand<'_> {
                     IntentStatus::Unresolved { settled: self.now.since(*at) >= EC2_CALL_TIMEOUT + SETTLE_AFTER }
                 }
             },
-            // Found on reading: another process wrote it, or this one before it lost its memory of it.
+            // The intent was read from the stream: another process wrote it, or this one did and no longer tracks it.
             None => IntentStatus::Unresolved {
                 settled: self.now.since(open.seen) >= ACT_WINDOW + EC2_CALL_TIMEOUT + SETTLE_AFTER,
             },

@@ -1,4 +1,4 @@
-//! What answers a command.
+//! Acknowledges or refuses operator commands.
 
 use std::fmt::Display;
 
@@ -6,18 +6,18 @@ use super::super::event::*;
 use super::super::plan::answer_waiver;
 use super::super::state::{State, UnansweredCommand};
 
-/// The fact that answers the oldest command that needs one now.
+/// Returns the event that acknowledges or refuses the oldest pending command, if one is due now.
 pub fn answer_command(state: &State) -> Option<Event> {
     answer(state, &"ID")
 }
 
-/// The same, with the commands that help for the update `id`.
+/// Like [`answer_command`], with the update's `id` in the suggested commands.
 pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
     state.unanswered.iter().find_map(|command| answer_to(command, state, id))
 }
 
-/// `None`: what the update does next is the answer.
-#[expect(clippy::wildcard_enum_match_arm, reason = "only commands wait for an answer")]
+/// Returns `None` if a later event of the update acknowledges the command implicitly.
+#[expect(clippy::wildcard_enum_match_arm, reason = "only commands are pending")]
 fn answer_to(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) -> Option<Event> {
     let command = || CommandRef { type_name: unanswered.type_name.clone(), revision: unanswered.revision };
     let refuse = |code: &str, found: &str, wanted: &str, remedy: &str| -> Option<Event> {
@@ -26,30 +26,29 @@ fn answer_to(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) ->
     };
     let asked = match &unanswered.command {
         Err(problem) => {
-            return refuse("unreadable", problem, "a command of the contract, as JSON", "append a corrected command");
+            return refuse("unreadable", problem, "a documented command, as JSON", "append a corrected command");
         }
         Ok(event) => event,
     };
     if state.end.is_some() {
-        let remedy =
-            format!("to ask for the same again: esdb-rollout retry {id}; to undo it: esdb-rollout rollback {id}");
+        let remedy = format!("to repeat the update: esdb-rollout retry {id}; to undo it: esdb-rollout rollback {id}");
         return refuse("ended", "the update has ended", "", &remedy);
     }
-    let see = format!("see what it does: esdb-rollout status {id}");
+    let see = format!("check the update's status: esdb-rollout status {id}");
     let is_granted = state.granting.first() == Some(&unanswered.revision);
     match &**asked {
         Event::UpdateRequested(_) => refuse(
             "secondRequest",
-            "this stream has a request already",
+            "this stream already has a request",
             "",
-            "append the new one to a stream of its own, clusterUpdate- and a new UUID",
+            "append the new request to a new stream, named clusterUpdate- followed by a new UUID",
         ),
         Event::PauseRequested(_) if Some(unanswered.revision) < state.rollback_at => {
-            let remedy = format!("to pause that as well: esdb-rollout pause {id}");
-            refuse("rollingBack", "somebody has asked for a rollback since", "", &remedy)
+            let remedy = format!("to pause the rollback: esdb-rollout pause {id}");
+            refuse("rollingBack", "a rollback was requested after this pause", "", &remedy)
         }
         Event::PauseRequested(_) if state.paused.is_some() => {
-            refuse("alreadyPaused", "the update is paused already", "", "nothing needs to be done")
+            refuse("alreadyPaused", "the update is already paused", "", "no action is needed")
         }
         Event::PauseRequested(c) => Some(UpdatePaused { by: c.by.clone(), why: c.why.clone() }.into()),
         Event::ResumeRequested(_) if state.paused.is_none() => {
@@ -64,15 +63,18 @@ fn answer_to(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) ->
         }
         Event::RollbackRequested(c) if state.rollback.as_ref() != Some(c) => {
             let (found, remedy) = match (&state.cancelled, &state.rollback) {
-                (Some(_), _) => {
-                    ("the update is being cancelled", format!("once it has ended, undo it: esdb-rollout rollback {id}"))
-                }
-                (None, Some(_)) if state.paused.is_some() => (
-                    "the update is being rolled back already",
-                    format!("it is paused; to go on with the rollback: esdb-rollout resume {id}"),
+                (Some(_), _) => (
+                    "the update is being cancelled",
+                    format!("after it has ended, undo it: esdb-rollout rollback {id}"),
                 ),
-                (None, Some(_)) => ("the update is being rolled back already", see),
-                (None, None) => ("the update has changed nothing yet", format!("to end it: esdb-rollout cancel {id}")),
+                (None, Some(_)) if state.paused.is_some() => (
+                    "the update is already being rolled back",
+                    format!("the rollback is paused; to continue it: esdb-rollout resume {id}"),
+                ),
+                (None, Some(_)) => ("the update is already being rolled back", see),
+                (None, None) => {
+                    ("the update has not changed anything yet", format!("to cancel it: esdb-rollout cancel {id}"))
+                }
             };
             refuse("nothingToRollBack", found, "", &remedy)
         }
@@ -80,19 +82,24 @@ fn answer_to(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) ->
             "nothingToRetry",
             "the update is being cancelled",
             "",
-            "nothing needs to be done: it ends by itself once every node runs",
+            "no action is needed: the update ends automatically once every node is running",
         ),
         Event::RetryRequested(c) => {
-            let found = format!("the update does not wait at revision {}", c.answers);
-            let wanted = "the revision of the UpdateParked, or of the failure, that it waits at";
+            let found = format!("the update is not waiting for a retry of revision {}", c.answers);
+            let wanted = "the revision of the UpdateParked event or failure that blocks the update";
             refuse("nothingToRetry", &found, wanted, &see)
         }
         Event::ApprovalGranted(c) => {
-            let found = format!("the update awaits no approval of revision {}", c.answers);
-            refuse("nothingToApprove", &found, "the revision of the last ApprovalAwaited, once", &see)
+            let found = format!("the update is not waiting for approval of revision {}", c.answers);
+            refuse(
+                "nothingToApprove",
+                &found,
+                "the revision of the latest ApprovalAwaited event, if it is not approved yet",
+                &see,
+            )
         }
         Event::CheckWaived(c) => answer_waiver(c, command(), state.plan.is_some()),
-        // A cancellation, and the rollback that is under way, are answered by the end.
+        // The final event of the update acknowledges a cancellation, and the rollback that is in progress.
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! How an update ends, and what an end says of the nodes.
+//! Decides when an update ends, and builds its final event.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 
-/// Code of an update that waits for a person since a node failed.
+/// Park code: a node failed, and the update is on hold until an operator decides.
 pub(super) const HELD: &str = "heldAfterFailure";
 
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
-    // An update whose history cannot be trusted may end with a node in hand.
+    // An update with an invalid history can end while a node is still selected.
     let left_in =
         |node: &NodeName| state.in_hand.as_ref().filter(|h| h.node == *node).map(|h| h.step.name().to_owned());
     let pending =
@@ -26,13 +26,15 @@ fn outcomes(state: &State) -> Vec<NodeOutcome> {
     plan.order.iter().map(|n| state.results.get(n).map_or_else(|| pending(n), done)).collect()
 }
 
-/// What every end says: the seconds since the update was accepted, how each node ended, elections, and nodes that do not run.
+/// The fields common to all final events: seconds since acceptance, each node's outcome, the number of elections, and
+/// the nodes that are not running.
 fn account(state: &State, observed: &Observed<'_>, now: Moment) -> (f64, Vec<NodeOutcome>, u32, Vec<NodeName>) {
     let took = state.accepted_at.map_or(0.0, |at| observed.wall.duration_since(at).as_secs_f64().max(0.0));
     (round_ms(took), outcomes(state), state.elections, not_running(state, observed, now))
 }
 
-/// Nodes of which nobody says that they run: EC2, or where that has said nothing for long, the node itself.
+/// The nodes that are not known to be running. EC2 is the source; if its last description is too old, a node counts as
+/// running when it responds.
 pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -> Vec<NodeName> {
     let Some(plan) = &state.plan else { return Vec::new() };
     let runs = |m: &&PlannedMember| {
@@ -45,7 +47,7 @@ pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -
     plan.members.iter().filter(|m| !runs(m)).map(|m| m.node.clone()).collect()
 }
 
-/// The end that a cancellation asks for: in favour of another update, or of none.
+/// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
 pub(super) fn cancelled(state: &State, observed: &Observed<'_>, cancel: &CancelRequested, now: Moment) -> Event {
     let (seconds, nodes, elections, not_running) = account(state, observed, now);
     match cancel.superseded_by {
@@ -57,14 +59,14 @@ pub(super) fn cancelled(state: &State, observed: &Observed<'_>, cancel: &CancelR
     }
 }
 
-/// The end of an update that was cancelled, or whose rollback has nothing more to undo.
+/// The final event of an update that was cancelled, or whose rollback is complete.
 pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) -> Option<Event> {
     let rollback = state.rollback.clone().map(|r| CancelRequested { superseded_by: None, by: r.by, why: r.why });
     Some(cancelled(state, observed, &state.cancelled.clone().or(rollback)?, now))
 }
 
-/// What is left to do for an update whose history cannot be trusted: it waits for a person, and ends where one cancels it. The end names what does not run:
-/// what could not be folded may have stopped a node.
+/// Handles an update with an invalid history: it stays parked until an operator cancels it. The final event lists the
+/// nodes that are not running, because an event that could not be applied may have stopped one.
 pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Next {
     match &state.cancelled {
         Some(cancel) => record(cancelled(state, observed, cancel, now)),
@@ -72,7 +74,7 @@ pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Mom
     }
 }
 
-/// The end that is due, if every node that was to be done or brought back is.
+/// The final event, if no node is left to update or roll back.
 pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option<Event> {
     let rolls_back = state.goes_back();
     if rolls_back && state.to_roll_back().next().is_some() {
@@ -84,7 +86,7 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     if let Some(end) = unwanted_end(state, observed, now) {
         return Some(end);
     }
-    // What was left to somebody else's change is not done: a person says what becomes of it.
+    // A node that was left alone because of an external change is not updated. An operator decides what happens to it.
     let left = state.foreign.is_some() && state.results.values().any(|r| r.result == NodeResult::RolledBack);
     if state.failure.is_some() || state.remaining().next().is_some() || left {
         return None;
@@ -93,8 +95,8 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     Some(UpdateCompleted { seconds, nodes, elections, not_running }.into())
 }
 
-/// An end says which nodes run, and so does the call for a person after a failure: both wait until all of them are described. One that EC2 has forgotten,
-/// an hour after it was terminated, is described no more.
+/// Delays a final event, or the park after a failure, until EC2 has described every instance, because both report which
+/// nodes are running. The wait is limited: EC2 stops describing an instance an hour after its termination.
 pub(super) fn described_before_the_end(next: Next, at: &Situation<'_>) -> Next {
     let says_it = |f: &Event| f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == HELD);
     let waited = at.state.last_seen.map_or(Duration::ZERO, |last| at.now.since(last));
@@ -104,7 +106,7 @@ pub(super) fn described_before_the_end(next: Next, at: &Situation<'_>) -> Next {
     let mut known = at.scene.plan.members.iter().filter(|m| m.instance.is_known());
     let described = known.all(|m| at.observed.instances.contains_key(&m.instance));
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
-    match trouble.or((!described).then_some("EC2 has yet to describe every instance")) {
+    match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
         Some(why) => at.wait("describingInstances", why, vec![]),
         None => next,
     }

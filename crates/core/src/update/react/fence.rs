@@ -1,7 +1,9 @@
-//! The fence outside the store: a tag on the instance in hand. Written before the stop and removed when the node is done, so that whoever works
-//! on the cluster by another store, or under another name of it, sees it; another update's tag holds this one up.
+//! The fencing tag on the current node's instance. It is written before the stop and removed when the node is finished,
+//! so that it is visible to installations that use another event store or another name for the cluster. Another
+//! update's tag blocks this update.
 //!
-//! EC2 compares nothing when it writes a tag, and says for a while what was true before: hence the looks, two of them, and fresh.
+//! EC2 has no conditional write for tags, and its reads are eventually consistent. A tag is therefore trusted only
+//! after two matching descriptions, the second of them recent.
 
 use std::time::Duration;
 
@@ -16,58 +18,61 @@ use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 
-/// Whose tag an instance carries.
+/// The owner of the fencing tag on an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TagOf<'a> {
-    /// Nobody's, or one that a person took for left behind.
+    /// There is no tag, or an operator declared it stale.
     Nobody,
-    /// This update's, written by any of its intents.
+    /// This update wrote the tag, under any of its intents.
     Ours(&'a str),
-    /// Another update's.
+    /// Another update wrote the tag.
     Anothers(&'a str),
 }
 
-/// How it begins that the tag was written, and is gone each time.
+/// Prefix of the reason recorded when the tag disappears after every write. It is stored in events and matched when
+/// they are read, so it must not change.
 const TAG_REMOVED: &str = "something removes the tag";
 
-/// EC2 shows within this time what it has accepted, as a rule.
+/// EC2 usually shows an accepted change within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(10);
 
 impl Hand<'_> {
-    /// Code and remedy of a node that was let go for want of its tag.
+    /// The failure code and remedy for a node whose instance could not be tagged.
     pub(super) fn why_not_tagged(&self, found: &str) -> (&'static str, String) {
         let again = self.try_again();
         if let Some(of_another) = found.strip_prefix(FENCED_BY_ANOTHER) {
             let tagged = of_another.trim_start_matches(": ");
-            // It begins with the instance.
+            // The text starts with the instance id.
             let instance = tagged.split(' ').next().unwrap_or_default();
             let remedy = format!(
-                "{tagged}: another update may be at work on this cluster; find out whose it is; only if nobody works on it, remove the tag: \
-                 aws ec2 delete-tags --resources {instance} --tags Key={FENCE_TAG}; then {again}"
+                "{tagged}: another update may be running on this cluster; find out who owns the tag; only if that \
+                 update is no longer running, remove the tag: aws ec2 delete-tags --resources {instance} --tags \
+                 Key={FENCE_TAG}; then {again}"
             );
             return (FENCED_BY_ANOTHER, remedy);
         }
         let code = found.split(':').next().unwrap_or_default();
         let repair = match (code, classify(code)) {
-            (STORE_SLOW, _) => "look for a slow disk or a heavy writer on the store's nodes",
+            (STORE_SLOW, _) => "check the event store's nodes for a slow disk or a heavy write load",
             (TAG_REMOVED, _) => {
-                "find out what removes it, such as Terraform (ignore_tags of its provider) or a rule of AWS Config, and have that leave it alone"
+                "find out what removes it, such as Terraform (see the provider's ignore_tags) or an AWS Config rule, \
+                 and exempt this tag"
             }
-            (UNANSWERED | CALLED_OFF, _) => "see that the worker reaches EC2",
-            ("TagLimitExceeded", _) => "it has as many tags as EC2 allows (50): remove one",
-            ("TagPolicyViolation", _) => "let the organization's tag policy allow that key",
+            (UNANSWERED | CALLED_OFF, _) => "check that the worker can reach EC2",
+            ("TagLimitExceeded", _) => "the instance has the maximum of 50 tags: remove one",
+            ("TagPolicyViolation", _) => "allow this key in the organization's tag policy",
             (_, CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity) => {
-                "wait until EC2 takes such calls again"
+                "wait until EC2 accepts these calls again"
             }
             (_, CallClass::Unauthenticated) => "renew the credentials of the worker's profile or role",
-            (_, CallClass::Denied | CallClass::Terminal) => "allow the worker's role ec2:CreateTags and ec2:DeleteTags",
+            (_, CallClass::Denied | CallClass::Terminal) => "grant the worker's role ec2:CreateTags and ec2:DeleteTags",
         };
-        let unfenced = "or do without tags (fence = false for the cluster in the worker's configuration)";
+        let unfenced = "or disable tagging (fence = false for the cluster in the worker's configuration)";
         let found = format!("the instance could not be tagged {FENCE_TAG} ({found})");
         (FENCE_NOT_WRITTEN, format!("{found}; {repair}, {unfenced}, then {again}"))
     }
 
-    /// Whether an instance carries the tag of another update, where such a tag is respected.
+    /// Whether fencing is enabled and the instance has another update's tag.
     pub(super) fn carries_anothers_tag(&self, seen: &InstanceSeen) -> bool {
         self.observed.policy.fence && matches!(self.fence_seen(seen), TagOf::Anothers(_))
     }
@@ -81,7 +86,7 @@ impl Hand<'_> {
         }
     }
 
-    /// Whose tag the instance in hand carries.
+    /// The owner of the tag on the current node's instance.
     fn fence_seen<'a>(&self, seen: &'a InstanceSeen) -> TagOf<'a> {
         let member = self.state.member(&self.hand.node);
         member.map_or(TagOf::Anothers("no planned instance"), |member| self.fence_on(member, seen))
@@ -91,12 +96,13 @@ impl Hand<'_> {
         self.now.since(seen.at) <= FENCE_FRESH
     }
 
-    /// Whether what EC2 says of the tag was said just now, and before.
+    /// Whether two descriptions, far enough apart, agree on the tag, and the second is recent.
     fn said_twice(&self, seen: &InstanceSeen) -> bool {
         self.fresh(seen) && seen.fence_times >= 2 && seen.at.since(seen.fence_since) >= FENCE_APART
     }
 
-    /// Another update is at work on this cluster, wherever its tag is: nothing more is begun. It is waited for, and then the node let go.
+    /// Blocks while any instance of the cluster has another update's tag. After [`FENCE_PATIENCE`] the current node
+    /// fails, and stays in service.
     pub(super) fn fenced_by_another(&self) -> Option<Next> {
         if !self.observed.policy.fence {
             return None;
@@ -113,7 +119,7 @@ impl Hand<'_> {
         Some(self.delayed(FENCED_BY_ANOTHER, found, vec![number("seconds", since.as_secs_f64())]))
     }
 
-    /// What comes before the stop: the tag, seen.
+    /// Tags the instance before the stop. Returns `None` once the tag is confirmed.
     pub(super) fn fence_first(&self, seen: &InstanceSeen) -> Option<Next> {
         match self.fence_holds(seen) {
             Some(true) => None,
@@ -122,7 +128,7 @@ impl Hand<'_> {
         }
     }
 
-    /// Whether the fence stands on the instance, as far as the stop is concerned; nothing, if that cannot be told now.
+    /// Whether the tag is in place, so that the instance may be stopped. `None` if that cannot be determined yet.
     pub(super) fn fence_holds(&self, seen: &InstanceSeen) -> Option<bool> {
         if !self.observed.policy.fence {
             return Some(true);
@@ -138,7 +144,7 @@ impl Hand<'_> {
     pub(super) fn fence_unseen(&self) -> Next {
         match self.observed.fleet_trouble {
             Some(trouble) => self.delayed("describingInstances", &trouble.why, vec![]),
-            None => self.wait("fenceUnseen", "waiting for EC2 to say twice which tag the instance has", vec![]),
+            None => self.wait("fenceUnseen", "waiting for a second EC2 response to confirm the instance's tag", vec![]),
         }
     }
 
@@ -150,7 +156,7 @@ impl Hand<'_> {
         if attempt > CALL_TRIES_MAX {
             return self.tag_refused(UNANSWERED, "");
         }
-        // The fact stands at this revision, or not at all.
+        // The append is conditional, so the event is stored at exactly this revision or not at all.
         let revision = self.state.last_revision().map_or(Revision(0), Revision::next);
         let cluster = self.state.request.as_ref().map(|request| format!(" of {}", request.cluster));
         let value = format!("{}@{revision}{}", self.observed.update, cluster.unwrap_or_default());
@@ -162,12 +168,13 @@ impl Hand<'_> {
         self.hand.marks.contains_key(&Step::Tagged)
     }
 
-    /// What is said while EC2 does not show the tag that it has accepted: that something removes it, once it has gone twice.
+    /// Waits for EC2 to show a tag that it accepted. Once the tag has disappeared twice, reports that something removes
+    /// it.
     pub(super) fn tag_awaited(&self) -> Next {
         let tries = self.hand.tags;
         let gone_twice = if self.was_tagged() { tries > 2 } else { tries > 1 && self.intent_age() > SHOWN_WITHIN };
         if gone_twice {
-            let detail = format!("{TAG_REMOVED} {FENCE_TAG} from {} each time that it is written", self.hand.instance);
+            let detail = format!("{TAG_REMOVED} {FENCE_TAG} from {} after every write", self.hand.instance);
             return self.delayed("tagRemoved", detail, vec![number("try", f64::from(tries))]);
         }
         self.wait("tagAwaited", "EC2 does not show the instance's new tag yet", vec![])
@@ -183,7 +190,7 @@ impl Hand<'_> {
         TagRequested { node, attempt, instance, instance_type, value, remove, observed }.into()
     }
 
-    /// The type that the instance has, as far as it is known, and what EC2 says of its tag.
+    /// The last known instance type, and EC2's description of the tag as evidence.
     fn tag_evidence(&self) -> (InstanceType, Vec<Evidence>) {
         let known = || self.state.types.get(&self.hand.node).unwrap_or(&self.hand.old_type).clone();
         let (has, what, age) = match self.seen() {
@@ -197,14 +204,15 @@ impl Hand<'_> {
         (has, vec![Evidence { what, by: "ec2".into(), age_seconds: round_ms(age.as_secs_f64()) }])
     }
 
-    /// The tag is not to be had: the node, to which nothing was done, is let go.
+    /// Records that the instance cannot be tagged. The node then fails without having been stopped.
     fn not_tagged(&self, code: &str, message: &str) -> Next {
         let (_, observed) = self.tag_evidence();
         let expected = "an instance that carries this update's tag";
         record(self.differs(FENCE_NOT_WRITTEN, refusal(code, message), expected, observed))
     }
 
-    /// EC2 says that the instance carries the tag; or whatever holds this up, or is to end it, is found in service.
+    /// Records `Tagged` once EC2 confirms the tag. If something blocks or aborts the step, returns to the in-service
+    /// decision, which handles it.
     pub(super) fn tag_seen(&self) -> Option<Next> {
         let Some(seen) = self.seen() else { return Some(self.in_service()) };
         match self.fence_seen(seen) {
@@ -213,13 +221,14 @@ impl Hand<'_> {
                 let (value, ec2) = (value.to_owned(), self.ec2(seen));
                 Some(record(Tagged { node, attempt, instance, instance_type, value, ec2, observed }))
             }
-            // Written over ours, or before it.
+            // Another update tagged the instance first, or overwrote our tag.
             TagOf::Anothers(_) => Some(self.in_service()),
             TagOf::Nobody | TagOf::Ours(_) => self.given_up().then(|| self.in_service()),
         }
     }
 
-    /// The call that tags the instance: no other update is at work on the cluster, as EC2 has just said twice.
+    /// The call that tags the instance. Two recent descriptions must show that no other update is running on the
+    /// cluster.
     pub(super) fn tag_call(&self) -> Result<Call, Next> {
         if let Some(next) = self.fenced_by_another() {
             return Err(next);
@@ -233,27 +242,30 @@ impl Hand<'_> {
         }
     }
 
-    /// What comes before the node's turn ends: the tag is removed. Nothing, if none was asked for. `before` is recorded with the intent.
+    /// Removes the tag before the node update ends. Returns `None` if no tag was requested. The events in `before` are
+    /// recorded together with the intent.
     pub(super) fn unfence(&self, before: Vec<Event>) -> Option<Next> {
         let fence = self.hand.fence.as_ref()?;
         if let Some(next) = self.quiet() {
             return Some(next);
         }
-        // A call that is under way would write it after it was removed. None is, where one was announced and EC2 shows what that one writes.
+        // A tagging call still in flight could write the tag again after its removal. None can be in flight if there
+        // was only one intent and EC2 already shows its value.
         let shown = self.seen().and_then(|seen| seen.instance.fence());
         let has_arrived = self.hand.tags == 1 && shown == Some(&fence.value);
         if !has_arrived && self.tag_is_recent() {
-            return Some(self.wait("tagUnresolved", "a call that tags the instance may still be under way", vec![]));
+            return Some(self.wait("tagUnresolved", "a call to tag the instance may still be in flight", vec![]));
         }
         Some(self.request_untag(before))
     }
 
-    /// Whether the tag was asked for so lately that its call may be under way, or EC2 may describe the instance as it was before.
+    /// Whether the tag was requested so recently that the call may be in flight, or EC2 may not show it yet.
     fn tag_is_recent(&self) -> bool {
         self.hand.fence.as_ref().is_some_and(|fence| self.now.since(fence.asked_seen) < ACT_WINDOW + EC2_CALL_TIMEOUT)
     }
 
-    /// Removes the tag that EC2 shows. It may not show one yet that was written a moment ago: then the one that was asked for last.
+    /// Records the intent to remove the tag value that EC2 shows. EC2 may not show a tag that was just written, so the
+    /// fallback is the last value requested.
     pub(super) fn request_untag(&self, mut before: Vec<Event>) -> Next {
         let asked = self.hand.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
         let value = match self.seen().map(|seen| self.fence_seen(seen)) {
@@ -264,10 +276,11 @@ impl Hand<'_> {
         Next::Record(before)
     }
 
-    /// EC2 shows no tag of ours since it accepted the removal, which it does of one that is not there as well.
+    /// Records `Untagged` once EC2 no longer shows our tag after accepting the removal. EC2 also accepts the removal of
+    /// a tag that does not exist.
     pub(super) fn untag_seen(&self) -> Option<Next> {
         let seen = self.seen().filter(|seen| !matches!(self.fence_seen(seen), TagOf::Ours(_)))?;
-        // Of another worker's call nobody knows.
+        // The outcome of another worker's call is unknown, so it needs two descriptions.
         let is_gone = match self.accepted() {
             true => seen.fence_times > 0,
             false => self.may_have_called() && self.said_twice(seen) && !self.tag_is_recent(),
@@ -275,7 +288,8 @@ impl Hand<'_> {
         is_gone.then(|| self.untagged(None))
     }
 
-    /// The tag is gone; or, with a code, it stays on the instance: that keeps nobody's data waiting, and a person removes it.
+    /// Records that the tag was removed or, with a `code`, that it could not be. A leftover tag does not affect the
+    /// database, so an operator can remove it later.
     pub(super) fn untagged(&self, code: Option<&str>) -> Next {
         let ((node, attempt, instance), (instance_type, observed)) = (self.about(), self.tag_evidence());
         let value = self.hand.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();

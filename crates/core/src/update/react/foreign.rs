@@ -1,4 +1,5 @@
-//! What somebody else does to an instance is kept, whoever it was: the node in hand is finished as it is, the update pauses, and a person is told.
+//! External changes to an instance. They are never reverted, whoever made them: the current node is finished in its
+//! present state, the update pauses, and an alert is sent.
 
 use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
@@ -12,23 +13,23 @@ use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 
-/// What a `ForeignChangeSeen` with this `what` and `found` says.
+/// Describes the `ForeignChangeSeen` event that has this `what` and `found`.
 pub fn change_in_words(what: &str, found: &str) -> String {
     let after = |code: &str| found.strip_prefix(code).map(|rest| rest.trim_start_matches(": "));
     match what {
-        // That says who did it, as far as EC2 tells.
+        // `found` includes who stopped the instance, if EC2 reports that.
         FOREIGN_STOP => format!("the instance was found {found}"),
-        FOREIGN_TYPE => format!("somebody else gave the instance the type {found}"),
+        FOREIGN_TYPE => format!("the instance type was changed to {found} outside this update"),
         FOREIGN_START => {
-            format!("somebody else started the instance while it was stopped for its change; it is {found}")
+            format!("the instance was started outside this update before its change was applied; it is {found}")
         }
-        STOP_NOT_DONE if found == TURNED_BACK => "the stop was called off; the node was left as it was".to_owned(),
+        STOP_NOT_DONE if found == TURNED_BACK => "the stop was aborted; the node is unchanged".to_owned(),
         STOP_NOT_DONE => match after(INSTANCE_NOT_THE_NODES) {
-            Some(stopped) => format!("{stopped}, and the node went on answering: it runs on another machine"),
+            Some(stopped) => format!("{stopped}, but the node kept responding: it runs on another machine"),
             None => format!("EC2 did not stop the instance: {found}"),
         },
         FENCE_NOT_WRITTEN => match after(FENCED_BY_ANOTHER) {
-            Some(tagged) => format!("another update may be at work on this cluster: {tagged}"),
+            Some(tagged) => format!("another update may be running on this cluster: {tagged}"),
             None => format!("the instance could not be tagged: {found}"),
         },
         _ => found.to_owned(),
@@ -42,20 +43,21 @@ pub(super) fn is_off(state: InstanceState) -> bool {
     )
 }
 
-/// Whether somebody stopped an instance that ran when it was planned, or when this update was done with it, and people have not been told. What is gone for
-/// good ends the update: nobody is asked about it.
+/// Whether an external stop of this instance has not been recorded yet. Only an instance that was running at planning
+/// time, or after its update, counts. A terminated instance does not count, because it fails the update instead of
+/// pausing it.
 pub(super) fn is_stopped_untold(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
     let ran = state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running);
     ran && is_off(seen.instance.state) && !seen.is_gone() && !state.foreign_nodes.contains(&member.node)
 }
 
-/// EC2 names no person.
+/// Evidence that points to CloudTrail, because EC2 does not report who made a change.
 pub(super) fn cloud_trail_shows(what: &str) -> Evidence {
     Evidence { what: format!("CloudTrail shows who {what}"), by: "ec2".into(), age_seconds: 0.0 }
 }
 
 impl<'a> Situation<'a> {
-    /// Why the update is paused after that change, for whoever says whether it goes on.
+    /// Explains to the operator why the update is paused after an external change.
     pub(super) fn why_paused(&self, change: &ForeignChange) -> String {
         let ForeignChange { node, what, found } = change;
         let member = self.state.member(node);
@@ -63,16 +65,17 @@ impl<'a> Situation<'a> {
         let off = member.filter(|m| seen(m).is_some_and(|seen| is_off(seen.instance.state)));
         let advice = match (what.as_str(), off) {
             (FOREIGN_STOP, Some(member)) => format!(
-                "; this update does not start it again; start it before you go on: aws ec2 start-instances --instance-ids {}",
+                "; this update will not start it; start it before you resume: aws ec2 start-instances --instance-ids \
+                 {}",
                 member.instance
             ),
-            (FOREIGN_STOP, None) => "; it runs again".to_owned(),
-            (FOREIGN_START, _) => "; if that was a schedule or a script, switch it off before you go on".to_owned(),
+            (FOREIGN_STOP, None) => "; it is running again".to_owned(),
+            (FOREIGN_START, _) => "; if a schedule or a script did that, disable it before you resume".to_owned(),
             (SERVER_VERSION, _) => {
                 let had = member.and_then(|m| m.version.as_deref()).unwrap_or("an older version");
                 return format!(
-                    "{node} came back with server version {found}, and had {had} before; if you want {found}, install it on the other nodes and go on; if \
-                     not, install {had} on {node} again first"
+                    "{node} rejoined with server version {found} instead of {had}; to keep {found}, install it on the \
+                     other nodes and resume; otherwise reinstall {had} on {node} first"
                 );
             }
             _ => String::new(),
@@ -80,14 +83,14 @@ impl<'a> Situation<'a> {
         format!("{node}: {}{advice}", change_in_words(what, found))
     }
 
-    /// What EC2 said of an instance whose type is somebody else's.
+    /// Evidence for an external change of the instance type.
     pub(super) fn type_evidence(&self, seen: &InstanceSeen) -> Vec<Evidence> {
         let unnamed = cloud_trail_shows("changed the type: look for ModifyInstanceAttribute");
         self.ec2_evidence(seen).into_iter().chain([unnamed]).collect()
     }
 
-    /// What somebody else changed, of an instance that is not in hand, where that is certain: EC2 may go on saying for a while what was true
-    /// before our own last change.
+    /// Detects an external change to an instance while no node is selected. Reports only changes that are certain,
+    /// because EC2 can still return the state from before this update's last change.
     pub(super) fn changed_between_nodes(&self) -> Option<Event> {
         let (state, request) = (self.state, self.state.request.as_ref()?);
         self.scene.plan.members.iter().find_map(|m| {
@@ -109,7 +112,7 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// A node other than `next` whose instance somebody stopped, and what EC2 says of it.
+    /// A node other than `next` whose instance was stopped externally, with a description of its state.
     pub(super) fn stopped_by_others(&self, next: Option<&NodeName>) -> Option<(&'a PlannedMember, String)> {
         let mut others = self.scene.plan.members.iter().filter(|m| Some(&m.node) != next);
         others.find_map(|m| {
@@ -119,9 +122,9 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// Calls a person to an instance that somebody stopped: this update does not start it.
+    /// Parks the update until an operator starts an instance that was stopped externally. The update never starts it.
     pub(super) fn call_to_start(&self, member: &PlannedMember, found: String) -> Next {
         let start = format!("start it: aws ec2 start-instances --instance-ids {}", member.instance);
-        self.parked(OTHER_OFF, found, &format!("{start}; the update then goes on by itself"))
+        self.parked(OTHER_OFF, found, &format!("{start}; the update then continues automatically"))
     }
 }

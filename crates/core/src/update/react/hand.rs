@@ -1,4 +1,4 @@
-//! The node in hand, with everything by which it is judged.
+//! The context in which decisions are made, for the whole update and for the current node.
 
 use std::ops::Deref;
 
@@ -16,7 +16,7 @@ use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::{Moment, lasting};
 
-/// Everything by which the next step is judged, once there is a plan.
+/// The inputs to a decision about an update that has a plan.
 #[derive(Clone, Copy)]
 pub(super) struct Situation<'a> {
     pub state: &'a State,
@@ -38,7 +38,7 @@ impl Situation<'_> {
         Next::Wait(self.waiting(code, detail.into(), numbers, true))
     }
 
-    /// Waits for the sake of another node than the one in hand, which the delay names.
+    /// Like [`Self::delayed`], but the delay is attributed to `node` instead of the current node.
     pub(super) fn for_the_sake_of(
         &self,
         node: &NodeName,
@@ -49,12 +49,12 @@ impl Situation<'_> {
         Next::Wait(Waiting { node: Some(node.clone()), ..self.waiting(code, detail, numbers, true) })
     }
 
-    /// Calls a person, once, and waits for what they do.
+    /// Parks the update, which sends one alert, and waits for an operator.
     pub(super) fn parked(&self, code: &'static str, found: String, remedy: &str) -> Next {
         parked(self.state, code, found, remedy)
     }
 
-    /// What EC2 said of an instance, and how long ago.
+    /// EC2's last description of an instance, with its age.
     pub(super) fn ec2_evidence(&self, seen: &InstanceSeen) -> Vec<Evidence> {
         vec![Evidence {
             what: format!("{} is {} as {}", seen.instance.id, seen.instance.state, seen.instance.instance_type),
@@ -64,7 +64,7 @@ impl Situation<'_> {
     }
 }
 
-/// The node in hand, in its situation.
+/// The current node, together with the context of its update.
 pub(super) struct Hand<'a> {
     pub hand: &'a InHand,
     pub situation: Situation<'a>,
@@ -94,12 +94,12 @@ impl Hand<'_> {
         }
     }
 
-    /// The node is down, and EC2 does not say how its instance is: that is said, the update is offered to whoever does hear EC2, and a person is
-    /// called where it lasts.
+    /// Escalates a wait while the node is down and EC2 is not describing its instance: records the delay, offers the
+    /// update to a worker that can reach EC2, and parks if the problem persists.
     fn unseen(&self, untold: Waiting) -> Next {
         let trouble = self.observed.fleet_trouble;
         let why = trouble.map_or("EC2 no longer describes its instance", |t| &t.why);
-        // Whoever takes an update over has not looked before.
+        // Count from the takeover at the earliest, because this worker was not polling before it.
         let held = self.state.holder.as_ref().map_or(self.hand.step_seen, |holder| holder.seen);
         let since = self.seen().map_or(held, |seen| seen.at).max(held).max(self.hand.step_seen);
         let age = self.now.since(since);
@@ -112,8 +112,8 @@ impl Hand<'_> {
             let found =
                 format!("{node} is out of service, and EC2 has not described its instance for {}: {why}", lasting(age));
             let remedy = format!(
-                "check the worker's credentials and its way to EC2; the update goes on by itself once this works there: aws ec2 describe-instances \
-                 --instance-ids {id}"
+                "check the worker's credentials and its connection to EC2; the update continues automatically once \
+                 this command works on the worker's machine: aws ec2 describe-instances --instance-ids {id}"
             );
             return self.parked("instanceUnseen", found, &remedy);
         }
@@ -122,13 +122,13 @@ impl Hand<'_> {
         Next::Wait(Waiting { for_another: trouble.is_some(), ..told })
     }
 
-    /// Whether its instance does not serve, by our doing: its stop is recorded, or seen.
+    /// Whether this update has taken the instance down: the stop is recorded as complete, or EC2 reports it.
     pub(super) fn is_down(&self) -> bool {
         let stopped = self.seen().is_some_and(|seen| seen.instance.state == InstanceState::Stopped);
         self.hand.step.out_of_service() && (self.hand.step > Step::Stopping || stopped)
     }
 
-    /// Something about the node is not as this update made it, or as it asked for it.
+    /// Builds a `ForeignChangeSeen` event: the node is not in the state that this update set or requested.
     pub(super) fn differs(&self, what: &str, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
         let (node, attempt, expected) = (self.node(), self.hand.attempt, expected.to_owned());
         ForeignChangeSeen { node, attempt, what: what.to_owned(), found, expected, observed }.into()
@@ -138,15 +138,17 @@ impl Hand<'_> {
         self.hand.node.clone()
     }
 
-    /// What facts about the instance begin with: the node, the try, and the instance.
+    /// The leading fields of every instance event: node, attempt and instance id.
     pub(super) fn about(&self) -> (NodeName, u32, InstanceId) {
         (self.node(), self.hand.attempt, self.hand.instance.clone())
     }
 
+    /// The node's own gossip entry, if it is recent.
     pub(super) fn own(&self) -> Option<&MemberEntry> {
         self.observed.watch.node(&self.hand.node).and_then(|t| t.own(self.now))
     }
 
+    /// EC2's last description of the node's instance.
     pub(super) fn seen(&self) -> Option<&InstanceSeen> {
         self.observed.instances.get(&self.hand.instance)
     }
@@ -159,7 +161,7 @@ impl Hand<'_> {
         Ec2Word { state: seen.instance.state, reason: seen.instance.state_reason.clone(), request_id }
     }
 
-    /// Why EC2 refused the last call, in its own words, as far as this worker heard them; else the code alone.
+    /// EC2's code and message for the last refused call, or only the code if this worker did not receive the message.
     pub(super) fn why_refused(&self, code: &str) -> String {
         match self.observed.intent.and_then(|i| i.called.as_ref()) {
             Some((_, Some(CallOutcome::Refused { code: of, message, .. }))) if of == code => {
@@ -169,7 +171,7 @@ impl Hand<'_> {
         }
     }
 
-    /// What EC2 says of the instance, and before that why it refused the call or would not start it, where it says that.
+    /// Evidence for a refused call or failed start: EC2's reason, if it gave one, followed by the instance's state.
     pub(super) fn refusal_evidence(&self, seen: &InstanceSeen, code: &str) -> Vec<Evidence> {
         let mut why = self.why_refused(code);
         if let Some(words) = seen.instance.transition_reason.as_ref().filter(|_| why == code)

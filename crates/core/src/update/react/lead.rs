@@ -1,4 +1,5 @@
-//! A leader is made to follow before it is stopped: its priority is lowered, and it resigns. A leader that is let go gets its priority back.
+//! Transfers leadership before the leader is stopped: its priority is lowered, and it resigns. If the node is not
+//! restarted after all, its priority is restored.
 
 use super::super::action::Call;
 use super::super::event::*;
@@ -12,36 +13,36 @@ use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::instance::InstanceState;
 
-/// Code of an update that cannot give a priority back.
+/// Park code: the node's original priority cannot be restored.
 const PRIORITY_NOT_RESTORED: &str = "priorityNotRestored";
 
-/// Code of a leader that was let go because it takes no priority.
+/// Failure code: the leader's priority could not be lowered.
 const PRIORITY_NOT_LOWERED: &str = "priorityNotLowered";
 
-/// Code of a leader that was let go because it went on leading.
+/// Failure code: the node is still the leader after the last resignation.
 const LEADER_DOES_NOT_RESIGN: &str = "leaderDoesNotResign";
 
 impl Hand<'_> {
-    /// The node leads: it is tagged, its priority is lowered, and then it resigns. The tag comes first, so that the stop waits for nothing more once
-    /// the node follows.
+    /// Tags the leader, lowers its priority, and makes it resign. Tagging comes first, so that the stop can follow the
+    /// election without delay.
     pub(super) fn make_follow(&self, seen: &InstanceSeen) -> Next {
-        // Its tag may have been removed since, on its way out.
+        // Checked before tagging, because a node that is being abandoned may already have had its tag removed.
         if let Some((code, remedy)) = self.why_it_leads_on() {
             return self.fail_in_service(code, &remedy);
         }
-        let Some(own) = self.own() else { return self.wait("nodeSilent", "the leader does not answer", vec![]) };
-        // It may have come to lead since it was taken in hand as a follower.
+        let Some(own) = self.own() else { return self.wait("nodeSilent", "the leader is not responding", vec![]) };
+        // The node may have been elected after it was selected as a follower.
         if let Some(gate) = self.leaders_gate() {
             return gate;
         }
         if let Some(first) = safety::resign_blockers(&self.scene, &self.hand.node).first() {
-            return self.blocked(first, "before its resignation");
+            return self.blocked(first, "waiting to transfer leadership");
         }
         if let Some(next) = self.fence_first(seen) {
             return next;
         }
         let wanted = self.lowest_other_priority().saturating_sub(1);
-        // Another run may have lowered it and left it so: then it is ours to give back.
+        // If a previous run left the priority lowered, this update must restore it.
         let before = self.resumed().and_then(|r| r.original_priority);
         let left_lowered = self.hand.lowered.is_none() && before.is_some_and(|before| before != own.priority);
         let (node, observed) = (self.node(), safety::evidence(&self.scene));
@@ -60,29 +61,31 @@ impl Hand<'_> {
         priorities.min().unwrap_or(0)
     }
 
-    /// The approval to be asked for before the leader is touched.
+    /// Requests the `beforeLeader` approval, if the request has that gate and it is not approved yet.
     fn leaders_gate(&self) -> Option<Next> {
         let gates = self.state.request.as_ref().filter(|_| !self.hand.rolling_back)?.gates.as_ref()?;
         let (gate, node) = (Gate::BeforeLeader, Some(self.node()));
         if !gates.contains(&gate) || self.state.approved.contains(&(gate, node.clone())) {
             return None;
         }
-        let detail = format!("{} is next, and leads by now", self.hand.node);
+        let detail = format!("{} is next, and has become the leader", self.hand.node);
         Some(record(ApprovalAwaited { gate, node, detail }))
     }
 
-    /// Code and remedy of a leader that takes no lower priority, or resigned and leads still, after the last try.
+    /// The failure code and remedy once all attempts to lower the leader's priority, or to make it resign, have failed.
     pub(super) fn why_it_leads_on(&self) -> Option<(&'static str, String)> {
         let again = self.try_again();
         if self.hand.lowerings >= PRIORITY_TRIES_MAX && !self.hand.marks.contains_key(&Step::PriorityLowered) {
             let remedy = format!(
-                "the leader did not take a lower priority; put the worker's user in $ops, see that the node serves /admin, then {again}"
+                "the leader's priority could not be lowered; add the worker's user to $ops, check that the node serves \
+                 /admin, then {again}"
             );
             return Some((PRIORITY_NOT_LOWERED, remedy));
         }
         (self.hand.resignations >= RESIGNATIONS_MAX).then(|| {
             let remedy = format!(
-                "the leader resigned {RESIGNATIONS_MAX} times and leads still; look at its log, see that all voters reach each other, then {again}"
+                "the node is still the leader after {RESIGNATIONS_MAX} resignations; check its log and that all voters \
+                 can reach each other, then {again}"
             );
             (LEADER_DOES_NOT_RESIGN, remedy)
         })
@@ -107,16 +110,16 @@ impl Hand<'_> {
     fn set_priority(&self, priority: Option<i32>) -> Result<Call, Next> {
         match self.own().zip(priority) {
             Some((own, priority)) => Ok(Call::SetPriority { address: own.address.clone(), priority }),
-            None => Err(self.wait("nodeSilent", "the node does not answer", vec![])),
+            None => Err(self.wait("nodeSilent", "the node is not responding", vec![])),
         }
     }
 
     pub(super) fn priority_awaited(&self) -> Next {
         let found = self.own().map(|own| format!("the node's priority is still {}", own.priority));
-        self.wait("priorityAwaited", found.unwrap_or_else(|| "the node does not answer".into()), vec![])
+        self.wait("priorityAwaited", found.unwrap_or_else(|| "the node is not responding".into()), vec![])
     }
 
-    /// Another node leads, by its own word, and this one follows it.
+    /// Records the transfer once another node reports that it is the leader and this node is a follower.
     pub(super) fn handed_over(&self) -> Option<Next> {
         let Agreement::Yes { node: leader, epoch, .. } = self.scene.agreement(None) else { return None };
         let follows = self.own().is_some_and(|own| own.state == NodeState::Follower);
@@ -128,14 +131,14 @@ impl Hand<'_> {
     pub(super) fn resignation_call(&self) -> Result<Call, Next> {
         match self.own() {
             Some(own) => Ok(Call::Resign { address: own.address.clone() }),
-            None => Err(self.wait("nodeSilent", "the leader does not answer", vec![])),
+            None => Err(self.wait("nodeSilent", "the leader is not responding", vec![])),
         }
     }
 
     pub(super) fn election_awaited(&self) -> Next {
         let agreement = self.scene.agreement(None);
         let leads_still = agreement.leader_node() == Some(&self.hand.node);
-        let detail = if leads_still { "it still leads".to_owned() } else { in_words(agreement.doubts()) };
+        let detail = if leads_still { "the node is still the leader".to_owned() } else { in_words(agreement.doubts()) };
         self.wait("electionAwaited", detail, vec![number("seconds", self.intent_age().as_secs_f64())])
     }
 
@@ -159,7 +162,7 @@ impl Hand<'_> {
         }
     }
 
-    /// The node shows its old priority again; or why it cannot, for a person.
+    /// Records that the node reports its original priority again, or parks if the priority cannot be restored.
     pub(super) fn priority_restored(&self) -> Option<Next> {
         let Some(lowered) = self.hand.lowered else { return Some(self.in_service()) };
         if let Some(seen) = self.seen()
@@ -171,15 +174,18 @@ impl Hand<'_> {
             let since = self.now.since(self.hand.step_seen);
             if since <= PERSON_AFTER {
                 let numbers = vec![number("seconds", since.as_secs_f64())];
-                return Some(self.delayed("nodeSilent", "the node does not answer", numbers));
+                return Some(self.delayed("nodeSilent", "the node is not responding", numbers));
             }
-            let found =
-                format!("{} does not answer, and is to get its priority {} back", self.hand.node, lowered.original);
-            let remedy = "look at its log, and start its process: it begins with its configured priority; the update then goes on by itself";
+            let found = format!(
+                "{} is not responding, so its priority cannot be restored to {}",
+                self.hand.node, lowered.original
+            );
+            let remedy = "check the node's log and start its process, which resets it to its configured priority; the \
+                 update then continues automatically";
             return Some(self.parked(PRIORITY_NOT_RESTORED, found, remedy));
         };
-        // The call that lowered it may be under way still, and what the entry says may be older than either: it is called before it is
-        // believed.
+        // Make the call before trusting the gossip entry: the call that lowered the priority may still be in flight,
+        // and the entry may be older than both calls.
         if matches!(self.intent(), IntentStatus::MayCall) {
             return None;
         }
@@ -187,17 +193,17 @@ impl Hand<'_> {
             let ((node, attempt, _), priority) = (self.about(), lowered.original);
             let (by, observed) = (RestoredBy::Call, safety::evidence(&self.scene));
             let restored = PriorityRestored { node, attempt, priority, by, observed };
-            // One that had its task done, and was not restarted, goes on from there.
+            // A node that completed its task without a restart continues normally. Any other node is being abandoned.
             let failure = self.hand.caught_up.is_none().then(|| self.failure_after_restoring());
             return Some(Next::Record([restored.into()].into_iter().chain(failure).collect()));
         }
         let is_told = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
         (self.hand.attempt > PRIORITY_TRIES_MAX && !is_told).then(|| {
             let found =
-                format!("the node's priority is still {}, and is to be {} again", own.priority, lowered.original);
+                format!("the node's priority is still {}, and must be restored to {}", own.priority, lowered.original);
             let remedy = format!(
-                "put the worker's user in $ops; or set the priority yourself, as an admin: POST /admin/node/priority/{} at {}; the worker \
-                 keeps trying",
+                "add the worker's user to $ops; or set the priority as an admin: POST /admin/node/priority/{} at {}; \
+                 the worker keeps retrying",
                 lowered.original, own.address
             );
             self.parked(PRIORITY_NOT_RESTORED, found, &remedy)

@@ -1,4 +1,7 @@
-//! What comes next. Level-triggered: the answer follows from the state and from what is observed, never from what woke us.
+//! Decides the next step of the node lifecycle. The decision is level-triggered: it depends on the state and the
+//! observations, never on what woke the worker.
+//!
+//! `steps.rs` gives an overview of a node update, and of the files in this module.
 
 mod between;
 mod call;
@@ -51,21 +54,21 @@ pub use silent::serves_unheard;
 pub use start::next_start_after;
 pub use task::is_put_off;
 
-/// What comes next. Never nothing.
+/// The next step. Every state has one.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "a decision that is not carried out is lost"]
 pub enum Next {
-    /// Make this call, after the audit.
+    /// Make this call, if it passes the audit.
     Act(Action),
-    /// Append these facts, at exactly the revision that was folded.
+    /// Append these events, conditional on the revision that was folded.
     Record(Vec<Event>),
-    /// Wait, and say why.
+    /// Wait, for the given reason.
     Wait(Waiting),
-    /// Nothing more will come, for this worker or at all.
+    /// Stop: the update has ended, or another worker holds its lease.
     Done(Verdict),
 }
 
-/// Why nothing is done now, with the numbers a person would ask for.
+/// The reason for a wait, with the related measurements.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Waiting {
     pub code: &'static str,
@@ -73,13 +76,13 @@ pub struct Waiting {
     pub numbers: Vec<Number>,
     pub node: Option<NodeName>,
     pub step: String,
-    /// Whether it is out of the ordinary: then it is recorded as `StepDelayed`, once.
+    /// Whether the wait is abnormal. An abnormal wait is recorded once, as `StepDelayed`.
     pub delay: bool,
-    /// Whether another worker is to take the update: this one must not do what comes next.
+    /// Whether another worker should take over, because this one cannot perform the next step.
     pub for_another: bool,
 }
 
-/// Why there is nothing more to do.
+/// Why this worker has nothing more to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Ended,
@@ -99,20 +102,20 @@ impl From<Waiting> for StepDelayed {
     }
 }
 
-/// Decides what comes next.
+/// Decides the next step.
 pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
     react_for(state, &released_spec(state), observed, now)
 }
 
-/// The spec as far as the released state knows it: a resize or a restart.
+/// The spec as far as [`State`] can express it: a resize or a restart.
 fn released_spec(state: &State) -> ResolvedSpec {
     state.request.as_ref().map(ResolvedSpec::of_request).unwrap_or_default()
 }
 
-/// The next step of the node lifecycle. The plan follows `spec`.
+/// Like [`react`], but plans the update according to `spec`.
 pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Next {
     let Some(holder) = &state.holder else {
-        return wait(state, "notAssigned", "no worker holds the update", vec![]);
+        return wait(state, "notAssigned", "no worker is assigned to the update", vec![]);
     };
     if holder.incarnation != observed.me {
         return Next::Done(Verdict::HeldByAnother);
@@ -122,8 +125,8 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
         Situation { state, observed, scene: Scene { state, plan, watch, max_delay, now }, now }
     });
     let hand = state.in_hand.as_ref().zip(situation).map(|(hand, situation)| Hand { hand, situation });
-    // What brings a node back waits for no answer to a command, which the store may refuse, or be away for: it has taken hold already. To call
-    // a person brings none back, and whoever has just said what to do is answered first.
+    // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
+    // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
     let next_of_hand = match hand.map(|hand| (hand.is_down(), hand.react())) {
         Some((true, next @ Next::Act(_))) => return next,
         Some((true, Next::Record(facts))) if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) => {
@@ -131,7 +134,7 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
         }
         next => next.map(|(_, next)| next),
     };
-    // A flood of commands does not keep a node from coming back.
+    // A flood of commands must not delay the recovery of a node.
     let flooded =
         state.unanswered.len() > UNANSWERED_MAX && state.in_hand.as_ref().is_some_and(|h| h.step.out_of_service());
     if !flooded && let Some(answer) = answer(state, &observed.update) {
@@ -155,7 +158,7 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     }
 }
 
-/// What the update waits for, at the step where it is.
+/// Builds a [`Waiting`] for the current node and step.
 pub fn waiting(state: &State, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
     let node = state.in_hand.as_ref().map(|h| h.node.clone());
     let step = state.in_hand.as_ref().map_or("between nodes", |h| h.step.name()).to_owned();
@@ -170,7 +173,7 @@ fn delayed(state: &State, code: &'static str, detail: impl Into<String>, numbers
     Next::Wait(waiting(state, code, detail.into(), numbers, true))
 }
 
-/// One fact.
+/// Records a single event.
 fn record(fact: impl Into<Event>) -> Next {
     Next::Record(vec![fact.into()])
 }
@@ -179,7 +182,7 @@ fn number(name: &str, value: f64) -> Number {
     Number { name: name.into(), value: round_ms(value) }
 }
 
-/// The verdict of an ended update, in the words of `--output json`.
+/// The status of an update, as `--output json` reports it in `verdict`.
 pub fn verdict_word(state: &State) -> &'static str {
     match &state.end {
         Some(End::Completed(_)) => "completed",

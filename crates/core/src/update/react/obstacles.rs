@@ -1,4 +1,6 @@
-//! What keeps a node from being taken out of service, whether it is still to be selected or is in hand already.
+//! The pre-stop checks: everything that blocks taking a node out of service, before or after it is selected. The quorum
+//! and leadership rules are in [`safety`]. This module turns their results into waits or failures, and adds the checks
+//! for takeovers, approvals, maintenance windows and the worker's own instance.
 
 use super::super::event::*;
 use super::super::limits::{LASTING, PERSON_AFTER, RESIGNATION_TIMEOUT, RESTART_REST, TAKE_OVER_QUIET, UNSEEN_AFTER};
@@ -11,29 +13,29 @@ use super::{Next, Situation, Waiting, number};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
 
-/// What speaks against taking a node out of service now, beside that it leads.
+/// A reason, other than being the leader, why a node cannot be taken out of service now.
 pub(super) enum Obstacle {
-    /// It passes, or a person removes it. This comes next meanwhile.
+    /// The problem clears by itself or an operator fixes it. The value is the step to take in the meantime.
     Passing(Next),
-    /// No waiting helps: the node is let go with this code and remedy.
+    /// Waiting does not help. The node fails with this code and remedy.
     Lasting(&'static str, String),
 }
 
-/// Code of an update that this worker cannot go on with, since it runs on the instance that comes next.
+/// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
 const OWN_MACHINE: &str = "ownMachine";
 
-/// Code of an update whose plan does not fit the cluster any more.
+/// Failure code: the cluster's membership no longer matches the plan.
 pub(super) const UNEXPECTED_MEMBER: &str = "unexpectedMember";
 
-/// The window within which nodes may be taken out of service, while it is shut. Who asks to go back means now; a request that does so after a failure
-/// keeps to its window.
+/// The request's maintenance window, if it is closed. A rollback that an operator requests ignores the window; an
+/// automatic rollback after a failure respects it.
 pub(super) fn shut_window<'a>(state: &'a State, observed: &Observed<'_>) -> Option<&'a Window> {
     let request = state.request.as_ref().filter(|_| state.rollback.is_none())?;
     request.window.as_ref().filter(|w| !window::is_open(w, observed.wall))
 }
 
 impl<'a> Situation<'a> {
-    /// The first obstacle before `node`, of which `blockers` are what safety says.
+    /// The first obstacle to stopping `node`, given the `blockers` that [`safety`] found.
     pub(super) fn obstacle(&self, node: &NodeName, blockers: &[Blocker]) -> Option<Obstacle> {
         if blockers.iter().any(|b| matches!(b, Blocker::UnexpectedMember(_))) {
             return Some(Obstacle::Lasting(UNEXPECTED_MEMBER, self.plan_again()));
@@ -45,11 +47,11 @@ impl<'a> Situation<'a> {
             return Some(Obstacle::Lasting(OTHER_TERMINATED, remedy));
         }
         let waits = self.somebody_stopped_another(node);
-        Some(Obstacle::Passing(waits.unwrap_or_else(|| self.blocked(first, &format!("{node} is not stopped yet")))))
+        Some(Obstacle::Passing(waits.unwrap_or_else(|| self.blocked(first, &format!("waiting to stop {node}")))))
     }
 
-    /// Somebody stopped another node than `next`, and the update was resumed although it is still off: this update does not start it, and stops no other
-    /// before it runs.
+    /// Blocks if the update was resumed while a node other than `next` is still stopped externally. The update does not
+    /// start that node, and stops no other until it is running.
     fn somebody_stopped_another(&self, next: &NodeName) -> Option<Next> {
         let (member, found) = self.stopped_by_others(Some(next))?;
         let is_told = |d: &StepDelayed| d.reason == OTHER_OFF && d.node.as_ref() == Some(&member.node);
@@ -61,16 +63,16 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// What there is to wait for after a take-over, if that was a moment ago.
+    /// Waits for [`TAKE_OVER_QUIET`] after a takeover.
     pub(super) fn quiet(&self) -> Option<Next> {
         let left = TAKE_OVER_QUIET.checked_sub(self.now.since(self.observed.took_over_at?)).filter(|l| !l.is_zero())?;
-        let detail = "a call that the worker before this one made may still take effect";
+        let detail = "waiting for any call by the previous worker to take effect";
         Some(self.wait("tookOver", detail, vec![number("seconds left", left.as_secs_f64())]))
     }
 
     pub(super) fn approval_awaited(&self) -> Option<Next> {
         let AwaitedApproval { gate, revision, .. } = self.state.awaited.as_ref()?;
-        let detail = format!("it waits at the gate {gate} until somebody approves revision {revision}");
+        let detail = format!("waiting at gate {gate} for approval of revision {revision}");
         Some(self.wait("approvalAwaited", detail, vec![]))
     }
 
@@ -79,30 +81,32 @@ impl<'a> Situation<'a> {
         Some(match window::next_opening(window, self.observed.wall) {
             Some(at) => {
                 let opens = window::date(&at, self.observed.wall);
-                self.delayed(WINDOW_CLOSED, format!("its window is closed; it opens {opens}"), vec![])
+                self.delayed(WINDOW_CLOSED, format!("the maintenance window is closed; it opens {opens}"), vec![])
             }
             None => {
-                let found = format!("its window `{}` ({}) never opens again", window.cron, window.time_zone);
+                let found =
+                    format!("the maintenance window `{}` ({}) never opens again", window.cron, window.time_zone);
                 let id = self.observed.update;
                 self.parked(
                     WINDOW_CLOSED,
                     found,
-                    &format!("end it, and ask again with another window: esdb-rollout cancel {id}"),
+                    &format!("cancel the update, and start a new one with another window: esdb-rollout cancel {id}"),
                 )
             }
         })
     }
 
-    /// What there is to wait for while EC2 does not describe the instances: what is not seen is not touched.
+    /// Waits while EC2 fails to describe the instances. Nothing is changed without a current description.
     pub(super) fn not_described(&self, seen: &InstanceSeen) -> Option<Next> {
         let trouble = self.observed.fleet_trouble?;
-        // What is to be touched next may be described, and another left out for good.
+        // The next node's instance may be described while another one is missing from every response.
         let age = self.now.since(seen.at.min(trouble.since));
         let numbers = vec![number("seconds", age.as_secs_f64())];
         Some(Next::Wait(self.waiting("describingInstances", trouble.why.clone(), numbers, age > UNSEEN_AFTER)))
     }
 
-    /// What comes next needs the instance that this worker runs on, with which it would die: that is another worker's, or a person sees to it.
+    /// Blocks if this worker runs on the instance of `node`, because stopping it would kill the worker. The update is
+    /// offered to other workers, and parks if none takes over.
     pub(super) fn own_machine(&self, node: &NodeName) -> Option<Next> {
         let state = self.state;
         let instance =
@@ -114,35 +118,36 @@ impl<'a> Situation<'a> {
             return Some(park(
                 OWN_MACHINE,
                 found,
-                "start a worker on another machine: it takes the update over by itself",
+                "start a worker on another machine; it takes over the update automatically",
             ));
         }
         let waiting = self.waiting(OWN_MACHINE, found, vec![], true);
         Some(Next::Wait(Waiting { node: Some(node.clone()), for_another: true, ..waiting }))
     }
 
-    /// What a person should do where the plan does not fit the cluster any more.
+    /// The remedy for a cluster whose membership no longer matches the plan.
     fn plan_again(&self) -> String {
         let id = self.observed.update;
         match self.scene.stranger() {
             Some((node, address)) => format!(
-                "{node} sees a member at {address} that was not there when the update was planned. Stop and restart nothing before you know whose it is: \
-                 it may vote, or hold data. Once it is gone, or you know that it belongs to the cluster, update the remaining nodes: esdb-rollout retry {id}"
+                "{node} reports a member at {address} that was not there when the update was planned. Identify it \
+                 before you stop or restart any node: it may vote or hold data. Once it is gone, or you have confirmed \
+                 that it belongs to the cluster, update the remaining nodes: esdb-rollout retry {id}"
             ),
             None => format!(
-                "the cluster has other members than when the update was planned. Stop and restart nothing before you know who joined or left it; then \
-                 update the remaining nodes: esdb-rollout retry {id}"
+                "the cluster's membership has changed since the update was planned. Find out which node joined or left \
+                 before you stop or restart any node; then update the remaining nodes: esdb-rollout retry {id}"
             ),
         }
     }
 
-    /// Members whose instances are gone for good, by whomever.
+    /// The members whose instances have been terminated.
     pub(super) fn terminated_members(&self) -> impl Iterator<Item = &'a PlannedMember> {
         let is_gone = |m: &&PlannedMember| self.observed.instances.get(&m.instance).is_some_and(InstanceSeen::is_gone);
         self.scene.plan.members.iter().filter(is_gone)
     }
 
-    /// What a person should do where a member is gone, and nothing more can be stopped.
+    /// The remedy if a member has been terminated, in which case no further node can be stopped.
     fn replace(&self) -> Option<String> {
         let gone = self.terminated_members().map(|m| format!("{} of {} was terminated", m.instance, m.node));
         let gone: Vec<String> = gone.collect();
@@ -150,17 +155,17 @@ impl<'a> Situation<'a> {
         Some(format!("{gone}; replace that node, then update the remaining ones: esdb-rollout retry {id}"))
     }
 
-    /// What there is to wait for before `node` is stopped or made to resign where another voter restarted by itself a short while ago.
+    /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
     fn restarted_beside(&self, node: &NodeName) -> Option<Next> {
         let found = safety::restarted_beside(&self.scene, node)?;
         let minutes = RESTART_REST.as_secs() / 60;
-        let detail = format!("{found}; {node} is not stopped before that one has run for {minutes} min");
+        let detail = format!("{found}; waiting until it has been up for {minutes} min before stopping {node}");
         let left = RESTART_REST.saturating_sub(found.runs_for);
         let left = vec![number("seconds left", left.as_secs_f64())];
         Some(self.for_the_sake_of(&found.node, VOTER_RESTARTED, detail, left))
     }
 
-    /// What there is to wait for, with the numbers that speak against a stop.
+    /// Waits for `blocker` to clear, and reports the related measurements. `what` names the blocked step.
     pub(super) fn blocked(&self, blocker: &Blocker, what: &str) -> Next {
         if let Some(next) = blocker.unresponsive().find_map(|node| self.blocked_by_tls(node, what)) {
             return next;
@@ -178,10 +183,11 @@ impl<'a> Situation<'a> {
             | None => vec![],
         };
         let hand = self.state.in_hand.as_ref();
-        // Roles settle within seconds of a change of leader (recorded: median 1.5 s, once 16.8 s); what lasts longer is recorded.
+        // Roles settle within seconds of an election (measured: median 1.5 s, maximum 16.8 s). Only a longer wait is
+        // recorded.
         let settling = matches!(why, Some(NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. }))
             && hand.is_some_and(|h| self.now.since(h.step_seen) < RESIGNATION_TIMEOUT);
-        // What belongs to every healthy update lasts for seconds.
+        // These blockers occur in every healthy update, for a few seconds.
         let is_ordinary = matches!(blocker, Blocker::NoAgreement(_) | Blocker::CalledLeader)
             || matches!(why, Some(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
         let since = hand.map(|h| h.step_seen).or(self.state.last_seen);

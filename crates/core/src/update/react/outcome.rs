@@ -1,4 +1,4 @@
-//! It has caught up: its tag is removed, and its turn ends. What came of it, and what its restart changed beside, is written down.
+//! Finishes a node that has caught up: removes its tag, and records its outcome and any side effects of its restart.
 
 use super::super::event::*;
 use super::super::safety;
@@ -14,22 +14,22 @@ use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::InstanceState;
 
-/// Major, minor and patch: what the server tells beside them is the build, in one form or another.
+/// The major, minor and patch numbers of a version. The rest identifies the build, in varying formats.
 fn release(version: &str) -> Vec<u32> {
     version.split(['.', '-']).map_while(|part| part.parse().ok()).take(3).collect()
 }
 
-/// Whether two servers are of one version. One that tells none is older than all that do.
+/// Whether two servers run the same release. A server that reports no version is older than any that does.
 fn is_same_release(one: Option<&str>, other: Option<&str>) -> bool {
     one.map(release) == other.map(release)
 }
 
 impl Hand<'_> {
     pub(super) fn caught_up(&self) -> Next {
-        // The process that was told is gone; the new one started with its configured priority.
+        // A restart resets the lowered priority, because the new process starts with its configured one.
         let caught_up = self.hand.caught_up.as_ref();
         let restarted = caught_up.map(|c| c.instance_id_of_process) != self.hand.process_before;
-        // After a task, of a node whose earlier process is unknown, that is not certain.
+        // After a task, a restart cannot be confirmed if the previous process is unknown.
         let is_uncertain = self.hand.process_before.is_none() && self.hand.return_types.is_empty();
         if let Some(lowered) = self.hand.lowered.filter(|_| self.hand.ran_on() || is_uncertain) {
             return self.restore(lowered, 1);
@@ -55,15 +55,15 @@ impl Hand<'_> {
     fn restored_by_restart(&self, lowered: &Lowered) -> Event {
         let (priority, what) = match self.own() {
             Some(own) => (own.priority, format!("priority {}, {} before", own.priority, lowered.original)),
-            None => (lowered.original, "the process that was told is gone".to_owned()),
+            None => (lowered.original, "the process with the lowered priority has exited".to_owned()),
         };
         let observed = vec![Evidence { what, by: self.hand.node.to_string(), age_seconds: 0.0 }];
         let (node, attempt) = (self.node(), self.hand.attempt);
         PriorityRestored { node, attempt, priority, by: RestoredBy::Restart, observed }.into()
     }
 
-    /// The type it runs as, now that its new process has caught up. When the start was recorded EC2 may still have said what was true before
-    /// the stop; what it says by now is later than the last change of the type.
+    /// The instance type after the node has caught up. The current description is preferred: the one recorded with the
+    /// start may have been stale, whereas this one is newer than the last type change.
     fn runs_as(&self) -> InstanceType {
         let running = self.seen().filter(|seen| seen.instance.state == InstanceState::Running && seen.times >= 2);
         let has = running.map(|seen| &seen.instance.instance_type).or(self.hand.started_type.as_ref());
@@ -71,15 +71,15 @@ impl Hand<'_> {
     }
 
     fn came_back_empty(&self, has: &InstanceType, lost: &DataJudgement) -> Event {
-        let refilled = format!("running as {has}, its data fetched anew");
+        let refilled = format!("running as {has}, with its data replicated again");
         let (remedy, left_in) = match self.volume_missing() {
             Some(found) => (
                 format!("{found} Mount it (findmnt, /etc/fstab) and restart the node before you stop another one"),
                 refilled,
             ),
             None => (
-                "the node came back without its data, and has fetched all of it from the leader again; find out why its volume was missing before you \
-                 stop another node"
+                "the node rejoined without its data, and has replicated all of it from the leader again; find out why \
+                 its volume was missing before you stop another node"
                     .to_owned(),
                 format!("{refilled}: {}", lost.how),
             ),
@@ -88,21 +88,22 @@ impl Hand<'_> {
         NodeFailed { node, attempt: 1, code, remedy, left_in, observed: vec![] }.into()
     }
 
-    /// What came of a node that has caught up with its data.
+    /// The final event for a node that has caught up and did not lose its data.
     fn outcome(&self, has: InstanceType) -> Event {
         let (hand, request) = (self.hand, self.state.request.as_ref());
-        // The first of those it was to be started with, too: what a person accepted since it was planned is no other type than the wanted one.
+        // The first start type also counts as the target, because it may be a type that an operator accepted after
+        // planning.
         let is_wanted = hand.return_types.first() == Some(&has) || hand.wanted_type == has;
         let is_spare =
             has != hand.old_type && request.is_some_and(|r| r.fallback_types.iter().flatten().any(|t| *t == has));
         let left_as_it_was = if hand.foreign_type.as_ref() == Some(&has) {
             Some((FOREIGN_CHANGE, self.changed_by_others(&has)))
         } else if hand.rolling_back && is_wanted {
-            Some((ROLLED_BACK, "the node is as it was before this update; nothing needs to be done".to_owned()))
+            Some((ROLLED_BACK, "the node is back in its original state; no action is needed".to_owned()))
         } else if hand.rolling_back && (self.state.cancelled.is_none() || !hand.failed_starts.is_empty()) {
             return self.not_brought_back(&has);
         } else if hand.rolling_back || is_wanted || is_spare {
-            // On the way back nobody wants that any more: it goes on as it is.
+            // This includes a node whose rollback was cancelled, which stays as it is.
             None
         } else {
             Some(self.why_not_changed(&has))
@@ -121,25 +122,30 @@ impl Hand<'_> {
         let change = self.state.foreign.as_ref().filter(|change| change.node == self.hand.node);
         let (what, found) = change.map_or((FOREIGN_TYPE, has.as_str()), |change| (&change.what, &change.found));
         let (changed, id) = (change_in_words(what, found), self.observed.update);
-        format!("{changed}; to change it after all: esdb-rollout resume {id}; to leave it so: esdb-rollout cancel {id}")
+        format!(
+            "{changed}; to update the node anyway: esdb-rollout resume {id}; to leave it as it is: esdb-rollout \
+             cancel {id}"
+        )
     }
 
     fn not_brought_back(&self, has: &InstanceType) -> Event {
         let (instance, wanted, id) = (&self.hand.instance, &self.hand.wanted_type, self.observed.update);
-        let why = self.hand.failed_starts.last().map_or("it was started before that", |f| f.code.as_str());
+        let why =
+            self.hand.failed_starts.last().map_or("it was started before its type was changed", |f| f.code.as_str());
         let remedy = format!(
-            "{instance} did not get its old type {wanted} back ({why}), and runs as {has}; once the update has ended, try again: esdb-rollout rollback {id}"
+            "{instance} could not be restored to its original type {wanted} ({why}), and is running as {has}; after \
+             the update has ended, try again: esdb-rollout rollback {id}"
         );
         let (node, code, left_in) = (self.node(), "rollBackFailed".into(), format!("running as {has}"));
         NodeFailed { node, attempt: 1, code, remedy, left_in, observed: vec![] }.into()
     }
 
-    /// Code and remedy of a node that runs with another type than was asked for.
+    /// The code and remedy for a node that is running with a type other than the requested one.
     fn why_not_changed(&self, has: &InstanceType) -> (&str, String) {
         let again = self.try_again();
         if let Some(FailedStart { instance_type: tried, code, .. }) = self.hand.failed_starts.last() {
-            let found = format!("{} did not start as {tried} ({code}); it runs as {has}", self.hand.instance);
-            return (code, format!("{found}; once the cause is gone, {again}"));
+            let found = format!("{} failed to start as {tried} ({code}); it is running as {has}", self.hand.instance);
+            return (code, format!("{found}; fix the cause, then {again}"));
         }
         if self.state.rollback.is_some() {
             (ROLLED_BACK, self.not_wanted())
@@ -148,15 +154,16 @@ impl Hand<'_> {
         } else if self.state.foreign.as_ref().is_some_and(|change| change.node == self.hand.node) {
             (FOREIGN_CHANGE, self.changed_by_others(has))
         } else if self.hand.started_by_ticket {
-            let found = "the node was started with its old type, since the store took no writes, or by somebody else";
-            ("storeLost", format!("{found}; see that every node of the store is up, then {again}"))
+            let found = "the node was started with its original type, either because the event store was not accepting \
+                 writes or from outside this update";
+            ("storeLost", format!("{found}; check that every node of the event store is up, then {again}"))
         } else {
-            let found = "another voter stopped answering, so the node was started with its old type";
-            ("voterLost", format!("{found}; bring that voter back, then {again}"))
+            let found = "another voter stopped responding, so the node was started with its original type";
+            ("voterLost", format!("{found}; restore that voter, then {again}"))
         }
     }
 
-    /// What the restart changed beside what was wanted: each thing is told once.
+    /// Events for the side effects of the restart. Each is recorded once.
     fn changed_by_restart(&self) -> Vec<Event> {
         let own = self.observed.watch.node(&self.hand.node).and_then(|track| track.last_own());
         let Some((own, planned)) = own.zip(self.state.member(&self.hand.node)) else { return Vec::new() };
@@ -165,18 +172,19 @@ impl Hand<'_> {
         changes.into_iter().flatten().collect()
     }
 
-    /// Projections run on the leader alone, and some do not come up where another node leads.
+    /// Projections run only on the leader, and some fail to start after a leader change.
     fn projections_stopped(&self) -> Option<Event> {
         let stopped: Vec<&str> = self.observed.watch.stopped_projections().collect();
         let handed_over = self.hand.marks.contains_key(&Step::Transferred);
-        let expected = "running, as before the change of leader";
+        let expected = "running, as before the leader change";
         let found = stopped.join(", ");
         (handed_over && !stopped.is_empty())
             .then(|| self.differs(PROJECTIONS_STOPPED, found, expected, safety::evidence(&self.scene)))
     }
 
-    /// Another version than planned. A restart is how a newer one is taken into use, and whoever has it on other nodes already rolls it out; anything else
-    /// is a surprise, and perhaps without a way back: before the next node a person is asked.
+    /// Reports a server version that differs from the plan. The change is expected during a rollback, if another node
+    /// already runs that version, or if a restart picks up a newer one. Any other change may be irreversible, so the
+    /// update pauses before the next node.
     fn version_changed(&self, own: &MemberEntry, planned: &PlannedMember) -> Option<Event> {
         let (is, was) = (own.version.as_deref(), planned.version.as_deref());
         if is_same_release(is, was) {
@@ -188,14 +196,15 @@ impl Hand<'_> {
         let restart = self.state.request.as_ref().is_some_and(|r| r.strategy == Strategy::Ec2InstanceRestart);
         let newer = is.map(release) > was.map(release);
         let expected = rolled_out || self.hand.rolling_back || restart && newer;
-        let in_words = |version: Option<&str>| version.unwrap_or("one before 23.10").to_owned();
+        let in_words = |version: Option<&str>| version.unwrap_or("older than 23.10").to_owned();
         let what = if expected { SERVER_UPGRADED } else { SERVER_VERSION };
         Some(self.differs(what, in_words(is), &in_words(was), safety::evidence(&self.scene)))
     }
 
-    /// The process begins with its configured priority. One that it was given since is gone.
+    /// Reports that a priority set at run time was lost, because the process starts with its configured priority.
     fn priority_lost(&self, own: &MemberEntry, planned: &PlannedMember) -> Option<Event> {
-        // Whoever took the update over since may have heard the one that was given to it for its resignation.
+        // A worker that took over after the selection may only have observed the priority that was lowered for the
+        // resignation.
         let is_taken_by_me = self.state.holder.as_ref().is_some_and(|holder| self.hand.selected_seen > holder.seen);
         let track = self.observed.watch.node(&self.hand.node).filter(|_| is_taken_by_me);
         let was = track.and_then(|track| track.priority_when_taken()).unwrap_or(planned.priority);

@@ -1,4 +1,4 @@
-//! What is for a person to see: it is told, and where it lasts somebody is called.
+//! Parks an update that needs an operator's attention, which sends an alert.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ pub(super) fn park(code: &str, found: String, remedy: &str) -> Next {
     record(UpdateParked { code: code.into(), found, remedy: remedy.into() })
 }
 
-/// Calls a person, once, and waits for what they do. A rollback outdates the remedy, so it is recorded again then.
+/// Parks the update once per code, then waits for an operator. A rollback makes the remedy obsolete, so the park is
+/// recorded again after one.
 pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &str) -> Next {
     match &state.parked {
         Some(p) if p.code == code && state.parked_at.is_none_or(|at| state.rollback_at < Some(at)) => {
@@ -22,7 +23,8 @@ pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &
     }
 }
 
-/// What has held the update up for long is for a person to see, whatever it is. While a node is out of service it is sooner long than while all serve.
+/// Parks an update that has been delayed for too long, whatever the cause. The limit is shorter while a node is out of
+/// service.
 pub(super) fn held_for_long(next: Next, state: &State, now: Moment) -> Next {
     let Next::Wait(waiting) = &next else { return next };
     let held = state.delayed_seen.filter(|_| state.delayed.is_some()).map_or(Duration::ZERO, |since| now.since(since));
@@ -33,6 +35,6 @@ pub(super) fn held_for_long(next: Next, state: &State, now: Moment) -> Next {
         return next;
     }
     let out = out.map(|hand| format!("{} is out of service: ", hand.node)).unwrap_or_default();
-    let found = format!("the update has waited for {}: {}", lasting(held), waiting.detail);
-    park(waiting.code, found, &format!("{out}repair the cause, and the update goes on by itself"))
+    let found = format!("the update has been waiting for {}: {}", lasting(held), waiting.detail);
+    park(waiting.code, found, &format!("{out}fix the cause, and the update continues automatically"))
 }

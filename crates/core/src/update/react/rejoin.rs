@@ -1,4 +1,4 @@
-//! Its process answers: until it has caught up with the leader.
+//! Waits for a node that is responding again to catch up with the leader.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
 use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 
-/// A node that told its disk before the stop is asked for it for so long after. Where its data is there it answers at once; where it is not, and little
-/// is to be fetched, it has caught up within seconds, and knows no user for the first of them.
+/// How long to wait for a node to report its disk, if it did so before the stop. A node that kept its data reports it
+/// at once. A node that lost a small database can catch up within seconds, but at first cannot authenticate any user.
 const DISK_TOLD_WITHIN: Duration = Duration::from_secs(20);
 
 impl Hand<'_> {
-    /// What somebody else did to the instance since its start.
+    /// Detects that the instance was stopped or terminated externally after its start.
     pub(super) fn taken_away(&self, seen: &InstanceSeen) -> Option<Next> {
         match seen.instance.state {
             InstanceState::Stopped | InstanceState::Stopping if seen.times >= 2 => {
@@ -38,10 +38,10 @@ impl Hand<'_> {
         }
     }
 
-    /// The first entry seen since the stop: the watch's and the recorded one, the worse of both.
+    /// The node's first gossip entry after the stop: the worse of the observed entry and the recorded one.
     pub(super) fn first_seen(&self) -> Option<FirstSeen> {
         let track = self.observed.watch.node(&self.hand.node);
-        // Of one that missed its volume, which has been mounted since, it says nothing.
+        // Ignore the entry of a process that started without its volume, if the volume has been mounted since.
         let mounted = |r: &&NodeRejoined| {
             track.is_none_or(|t| self.volume_missing().is_some() || !t.missed_its_volume(r.instance_id_of_process))
         };
@@ -59,24 +59,24 @@ impl Hand<'_> {
         seen.into_iter().chain(recorded).reduce(FirstSeen::or_worse)
     }
 
-    /// That its database lies elsewhere than before the stop, since its volume is not there.
+    /// A message if the database is on a different disk than before the stop, which means that its volume is missing.
     pub(super) fn volume_missing(&self) -> Option<String> {
         let track = self.observed.watch.node(&self.hand.node)?;
         let (before, now) = track.disk_before().zip(track.last_disk())?;
         let node = &self.hand.node;
         before
             .is_missing_from(now)
-            .then(|| format!("{node}'s database lies on {now} now, and lay on {before}: is the volume mounted?"))
+            .then(|| format!("{node}'s database is now on {now}, but was on {before}: is the volume mounted?"))
     }
 
-    /// Its process answers: until it has caught up, all agree on the leader, and the node calls itself ready.
+    /// Waits until the node has caught up, all members agree on the leader, and the node reports that it is ready.
     pub(super) fn rejoined(&self) -> Next {
         let Some(seen) = self.seen() else { return self.no_description() };
         if let Some(next) = self.taken_away(seen) {
             return next;
         }
         let Some(track) = self.observed.watch.node(&self.hand.node) else {
-            return self.wait(NODE_SILENT, "the node has not been asked yet", vec![]);
+            return self.wait(NODE_SILENT, "the node has not been polled yet", vec![]);
         };
         let since = self.now.since(self.hand.step_seen);
         if let Err(why) = level(track, self.observed.watch.samples(), self.scene.max_delay, self.now) {
@@ -89,18 +89,18 @@ impl Hand<'_> {
                 }
             };
         }
-        // What is gone for good is not waited for: the node in hand is finished all the same.
+        // Do not wait for terminated members: the current node is finished without them.
         let gone = self.terminated_members().map(|m| m.node.clone()).collect();
         let agreement = self.scene.agreement_without(&gone);
         let Agreement::Yes { epoch, .. } = agreement else { return self.agreement_awaited(&agreement, since) };
         let numbers = vec![number("seconds", since.as_secs_f64())];
         if track.live.map(|(_, live)| live) != Some(true) {
-            let detail = "the node has caught up, but does not call itself ready yet (/health/live)";
+            let detail = "the node has caught up, but does not report ready yet (/health/live)";
             return self.told_if_it_lasts("healthAwaited", detail.to_owned(), since);
         }
-        let Some(own) = self.own() else { return self.wait(NODE_SILENT, "the node does not answer", vec![]) };
+        let Some(own) = self.own() else { return self.wait(NODE_SILENT, "the node is not responding", vec![]) };
         if track.disk_before().is_some() && track.disk().is_none() && since < DISK_TOLD_WITHIN {
-            return self.wait("diskAwaited", "the node has yet to say on which disk its database lies", numbers);
+            return self.wait("diskAwaited", "waiting for the node to report which disk holds its database", numbers);
         }
         let samples = self.samples_of(track);
         let newest = samples.first();
@@ -118,13 +118,13 @@ impl Hand<'_> {
         })
     }
 
-    /// Views settle within seconds of any change. What lasts longer is for people to see.
+    /// Waits, and records a delay after [`LASTING`]. Gossip normally settles within seconds of a change.
     fn told_if_it_lasts(&self, code: &'static str, detail: String, since: Duration) -> Next {
         Next::Wait(self.waiting(code, detail, vec![number("seconds", since.as_secs_f64())], since > LASTING))
     }
 
     fn agreement_awaited(&self, agreement: &Agreement, since: Duration) -> Next {
-        // A member that somebody stopped is missing.
+        // Agreement may be impossible because a member was stopped externally.
         let off = self.stopped_by_others(Some(&self.hand.node));
         if let Some((member, found)) = off.filter(|_| since > LASTING) {
             return self.call_to_start(member, found);
@@ -132,7 +132,7 @@ impl Hand<'_> {
         self.told_if_it_lasts("agreementAwaited", in_words(agreement.doubts()), since)
     }
 
-    /// What keeps it from ever catching up, as far as can be told: code, what was found, and the remedy.
+    /// The code, finding and remedy if the node appears unable to catch up.
     fn never_catches_up(
         &self,
         track: &NodeTrack,
@@ -141,31 +141,32 @@ impl Hand<'_> {
     ) -> Option<(&'static str, String, &'static str)> {
         let (node, starts) = (&self.hand.node, track.starts_after(self.hand.step_seen));
         if let Some(found) = self.volume_missing().filter(|_| since > LASTING) {
-            // It fetches everything anew, onto a disk that may not hold it.
-            let remedy = "mount it (findmnt, /etc/fstab) and restart the node's process; the update goes on once the node has caught up";
+            // The node is replicating the whole database, onto a disk that may be too small.
+            let remedy = "mount it (findmnt, /etc/fstab) and restart the node's process; the update continues once the \
+                 node has caught up";
             return Some((DATA_LOST, found, remedy));
         }
         if starts > SUPERVISED_STARTS {
-            let found = format!("{node} came back, and its process has ended and started again {starts} times since");
-            let remedy = "its log says why it ends; the update goes on once the node has caught up";
+            let found = format!("{node} rejoined, but its process has restarted {starts} times since");
+            let remedy = "check the node's log for the cause; the update continues once the node has caught up";
             return Some(("nodeKeepsEnding", found, remedy));
         }
-        let remedy = "look at its log, its disk and its connection to the leader; the node is left running";
+        let remedy = "check the node's log, its disk and its connection to the leader; the node is left running";
         if *why == NotCaughtUp::Silent {
             None
         } else if self.stalled(why) {
-            let found = format!("{node} {why}, and has come no further for {}", lasting(CATCH_UP_STALL));
+            let found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
             Some(("catchUpStalled", found, remedy))
         } else if self.over_time() && since > CATCH_UP_STALL {
-            // It comes further, and may never arrive: as fast as the others write, or not even that.
-            let found = format!("{node} {why}, and its time limit has passed; it came back {} ago", lasting(since));
+            // The node is making progress, but may never catch up if it replicates no faster than clients write.
+            let found = format!("{node} {why}, and has exceeded the node timeout; it rejoined {} ago", lasting(since));
             Some(("catchUpTakesLong", found, remedy))
         } else {
             None
         }
     }
 
-    /// It has yet to catch up.
+    /// Waits for a node that has not caught up yet.
     fn catches_up(&self, seen: &InstanceSeen, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Next {
         if *why == NotCaughtUp::Silent {
             let silent = track.silent_since.map_or(Duration::ZERO, |at| self.now.since(at));
@@ -186,7 +187,7 @@ impl Hand<'_> {
         self.wait("catchingUp", format!("{} {why}", self.hand.node), numbers)
     }
 
-    /// The last measurements that say that it has caught up.
+    /// The latest lag measurements, as evidence that the node has caught up.
     fn samples_of(&self, track: &NodeTrack) -> Vec<CatchUpSample> {
         let measured = track.refreshes.iter().rev().filter_map(|r| r.delay.map(|d| (r, d)));
         let sample = |(r, d): (&Refresh, Delay)| CatchUpSample {
@@ -201,7 +202,7 @@ impl Hand<'_> {
     fn judge_data(&self, track: &NodeTrack) -> DataJudgement {
         let (first, samples) = (self.first_seen(), self.observed.watch.samples());
         if self.hand.ran_on() && self.own().map(|own| own.process) == self.hand.process_before {
-            return DataJudgement { kept: DataKept::Yes, how: "its process ran on".into() };
+            return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
         match self.volume_missing() {
             Some(how) => DataJudgement { kept: DataKept::No, how },
@@ -209,7 +210,8 @@ impl Hand<'_> {
         }
     }
 
-    /// The node has not come further for [`CATCH_UP_STALL`] in what it lacks: its log, or where that is level, its index.
+    /// Whether the node has made no progress for [`CATCH_UP_STALL`]: in its log or, if the log has caught up, in its
+    /// index.
     fn stalled(&self, why: &NotCaughtUp) -> bool {
         if self.now.since(self.hand.step_seen) < CATCH_UP_STALL {
             return false;

@@ -1,4 +1,4 @@
-//! From a request to a plan, or to its rejection.
+//! Plans or rejects a new request.
 
 use super::super::event::*;
 use super::super::limits::SURVEY_TIMEOUT;
@@ -8,7 +8,7 @@ use super::super::state::State;
 use super::{Next, record, wait};
 use crate::domain::time::Moment;
 
-/// The end event of an update that was cancelled before it had a plan. It lists no nodes.
+/// The final event of an update that was cancelled before it had a plan. It lists no nodes.
 pub fn cancelled_before_plan(cancel: &CancelRequested) -> Event {
     let (seconds, nodes, elections, not_running) = (0.0, Vec::new(), 0, Vec::new());
     let (by, why) = (cancel.by.clone(), cancel.why.clone());
@@ -49,9 +49,9 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
     }
     let taken = state.holder.as_ref().map_or(now, |h| h.seen);
     let Some(survey) = observed.survey else {
-        return wait(state, "surveying", "the cluster and its instances are being looked at", vec![]);
+        return wait(state, "surveying", "inspecting the cluster and its instances", vec![]);
     };
-    // Whoever was to begin later is looked at from then on.
+    // For a scheduled update, the timeout of the inspection counts from `notBefore`.
     let since = request.not_before.map_or(taken, |at| {
         let due_for = observed.wall.duration_since(at).unsigned_abs();
         taken.max(Moment(now.0.saturating_sub(due_for)))

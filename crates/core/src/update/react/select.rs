@@ -1,5 +1,6 @@
-//! Which node is next, and whether it may be taken in hand now. Replicas first, then followers, the leader last; but a voter that is down or lags comes
-//! before all others, since the quorum is short of it already.
+//! Selects the next node, and decides whether its update can start now. Read-only replicas go first, then followers,
+//! and the leader last. A voter that is down or lagging goes before all others, because the quorum already has to do
+//! without it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 
-/// A node that is still to be done, as it is now.
+/// A node that remains to be updated, with its current status.
 struct Candidate<'a> {
     member: &'a PlannedMember,
     seen: &'a InstanceSeen,
@@ -43,20 +44,18 @@ impl<'a> Candidate<'a> {
 
     fn because(&self, rolling_back: bool, change: &NodeChange) -> String {
         match (&self.standing.level, self.standing.role) {
-            _ if rolling_back => format!("brought back to {}", change.new_type),
-            (Err(why), _) if self.standing.is_ill() => format!("it {why}, and is taken before all others"),
-            _ if self.standing.restarted => {
-                "it restarted by itself a short while ago, and is taken before the others".to_owned()
-            }
+            _ if rolling_back => format!("rolling back to {}", change.new_type),
+            (Err(why), _) if self.standing.is_ill() => format!("it {why}, so it goes first"),
+            _ if self.standing.restarted => "it restarted recently outside this update, so it goes first".to_owned(),
             (_, Role::ReadOnlyReplica) => "read-only replicas first".to_owned(),
             (_, Role::Follower) => "followers before the leader".to_owned(),
-            (_, Role::Leader) => "the leader last".to_owned(),
+            (_, Role::Leader) => "leader last".to_owned(),
         }
     }
 }
 
 impl Situation<'_> {
-    /// Takes the next node in hand, or says what keeps it from being taken.
+    /// Selects the next node, or returns the reason why it cannot be selected yet.
     pub(super) fn select(&self) -> Next {
         let (state, observed, scene) = (self.state, self.observed, &self.scene);
         let rolling_back = state.goes_back();
@@ -74,7 +73,7 @@ impl Situation<'_> {
         };
         let (node, is) = (&next.member.node, next.seen.instance.state);
         if is_stopped_untold(state, next.member, next.seen) {
-            return self.wait("foreignStopSettling", format!("EC2 says that {node} is {is}"), vec![]);
+            return self.wait("foreignStopSettling", format!("EC2 reports that {node} is {is}"), vec![]);
         }
         let has = state.types.get(node).unwrap_or(&next.member.old_type);
         let change = change(state, request, node, next.seen, has, rolling_back, self.now);
@@ -92,7 +91,7 @@ impl Situation<'_> {
             })
     }
 
-    /// There is nothing to do to it: that is written down once it is known to be well.
+    /// Skips a node that needs no change, once it is known to be healthy.
     fn skip(&self, next: &Candidate<'_>, already: &str) -> Next {
         let (node, agreement) = (next.member.node.clone(), self.scene.agreement(None));
         if let Err(why) = &next.standing.level {
@@ -101,32 +100,33 @@ impl Situation<'_> {
         if !matches!(agreement, Agreement::Yes { .. }) {
             return self.wait("agreementAwaited", in_words(agreement.doubts()), vec![]);
         }
-        let because = format!("{already}, it runs and has caught up");
+        let because = format!("{already}, and it is running and has caught up");
         let observed = safety::evidence(&self.scene);
         record(NodeSkipped { node, attempt: 1, role: next.standing.role, because, observed })
     }
 
-    /// EC2 had no room for the type a moment ago. While the node serves, waiting costs nothing; once it is down, each start that lacks capacity does.
+    /// Waits if EC2 recently had no capacity for the type. Waiting is free while the node is in service, whereas every
+    /// failed start extends its downtime.
     fn capacity_awaited(&self, next: &Candidate<'_>, change: &NodeChange) -> Option<Next> {
         let (node, t) = (&next.member.node, &change.new_type);
         let ago = change.return_types.first().and_then(|t| lacked(self.state, node, t, self.now))?;
         let left = CAPACITY_COOLS.checked_sub(ago).filter(|left| !left.is_zero())?;
-        let detail = format!("EC2 had no capacity for {t} a moment ago in the zone of {node}, which is next");
+        let detail = format!("EC2 recently had no capacity for {t} in the zone of the next node, {node}");
         let left = vec![number("seconds left", left.as_secs_f64())];
         (next.seen.instance.state == InstanceState::Running).then(|| self.delayed("capacityAwaited", detail, left))
     }
 
-    /// The approval that the request, or a doubt about somebody's data, asks for before the next node.
+    /// Requests an approval before the next node, if the request has a gate there or a node may have lost its data.
     fn approval_asked_for(&self, next: &Candidate<'_>, request: &UpdateRequested) -> Option<Next> {
         let (state, node) = (self.state, &next.member.node);
         let approved = |gate: Gate| state.approved.contains(&(gate, Some(node.clone())));
-        // Whoever asks to go back has approved of going back.
+        // A rollback needs no approval at the request's gates.
         let asked =
             |gate: Gate| !state.goes_back() && request.gates.iter().flatten().any(|g| *g == gate) && !approved(gate);
         let begun = state.results.values().any(|r| matches!(r.result, NodeResult::Updated | NodeResult::RolledBack));
         let done = state.results.values().filter(|r| r.result == NodeResult::Updated).count();
         let gates = [
-            // Each node whose data is in doubt needs an approval, before the next voter.
+            // Each node that may have lost its data needs an approval before the next voter is stopped.
             (Gate::DataUnknown, !state.data_unknown.is_empty() && next.standing.role != Role::ReadOnlyReplica),
             (Gate::AfterFirst, asked(Gate::AfterFirst) && done == 1),
             (Gate::EachNode, asked(Gate::EachNode) && begun),
@@ -135,7 +135,8 @@ impl Situation<'_> {
         let (gate, _) = gates.into_iter().find(|(_, open)| *open)?;
         let detail = match gate {
             Gate::DataUnknown => format!(
-                "it is unknown whether {} kept its data; compare its size with the others' before the next voter is stopped",
+                "cannot confirm that {} kept its data; compare its database size with the other nodes' before the next \
+                 voter is stopped",
                 state.data_unknown.iter().map(|(_, node)| node.as_str()).collect::<Vec<_>>().join(", ")
             ),
             Gate::BeforeLeader | Gate::AfterFirst | Gate::EachNode => format!("{node} is next"),
@@ -143,12 +144,12 @@ impl Situation<'_> {
         Some(record(ApprovalAwaited { gate, node: Some(node.clone()), detail }))
     }
 
-    /// Nothing is taken in hand before it may be taken out of service: so a wait here holds nothing.
+    /// Runs the pre-stop checks before the node is selected, so that no node is tagged or demoted during the wait.
     fn not_safe_yet(&self, node: &NodeName) -> Option<Next> {
         Some(match self.obstacle(node, &safety::stop_blockers(&self.scene, node))? {
             Obstacle::Passing(next) => next,
             Obstacle::Lasting(code, remedy) => {
-                // On the way back after a failure that one is the update's.
+                // During a rollback after a failure, the update ends with that original failure.
                 let failure = self.state.failure.as_ref().filter(|_| code != UNEXPECTED_MEMBER);
                 let failure = failure.map(|f| (f.code.as_str(), f.remedy.as_str()));
                 let (code, remedy) = failure.unwrap_or((code, &remedy));
@@ -158,13 +159,14 @@ impl Situation<'_> {
     }
 }
 
-/// How long ago EC2 had no room for that type where the node is, if it has given none since.
+/// How long ago EC2 had no capacity for type `t` in the node's zone, unless a start has succeeded since.
 fn lacked(state: &State, node: &NodeName, t: &InstanceType, now: Moment) -> Option<Duration> {
     let zone = state.member(node)?.zone.clone();
     state.lacked.get(&(t.clone(), zone)).map(|at| now.since(*at))
 }
 
-/// The types with which a node would be started that is taken now, in order: the one that it has is the last. `None` while EC2 has not described it.
+/// The types to try, in order, if `node` were selected now. Its current type is last. Returns `None` until EC2 has
+/// described its instance.
 pub fn types_to_start(
     state: &State,
     observed: &Observed<'_>,
@@ -177,7 +179,8 @@ pub fn types_to_start(
     Some(change(state, request, node, seen, has, state.goes_back(), now).return_types)
 }
 
-/// What is to be done to a node now: the strategy's change, or its way back. A type for which there was no room lately is not tried first.
+/// The change to apply to a node: the strategy's change, or its rollback. Types that recently lacked capacity are tried
+/// after the others.
 pub(super) fn change(
     state: &State,
     request: &UpdateRequested,
@@ -191,7 +194,7 @@ pub(super) fn change(
         Some(member) => Strategy::way_back(&seen.instance, &member.old_type, old_type),
         None => request.strategy.change(request, node, &seen.instance, old_type),
     };
-    // The last one surely starts, and stays for when no other does.
+    // The last type is known to start, so it stays last as the final fallback.
     if let Some((_, others)) = change.return_types.split_last_mut() {
         others.sort_by_key(|t| lacked(state, node, t, now).is_some_and(|ago| ago < CAPACITY_REMEMBERED));
     }

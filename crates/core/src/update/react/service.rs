@@ -1,4 +1,4 @@
-//! The node in hand is in service: it is made to follow, its stop is asked for, or it is let go.
+//! Decisions while the current node is still in service: transfer leadership, request the stop, or abandon the node.
 
 use std::time::Duration;
 
@@ -16,11 +16,12 @@ use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
 
 impl Hand<'_> {
-    /// The node is in service: lower, resign, stop; or give up while that costs nothing.
+    /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
     pub(super) fn in_service(&self) -> Next {
         let told = self.state.delayed.as_ref().is_some_and(|d| d.reason == WINDOW_CLOSED);
         let mut next = self.take_out();
-        // The node's time stands still as long as the shut window is the last thing told: what it waits for after that is told as well.
+        // The node timeout is suspended while the last recorded delay is a closed window, so the next wait must be
+        // recorded to resume it.
         if let Next::Wait(waiting) = &mut next {
             waiting.delay |= told;
         }
@@ -34,10 +35,10 @@ impl Hand<'_> {
         if let Some(next) = self.approval_awaited() {
             return next;
         }
-        // Nobody's time runs out while somebody has it paused.
+        // Checked before the node timeout, which does not expire during a pause.
         if let Some(paused) = &self.state.paused {
-            let who = paused.by.as_deref().unwrap_or("somebody");
-            let detail = format!("{who} paused it; to go on: esdb-rollout resume {}", self.observed.update);
+            let who = paused.by.as_deref().unwrap_or("an operator");
+            let detail = format!("paused by {who}; to continue: esdb-rollout resume {}", self.observed.update);
             return self.wait("paused", detail, vec![]);
         }
         if let Some((code, remedy)) = self.why_let_go() {
@@ -61,12 +62,12 @@ impl Hand<'_> {
             return self.make_follow(seen);
         }
         if let Some(first) = blockers.first() {
-            return self.blocked(first, "before its stop");
+            return self.blocked(first, "waiting to stop the node");
         }
         self.fence_first(seen).unwrap_or_else(|| self.request_stop(seen))
     }
 
-    /// Code and remedy of a node that serves, and that nothing more is done to.
+    /// The failure code and remedy if the node must be abandoned while it is in service.
     fn why_let_go(&self) -> Option<(&'static str, String)> {
         if let Some(found) = &self.hand.stop_refused {
             return Some(self.why_not_stopped(found));
@@ -83,7 +84,7 @@ impl Hand<'_> {
         };
         let (has, rolling_back) = (&self.hand.old_type, self.hand.rolling_back);
         let change = change(self.state, request, &self.hand.node, seen, has, rolling_back, self.now);
-        // Of one that is brought back it is what it held before its first stop.
+        // A node that is stopped a second time keeps the baseline from before its first stop.
         let before = self.own().filter(|_| !self.has_run());
         let samples = self.observed.watch.samples();
         let leader = samples.writer().zip(samples.commit());
@@ -101,7 +102,8 @@ impl Hand<'_> {
         record(InstanceStopRequested { node, attempt, instance, return_types, baseline, process, observed })
     }
 
-    /// Ends the node's turn while it is in service. An open intent is settled by its age: nothing it could still do would stop a node.
+    /// Ends the node update while the node is in service. An open intent is left to expire, because its call cannot
+    /// stop a node.
     pub(super) fn fail_in_service(&self, code: &str, remedy: &str) -> Next {
         if let Some(next) = self.unfence(vec![]) {
             return next;
@@ -112,17 +114,17 @@ impl Hand<'_> {
         }
     }
 
-    /// Whether the node is not to be changed any more: the update is cancelled, has failed, or goes back.
+    /// Whether the node's change is no longer wanted: the update was cancelled, has failed, or is rolling back.
     pub(super) fn given_up(&self) -> bool {
         let forwards = !self.hand.rolling_back;
         self.state.cancelled.is_some() || forwards && (self.state.failure.is_some() || self.state.rollback.is_some())
     }
 
-    /// The last fact about a node that goes on serving: the update's cancellation, or how this node ended.
+    /// The final event for a node that stays in service: the end of a cancelled update, or the node's outcome.
     pub(super) fn way_out(&self, code: &str, remedy: &str) -> Event {
         match (&self.state.cancelled, &self.state.failure) {
             (Some(cancel), None) => return cancelled(self.state, self.observed, cancel, self.now),
-            // Nobody wants it brought back any more: what became of it on the way there stands.
+            // The rollback was cancelled, so the update ends with its original failure.
             (Some(_), Some(f)) => return failure_end(self.state, self.observed, &f.code, &f.remedy, self.now),
             (None, _) => {}
         }
@@ -139,7 +141,8 @@ impl Hand<'_> {
         NodeFailed { node, attempt, code: code.into(), remedy: remedy.into(), left_in, observed }.into()
     }
 
-    /// Restoring is only ever done on the way out: why is told by what else stands in the stream.
+    /// The final event for an abandoned node after its priority was restored. The cause is derived from the earlier
+    /// events.
     pub(super) fn failure_after_restoring(&self) -> Event {
         let blockers = safety::stop_blockers(&self.scene, &self.hand.node);
         let lasting = || match self.obstacle(&self.hand.node, &blockers)? {
@@ -149,7 +152,7 @@ impl Hand<'_> {
         let why = self.why_let_go().or_else(|| self.why_it_leads_on()).or_else(lasting);
         let (code, remedy) = why.unwrap_or_else(|| {
             let id = self.observed.update;
-            let found = "the node was left as it was; the events before this one say why";
+            let found = "the node was left unchanged; the preceding events give the reason";
             ("nodeLetGo", format!("{found}: esdb-rollout history {id}"))
         });
         self.way_out(code, &remedy)
@@ -163,35 +166,32 @@ impl Hand<'_> {
         until.since(self.hand.selected_seen).saturating_add(seconds(spent)) > limit
     }
 
-    /// The last words of a remedy, where an update can be had by asking for it again.
+    /// The closing words of a remedy that a retry completes.
     pub(super) fn try_again(&self) -> String {
         format!("try again: esdb-rollout retry {}", self.observed.update)
     }
 
-    /// What a person is told of a node that was let go because they wanted it so.
+    /// The remedy for a node that was left unchanged because of a cancellation or rollback.
     pub(super) fn not_wanted(&self) -> String {
-        format!(
-            "the node is as it was before; to ask for the update again: esdb-rollout retry {}",
-            self.observed.update
-        )
+        format!("the node is unchanged; to repeat the update: esdb-rollout retry {}", self.observed.update)
     }
 
-    /// What a person should do where a node could not be stopped for so long.
+    /// The remedy for a node that could not be stopped within the node timeout.
     fn timed_out(&self) -> String {
         let (id, again) = (self.observed.update, self.try_again());
         format!(
-            "within its time limit the node could not be stopped safely; the StepDelayed lines of `esdb-rollout history {id}` say why; repair that, \
-             then {again}"
+            "the node could not be stopped safely within the node timeout; the StepDelayed lines of `esdb-rollout \
+             history {id}` give the reason; fix it, then {again}"
         )
     }
 
-    /// What another run says of the node.
+    /// This node's entry in the request's `resumes`, which describes a previous run.
     pub(super) fn resumed(&self) -> Option<&ResumedNode> {
         self.state.request.as_ref().and_then(|r| r.resumed(&self.hand.node))
     }
 }
 
-/// A number of a request. No plan is made with one that is out of bounds, but its facts may be forged.
+/// Converts seconds from a request without panicking. Planning rejects values out of range, but events can be forged.
 fn seconds(number: f64) -> Duration {
     Duration::try_from_secs_f64(number.max(0.0)).unwrap_or(Duration::MAX)
 }

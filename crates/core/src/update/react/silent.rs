@@ -1,5 +1,6 @@
-//! Its instance runs, and its process does not answer: it is waited for, rebooted where the request allows that, or started as it was where nobody
-//! wants the change any more. Else a person is called.
+//! Handles a node whose instance is running but whose process is not responding. The update waits for it. After a
+//! timeout it reboots the instance if the request allows that, or restarts it with its original type if the change is
+//! no longer wanted. Otherwise it parks.
 
 use std::time::Duration;
 
@@ -20,18 +21,19 @@ use crate::domain::instance::InstanceState;
 use crate::domain::time::{Moment, lasting};
 use crate::domain::watch::{ClusterWatch, FirstSeen};
 
-/// Code of a node that runs and does not answer.
+/// Wait and park code: the instance is running, but the node is not responding.
 pub(crate) const NODE_SILENT: &str = "nodeSilent";
 
-/// What is said of a node whose process may still begin to answer.
-pub(super) const BOOTING: &str = "the instance runs, and the node does not answer yet";
+/// The wait detail for a node that may still be starting.
+pub(super) const BOOTING: &str = "the instance is running, but the node is not responding yet";
 
-/// Whether a person was called since the node in hand serves and does not answer this worker, and that is still so: the node needs no worker.
+/// Whether the update is parked because this worker cannot reach the current node, and other members still report that
+/// node in service. The node then needs no worker to recover it.
 pub fn serves_unheard(state: &State, watch: &ClusterWatch, now: Moment) -> bool {
     state.parked.as_ref().is_some_and(|p| p.code == NODE_NOT_REACHED) && seen_serving(state, watch, now).is_some()
 }
 
-/// The member that sees the node in hand serve, started anew after its stop, while it does not answer this worker.
+/// A member that reports the current node in service with a new process, while this worker cannot reach that node.
 fn seen_serving<'a>(state: &State, watch: &'a ClusterWatch, now: Moment) -> Option<&'a NodeName> {
     let hand = state.in_hand.as_ref().filter(|h| matches!(h.step, Step::Started | Step::Rejoined))?;
     let address = &state.member(&hand.node)?.address;
@@ -41,14 +43,14 @@ fn seen_serving<'a>(state: &State, watch: &'a ClusterWatch, now: Moment) -> Opti
     let serves = |state| matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
     watch.nodes().filter(|(name, _)| **name != hand.node).find_map(|(name, track)| {
         let seen = track.fresh_view(now)?.member(address)?;
-        // What a member was before its stop is remembered for a while.
+        // Gossip keeps a member's entry from before its stop for a while, so the process must differ.
         let is_back = seen.is_alive && serves(seen.state) && Some(seen.process) != hand.process_before;
         is_back.then_some(name)
     })
 }
 
 impl Hand<'_> {
-    /// Until its process answers for the first time.
+    /// Waits for the node's first response after its start.
     pub(super) fn started(&self) -> Next {
         let Some(seen) = self.seen() else { return self.no_description() };
         if let Some(next) = self.taken_away(seen) {
@@ -72,14 +74,14 @@ impl Hand<'_> {
                 observed,
             });
         }
-        // Its own machine was never stopped; the one that was runs again, and nothing else is done to it.
+        // The stopped instance was not the node's machine. It is running again, and nothing more is done to it.
         if self.is_elsewhere() && !self.hand.ran_on() && seen.instance.state == InstanceState::Running {
             return self.not_stopped(INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.hand.instance));
         }
         if let Some(next) = self.unheard().or_else(|| self.tls_failed(seen)) {
             return next;
         }
-        // After a task the node may serve for a while before it restarts.
+        // After a task, the node can stay in service for a while before it restarts.
         let unanswered = self.observed.watch.polls_failed_for(&self.hand.node, self.now);
         let since = if self.hand.ran_on() { since.min(unanswered) } else { since };
         let refused = self.hand.reboot_refused.is_some() && !self.hand.ran_on() || self.hand.stop_refused.is_some();
@@ -89,8 +91,8 @@ impl Hand<'_> {
         self.wait("nodeBooting", BOOTING, vec![number("seconds", since.as_secs_f64())])
     }
 
-    /// Its instance runs and its process has been silent for too long: one reboot where the request allows it, back to what it was where nobody wants
-    /// the change any more, else a person.
+    /// Handles a node that has been unresponsive for too long: reboots it once if the request allows that, restores its
+    /// original type if the change is no longer wanted, and otherwise parks.
     pub(super) fn silent(&self, seen: &InstanceSeen, since: Duration) -> Next {
         let policy = self.state.request.as_ref().and_then(|r| r.on_silent_node);
         let runs = seen.instance.state == InstanceState::Running;
@@ -102,43 +104,47 @@ impl Hand<'_> {
         }
         let tried = match (&self.hand.stop_refused, &self.hand.reboot_refused) {
             (Some(code), _) => format!("; EC2 refused to stop it: {code}"),
-            // A task took the place of the stop, so nothing was tried.
+            // A task replaced the stop, so no recovery was attempted.
             (None, _) if !self.hand.marks.contains_key(&Step::Starting) && self.hand.return_types.is_empty() => {
                 String::new()
             }
             (None, Some(code)) => format!("; EC2 refused to reboot it: {code}"),
-            (None, None) if self.hand.rebooted => ", not even after another start".to_owned(),
+            (None, None) if self.hand.rebooted => ", even after another restart".to_owned(),
             (None, None) => String::new(),
         };
         let (node, silence, why) = (&self.hand.node, lasting(since), self.why_silent());
-        let found = format!("{node} has not answered for {silence}, although its instance runs{tried}{why}");
+        let found = format!("{node} has not responded for {silence}, although its instance is running{tried}{why}");
         self.parked(NODE_SILENT, found, &self.ways_out(seen))
     }
 
-    /// What keeps a silent node from being started anew: it may answer others, or be missed while another voter is down.
+    /// Blocks the restart of an unresponsive node if it may only be unreachable from this worker, or if another voter
+    /// is down.
     fn perhaps_only_unheard(&self, since: Duration) -> Option<Next> {
         let (node, silence) = (&self.hand.node, lasting(since));
         if !self.reaches_others() {
-            let detail = "no other node answers this worker either, so nothing is done to this one";
+            let detail = "this worker cannot reach any other node either, so the node is not restarted";
             return Some(self.delayed(NODE_SILENT, detail, vec![]));
         }
         if !self.others_fine() {
             let found = format!(
-                "{node} has not answered for {silence}, although its instance runs; another voter does not answer either"
+                "{node} has not responded for {silence}, although its instance is running; another voter is not \
+                 responding either"
             );
-            let remedy =
-                "look at the logs of both nodes, and stop no other; the update goes on once every other voter answers";
+            let remedy = "check the logs of both nodes, and do not stop any other node; the update continues once all other \
+                 voters respond";
             return Some(self.parked(NODE_SILENT, found, remedy));
         }
-        // It serves, perhaps as one of the two that are the quorum: what is broken is this worker's way to it.
+        // The node is in service, and the quorum may depend on it. Only this worker's connection to it is broken.
         if let Some(who) = self.scene.seen_alive_by(node) {
             let why = self.why_silent();
-            let found =
-                format!("{who} sees the node alive, but {node} has not answered this worker for {silence}{why}");
-            let remedy = "look at the node's log, and do not restart it yet: perhaps only the worker cannot reach it (certificate, address, security group)";
+            let found = format!(
+                "{who} reports the node as alive, but {node} has not responded to this worker for {silence}{why}"
+            );
+            let remedy = "check the node's log, and do not restart it yet: it may be unreachable only from the worker \
+                 (certificate, address, security group)";
             return Some(self.parked(NODE_SILENT, found, remedy));
         }
-        // Whoever has not looked for as long knows nothing of it.
+        // This worker must itself have observed the node as unresponsive for the whole timeout.
         let watched = self.observed.watch.silent_for(node, self.now);
         let numbers = || vec![number("seconds", watched.as_secs_f64())];
         (watched < self.observed.policy.first_answer_timeout).then(|| self.wait("nodeBooting", BOOTING, numbers()))
@@ -150,13 +156,14 @@ impl Hand<'_> {
         record(InstanceRebootRequested { node, attempt, instance, instance_type, observed })
     }
 
-    /// Whether any other node answers; of a node that is alone that cannot be asked.
+    /// Whether any other node responds. Always true in a single-node cluster.
     fn reaches_others(&self) -> bool {
         let mut others = self.scene.plan.members.iter().map(|m| &m.node).filter(|n| **n != self.hand.node).peekable();
         others.peek().is_none() || others.any(|n| self.scene.answers(n))
     }
 
-    /// A reboot is made once, and whether it came to pass is told by the node. One that was not made yet is called off where it is of no use any more.
+    /// Records the outcome of the reboot. The call is made only once, and the node's return shows whether it worked. A
+    /// reboot that has not been made yet is aborted if it is no longer useful.
     pub(super) fn reboot_seen(&self) -> Option<Next> {
         let Some(seen) = self.seen() else { return Some(self.no_description()) };
         let code = match self.intent() {
@@ -170,17 +177,17 @@ impl Hand<'_> {
     }
 
     pub(super) fn reboot_unknown(&self) -> Next {
-        self.wait("rebootUnresolved", "it is not known yet whether EC2 got the call to reboot it", vec![])
+        self.wait("rebootUnresolved", "it is not known yet whether EC2 received the reboot request", vec![])
     }
 
-    /// What had to hold before the first try has to hold before each.
+    /// Retries the reboot, after repeating the checks that preceded the first attempt.
     pub(super) fn reboot_again(&self) -> Next {
         let Some(seen) = self.seen() else { return self.no_description() };
         let silent = self.observed.watch.silent_for(&self.hand.node, self.now);
         self.perhaps_only_unheard(silent).unwrap_or_else(|| self.request_reboot(seen))
     }
 
-    /// What came of the reboot, with EC2's code where it was not made.
+    /// Records `InstanceRebooted`, with an error code if the reboot was not made.
     pub(super) fn rebooted(&self, code: Option<&str>) -> Next {
         let Some(seen) = self.seen() else { return self.no_description() };
         let ((node, attempt, instance), instance_type) = (self.about(), seen.instance.instance_type.clone());
@@ -189,36 +196,37 @@ impl Hand<'_> {
         record(InstanceRebooted { node, attempt, instance, instance_type, ec2, code, observed })
     }
 
-    /// Calls a person to the way between worker and node, where that is what is broken.
+    /// Parks the update if the node is in service but this worker cannot reach it.
     pub(super) fn unheard(&self) -> Option<Next> {
         let silent = self.observed.watch.silent_for(&self.hand.node, self.now).min(self.now.since(self.hand.step_seen));
         let who = seen_serving(self.state, self.observed.watch, self.now).filter(|_| silent > PERSON_AFTER)?;
         let node = &self.hand.node;
         let found = format!(
-            "{node} serves, as {who} sees it, but has not answered this worker for {}{}",
+            "{node} is in service according to {who}, but has not responded to this worker for {}{}",
             lasting(silent),
             self.why_silent()
         );
-        let remedy = "do not restart the node: correct the cluster's ca_file, or whatever else keeps the worker from it; the update then goes on by \
-                      itself";
+        let remedy = "do not restart the node: correct the cluster's ca_file, or whatever else prevents the worker from \
+             connecting; the update then continues automatically";
         Some(self.parked(NODE_NOT_REACHED, found, remedy))
     }
 
-    /// What came of the last try to ask the node, as the end of a sentence.
+    /// The error of the last poll in parentheses, to append to a message. Empty if there is none.
     pub(super) fn why_silent(&self) -> String {
         let why = self.observed.watch.node(&self.hand.node).and_then(|track| track.silent_why.as_deref());
         why.map(|why| format!(" ({why})")).unwrap_or_default()
     }
 
-    /// Whether its instance has run since it was first stopped: what is stopped now is out of service already, and is brought back.
+    /// Whether the instance has been started since its first stop. Any further stop is a recovery of a node that is
+    /// already out of service.
     pub(super) fn has_run(&self) -> bool {
         self.hand.started_type.is_some()
     }
 
-    /// Whether another start, as it was before, is what is left to do for a node that does not come back.
+    /// Whether a node that does not rejoin should be stopped again and started with its original type.
     pub(super) fn is_to_be_brought_back(&self, seen: &InstanceSeen) -> bool {
         let has = &seen.instance.instance_type;
-        // A type that a person gave it is theirs, and the one that it had is tried once.
+        // A type that was set externally is kept, and a restart with the original type is tried only once.
         let helps = self.hand.foreign_type.as_ref() != Some(has) && (*has != self.hand.old_type || !self.hand.rebooted);
         let rests = self.hand.stop_refused.is_some() && self.now.since(self.hand.step_seen) < START_RETRY_MAX;
         let runs = seen.instance.state == InstanceState::Running;
@@ -226,7 +234,7 @@ impl Hand<'_> {
         self.given_up() && self.state.broken.is_none() && runs && helps && !rests && is_safe
     }
 
-    /// Asks for the stop after which it is started as it was.
+    /// Requests the stop after which the instance is started with its original type.
     pub(super) fn stop_to_bring_back(&self, seen: &InstanceSeen) -> Next {
         if let Some(next) = self.quiet().or_else(|| self.own_machine(&self.hand.node)) {
             return next;
@@ -238,40 +246,42 @@ impl Hand<'_> {
             return self.not_stopped(TURNED_BACK, "");
         }
         if let Some(first) = safety::stop_blockers(&self.scene, &self.hand.node).first() {
-            return self.blocked(first, "before it is brought back");
+            return self.blocked(first, "waiting to roll back the node");
         }
         let id = &seen.instance.id;
         match self.fence_holds(seen) {
             Some(true) => self.request_stop(seen),
             Some(false) => self.parked(
                 "fenceMissing",
-                format!("{id} has lost this update's tag, and is not stopped without it"),
+                format!("{id} no longer has this update's tag, and cannot be stopped without it"),
                 &format!(
-                    "find out who removed the tag, then stop the instance, and the update starts it as it was: aws ec2 stop-instances \
-                     --instance-ids {id}"
+                    "find out who removed the tag, then stop the instance, and the update starts it with its original \
+                     type: aws ec2 stop-instances --instance-ids {id}"
                 ),
             ),
             None => self.fence_unseen(),
         }
     }
 
-    /// What a person can do about a silent node, besides mending what its own log tells.
+    /// The remedy for an unresponsive node.
     fn ways_out(&self, seen: &InstanceSeen) -> String {
         if !allows_a_stop(self.scene.plan, &self.hand.node) {
-            return "look at the node's log, and start its process if it has ended; the plan found that stopping its instance is unsafe".into();
+            return "check the node's log, and start its process if it has exited; the preflight checks found that \
+                 stopping its instance is unsafe"
+                .into();
         }
         let or = self.way_back(seen).unwrap_or_else(|| {
             let id = &seen.instance.id;
             format!("stop its instance, and the update starts it on another host: aws ec2 stop-instances --instance-ids {id}")
         });
-        format!("look at the node's log, and start its process if it has ended; or {or}")
+        format!("check the node's log, and start its process if it has exited; or {or}")
     }
 
-    /// The command that gives it its old type again, where it has another by our doing.
+    /// Suggests the rollback command, if this update has changed the instance's type.
     pub(super) fn way_back(&self, seen: &InstanceSeen) -> Option<String> {
         let (has, old) = (&seen.instance.instance_type, &self.hand.old_type);
         let is_ours = self.hand.foreign_type.as_ref() != Some(has) && !self.hand.rolling_back;
         (is_ours && !self.given_up() && has != old)
-            .then(|| format!("give it its old type {old} back: esdb-rollout rollback {}", self.observed.update))
+            .then(|| format!("restore its original type {old}: esdb-rollout rollback {}", self.observed.update))
     }
 }

@@ -1,4 +1,4 @@
-//! Its stop stands in the stream: until it is stopped, or until it is sure that it will not be.
+//! Follows a stop from its intent until the instance is stopped, or until it is certain that the stop will not happen.
 
 use super::super::action::Call;
 use super::super::event::*;
@@ -12,47 +12,50 @@ use super::{Hand, Next, number, record};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
 
-/// What a person should do where an instance is gone.
-pub(super) const REPLACE_NODE: &str =
-    "somebody terminated the instance; replace this node before any other is stopped, then start a new update";
+/// The remedy for a terminated instance.
+pub(super) const REPLACE_NODE: &str = "the instance was terminated outside this update; replace this node before you stop any other, then start a new \
+     update";
 
-/// What a person should do where EC2 does not get on with an instance.
+/// The remedy for an instance that is stuck in a state transition.
 pub(super) const STUCK_HOST: &str =
-    "its host seems to hang: open a case with AWS support; the update goes on by itself afterwards";
+    "the instance's host appears to be stuck: open a case with AWS Support; the update then continues automatically";
 
 impl Hand<'_> {
-    /// The code and the remedy of a node that was not stopped, from what was found.
+    /// The failure code and remedy for a node that was not stopped, derived from the recorded finding.
     pub(super) fn why_not_stopped(&self, found: &str) -> (&'static str, String) {
         let again = self.try_again();
         if found.starts_with(INSTANCE_NOT_THE_NODES) {
             let (instance, node) = (&self.hand.instance, &self.hand.node);
             let remedy = format!(
-                "{instance} was stopped and started again, and is not the machine of {node}; see that whatever runs on it is back, correct \
-                 instance_id and address of {node} in the worker's configuration, then {again}"
+                "{instance} was stopped and started again, but {node} does not run on it; check that its workload has \
+                 recovered, correct the instance_id and address of {node} in the worker's configuration, then {again}"
             );
             return (INSTANCE_NOT_THE_NODES, remedy);
         }
         let why = match found {
             STORE_SLOW => {
-                "the store was too slow for the instance to be stopped; look for a slow disk or a heavy writer on its nodes"
+                "the instance was not stopped because the event store was too slow; check the store's nodes for a slow \
+                 disk or a heavy write load"
             }
             CALLED_OFF => {
-                "each time that the instance was to be stopped, something spoke against it; `esdb-rollout history` says what"
+                "a pre-stop check failed before every attempt to stop the instance; see `esdb-rollout history` for \
+                 details"
             }
             UNANSWERED => {
-                "EC2 took the calls to stop the instance, or did not answer, and the instance runs on; see that the worker reaches EC2"
+                "the instance is still running, although EC2 accepted the stop requests or did not respond; check that \
+                 the worker can reach EC2"
             }
             _ => {
                 return (
                     "stopRefused",
-                    format!("EC2 refused to stop the instance ({found}); once the cause is gone, {again}"),
+                    format!("EC2 refused to stop the instance ({found}); fix the cause, then {again}"),
                 );
             }
         };
         ("stopRefused", format!("{why}; then {again}"))
     }
 
-    /// What EC2 says of the instance, where that is anything else than that it runs as before.
+    /// Evaluates EC2's description after the stop was requested. Returns `None` if the instance is running as before.
     pub(super) fn stop_seen(&self) -> Option<Next> {
         let Some(seen) = self.seen() else { return Some(self.no_description()) };
         if let Some(next) = self.start_without_store(seen) {
@@ -60,9 +63,9 @@ impl Hand<'_> {
         }
         match seen.instance.state {
             InstanceState::Stopped if self.own().is_some() && seen.at.since(seen.state_since) < SETTLE_AFTER => {
-                // EC2 says what was true some seconds ago: on a stopped instance nobody answers. Where it goes on saying so, that instance
-                // is down by our doing, whoever answers.
-                let detail = "EC2 says that the instance is stopped, but the node still answers";
+                // The description may be stale, because a node on a stopped instance cannot respond. If EC2 keeps
+                // reporting `stopped`, this update did stop that instance, whichever machine is responding.
+                let detail = "EC2 reports the instance as stopped, but the node is still responding";
                 return Some(self.wait("instanceStopping", detail, vec![]));
             }
             InstanceState::Stopped => {
@@ -72,25 +75,26 @@ impl Hand<'_> {
             InstanceState::Terminated | InstanceState::ShuttingDown => return Some(self.terminated(seen)),
             InstanceState::Running | InstanceState::Unrecognized => {}
         }
-        // A supervisor restarts a process as well: then EC2 has said `running` all the time since the stop was asked for.
+        // A new process alone does not prove a stop. If a supervisor restarted it, EC2 has reported `running` ever
+        // since the stop was requested.
         let asked = self.hand.intent.as_ref().map_or(self.hand.step_seen, |i| i.seen);
         let restarted = self.own().is_some_and(|own| Some(own.process) != self.hand.process_before)
             && self.hand.process_before.is_some()
             && seen.state_since > asked;
         let runs_again = restarted || self.observed.ticket_called.is_some();
-        // Stopped and started again while nothing could be recorded: by the return ticket, or by a person.
+        // The instance was stopped and started while nothing could be recorded, by a recovery start or by an operator.
         (seen.instance.state == InstanceState::Running && runs_again).then(|| self.stopped_and_started(seen))
     }
 
-    /// The call that stops the instance, where nothing speaks against it at this moment.
+    /// The call that stops the instance, if the pre-stop checks still pass.
     pub(super) fn stop_call(&self) -> Result<Call, Next> {
         if self.state.broken.is_some() || self.turning_back() && !self.has_run() {
-            let detail = "the stop was called off, since the update is not to go on now";
+            let detail = "the stop was aborted, because the update must not continue now";
             return Err(self.wait("stopCalledOff", detail, vec![]));
         }
-        // What was true a moment ago is not any more: the window passes, and it begins again.
+        // A check has failed since the intent was recorded. The intent expires, and the step starts over.
         if let Some(first) = safety::stop_blockers(&self.scene, &self.hand.node).first() {
-            return Err(self.blocked(first, "the stop was called off"));
+            return Err(self.blocked(first, "the stop was aborted"));
         }
         match self.seen().map(|seen| self.fence_holds(seen)) {
             Some(Some(true)) => Ok(Call::StopInstance { instance: self.hand.instance.clone() }),
@@ -100,8 +104,9 @@ impl Hand<'_> {
         }
     }
 
-    /// Accepted, and not to be seen for so long, or unanswered: it came to nothing, or somebody started the instance again before anybody looked. What
-    /// answers by now goes on serving, since no call is under way any more.
+    /// Waits for a stop that had no response, or was accepted but never became visible. Either it had no effect, or the
+    /// instance was started again between two polls. Once no call can be in flight, a node that responds stays in
+    /// service.
     pub(super) fn may_have_stopped(&self) -> Option<Next> {
         let seen = self.seen()?;
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
@@ -112,22 +117,22 @@ impl Hand<'_> {
             return None;
         }
         if told && self.own().is_none() {
-            // It may have been stopped and started again, by whomever: bringing it back may be our duty.
+            // The instance may have been stopped and started again, in which case this update must recover the node.
             let (node, id) = (&self.hand.node, &seen.instance.id);
             return Some(self.parked(
                 "stopUnresolved",
-                format!("{node} does not answer, although {id} runs; it is not known whether EC2 restarted it"),
+                format!("{node} is not responding, although {id} is running; it is not known whether EC2 restarted it"),
                 &format!(
-                    "look at the node's log, and start its process; or stop the instance, and the update starts it again: \
+                    "check the node's log and start its process; or stop the instance, and the update starts it again: \
                      aws ec2 stop-instances --instance-ids {id}"
                 ),
             ));
         }
         let numbers = vec![number("seconds", self.intent_age().as_secs_f64())];
-        Some(self.wait("stopUnresolved", "it is not known yet whether EC2 got the call to stop it", numbers))
+        Some(self.wait("stopUnresolved", "it is not known yet whether EC2 received the stop request", numbers))
     }
 
-    /// It is on its way to `stopped`, by whomever: that takes a minute or two. It is never forced.
+    /// Waits for an instance that is stopping, whoever stopped it. That takes a minute or two. A stop is never forced.
     pub(super) fn stops(&self, seen: &InstanceSeen) -> Next {
         let since = self.now.since(self.hand.step_seen);
         if since > STOP_TIMEOUT {
@@ -138,13 +143,17 @@ impl Hand<'_> {
             );
         }
         let numbers = vec![number("seconds", since.as_secs_f64())];
-        self.wait("instanceStopping", format!("EC2 says {}", seen.instance.state), numbers)
+        self.wait("instanceStopping", format!("EC2 reports the instance as {}", seen.instance.state), numbers)
     }
 
     pub(super) fn stopped_and_started(&self, seen: &InstanceSeen) -> Next {
         let stopped = self.was_stopped(seen, safety::evidence(&self.scene));
         let Next::Record(started) = self.runs_without_us(seen) else {
-            return self.wait("instanceStarting", format!("EC2 says {}", seen.instance.state), vec![]);
+            return self.wait(
+                "instanceStarting",
+                format!("EC2 reports the instance as {}", seen.instance.state),
+                vec![],
+            );
         };
         Next::Record([stopped].into_iter().chain(started).collect())
     }
@@ -162,7 +171,7 @@ impl Hand<'_> {
         self.given_up() || held
     }
 
-    /// Nothing brings it back: a machine that is terminated is gone for good.
+    /// Fails the node once EC2 has confirmed its termination, which cannot be undone.
     pub(super) fn terminated(&self, seen: &InstanceSeen) -> Next {
         let found = format!("{} is {}", seen.instance.id, seen.instance.state);
         if seen.times < 2 {
@@ -173,16 +182,17 @@ impl Hand<'_> {
         record(NodeFailed { node, attempt: 1, code, remedy, left_in: found, observed })
     }
 
-    /// The process that was to be stopped answers, although its instance is known to have been stopped: it runs on another machine.
+    /// Whether the old process still responds after its supposed instance was stopped, which means that the node runs
+    /// on another machine.
     pub(super) fn is_elsewhere(&self) -> bool {
-        // An answer may have been under way when the stop was recorded.
+        // A response may have been in flight when the stop was recorded.
         let since = self.hand.step_seen.after(NODE_CALL_TIMEOUT);
         let last = self.observed.watch.node(&self.hand.node).and_then(|t| t.refreshes.back());
         last.is_some_and(|r| r.at > since && Some(r.own.process) == self.hand.process_before)
     }
 
-    /// The node's own entry has been refreshed after the intent's call could have been made. A node that has nobody to gossip with refreshes
-    /// its entry at changes of its state only: there its answer must do.
+    /// Whether the node has refreshed its own gossip entry since the intent was recorded. The only node of a cluster
+    /// refreshes its entry only when its state changes, so any response counts there.
     pub(super) fn refreshed_since_intent(&self) -> bool {
         let Some(open) = &self.hand.intent else { return true };
         let Some(track) = self.observed.watch.node(&self.hand.node) else { return false };
@@ -192,7 +202,7 @@ impl Hand<'_> {
         last.is_some_and(|at| at > open.seen)
     }
 
-    /// The stop came to nothing: it is announced again, where nothing speaks against it; or the node is let go, which went on serving.
+    /// Handles a stop that had no effect: retries it if the pre-stop checks pass, or records that it was aborted.
     pub(super) fn stop_again(&self) -> Next {
         let Some(seen) = self.seen() else { return self.no_description() };
         if self.has_run() {
@@ -212,18 +222,18 @@ impl Hand<'_> {
             Some(Obstacle::Passing(next)) => next,
             Some(Obstacle::Lasting(..)) => self.not_stopped(TURNED_BACK, ""),
             None => match (blockers.first(), self.fence_holds(seen)) {
-                (Some(first), _) => self.blocked(first, "before its stop"),
+                (Some(first), _) => self.blocked(first, "waiting to stop the node"),
                 (None, Some(true)) => self.request_stop(seen),
-                // It is in service, and nothing is under way: from there it is tagged anew, or let go.
+                // The node is in service and no call is in flight, so it can be tagged again or abandoned.
                 (None, Some(false)) => self.not_stopped(TURNED_BACK, ""),
                 (None, None) => self.fence_unseen(),
             },
         }
     }
 
-    /// The stop did not happen and will not: EC2 says running, the node goes on serving.
+    /// Records that the stop did not happen and will not. The instance keeps running.
     pub(super) fn not_stopped(&self, code: &str, message: &str) -> Next {
         let observed = self.seen().map(|s| self.ec2_evidence(s)).unwrap_or_default();
-        record(self.differs(STOP_NOT_DONE, refusal(code, message), "an instance that stops", observed))
+        record(self.differs(STOP_NOT_DONE, refusal(code, message), "a stopping instance", observed))
     }
 }

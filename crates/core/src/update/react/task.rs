@@ -1,4 +1,4 @@
-//! A task is done to the node in place of its stop. The lifecycle waits meanwhile, and `aggregate::decide` carries the task out.
+//! Waits while a task (reboot, command or scavenge) replaces the stop. `aggregate::decide` runs the task.
 
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};
@@ -6,7 +6,8 @@ use super::obstacles::shut_window;
 use super::{Hand, Next, number};
 use crate::domain::instance::InstanceState;
 
-/// Whether a task that can be taken up again is to stop now: somebody paused the update or does not want it any more, or its window has closed.
+/// Whether a resumable task must be suspended now: the update is paused, cancelled or rolling back, or its maintenance
+/// window has closed.
 pub fn is_put_off(state: &State, observed: &Observed<'_>) -> bool {
     let is_unwanted = state.cancelled.is_some() || state.rollback.is_some();
     is_unwanted || state.paused.is_some() || shut_window(state, observed).is_some()
@@ -21,7 +22,7 @@ impl Hand<'_> {
         let since = self.now.since(self.hand.step_seen);
         self.wait(
             TASK_RUNS,
-            "what was asked for is being done to the node",
+            "the requested operation is running on the node",
             vec![number("seconds", since.as_secs_f64())],
         )
     }

@@ -1,4 +1,5 @@
-//! A node whose TLS handshake fails is running: it is neither booting nor down, and a reboot does not help.
+//! Handles TLS errors. A node whose handshake fails is running: it is neither booting nor down, and a reboot does not
+//! help.
 
 use super::super::limits::PERSON_AFTER;
 use super::super::observed::InstanceSeen;
@@ -6,14 +7,15 @@ use super::super::state::TLS_FAILED;
 use super::{Hand, Next, Situation};
 use crate::domain::ids::NodeName;
 
-const REMEDY: &str = "add the CA that signed its certificate to the cluster's ca_file, or give the node a certificate of a CA in that file";
+const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a certificate from \
+     a CA in that file";
 
 impl Situation<'_> {
     fn tls_error(&self, node: &NodeName) -> Option<&str> {
         self.observed.watch.node(node)?.tls_error()
     }
 
-    /// Waits for a node that blocks the next step only by a TLS error. `blocked` says which step.
+    /// Waits for a node that blocks the next step only because of a TLS error. `blocked` names the step.
     pub(super) fn blocked_by_tls(&self, node: &NodeName, blocked: &str) -> Option<Next> {
         let error = self.tls_error(node)?;
         Some(self.for_the_sake_of(node, TLS_FAILED, format!("{blocked}: {node}: {error}; {REMEDY}"), vec![]))
@@ -21,14 +23,15 @@ impl Situation<'_> {
 }
 
 impl Hand<'_> {
-    /// Reports a TLS error of the current node at once, and parks if it lasts. A cancelled or rolled back node is still restored.
+    /// Reports a TLS error of the current node at once, and parks if it persists. After a cancellation or rollback the
+    /// node is restored regardless.
     pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Next> {
         let node = &self.hand.node;
         let error = self.tls_error(node).filter(|_| !self.is_to_be_brought_back(seen))?;
         let found = format!("{node} is running, but this worker cannot connect: {error}");
         let since = self.state.delayed_seen.filter(|_| self.state.delayed.is_some());
         Some(if since.is_some_and(|since| self.now.since(since) > PERSON_AFTER) {
-            self.parked(TLS_FAILED, found, &format!("{REMEDY}; the update then continues by itself"))
+            self.parked(TLS_FAILED, found, &format!("{REMEDY}; the update then continues automatically"))
         } else {
             self.delayed(TLS_FAILED, format!("{found}; {REMEDY}"), vec![])
         })

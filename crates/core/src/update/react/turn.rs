@@ -1,19 +1,18 @@
-//! A node's turn, step by step. Whoever wants to know what this program does to a node begins here.
+//! The steps of a node update. Start here to learn what the worker does to a node.
 //!
-//! 1. `between.rs` says what the update waits for between two nodes, and `select.rs` takes the next one: read-only replicas first, then followers, the
-//!    leader last.
-//! 2. In service (`service.rs`): the instance is tagged (`fence.rs`). A leader's priority is lowered, and it resigns (`lead.rs`). `obstacles.rs` knows
-//!    what may stand in the way.
+//! 1. `between_nodes.rs` lists the reasons to wait between two nodes, and `select.rs` selects the next one: read-only
+//!    replicas first, then followers, and the leader last.
+//! 2. While the node is in service (`in_service.rs`), the pre-stop checks run (`pre_stop_checks.rs`) and the instance
+//!    is tagged (`fencing_tag.rs`). A leader's priority is lowered, and it resigns (`leadership.rs`).
 //! 3. The instance is stopped (`stop.rs`), its type is changed, and it is started (`start.rs`).
-//! 4. The node's process answers again (`silent.rs`), and catches up (`rejoin.rs`).
-//! 5. The tag is removed, and the turn ends: done, as it was before, or failed (`outcome.rs`).
+//! 4. The node responds again (`unresponsive.rs`) and catches up (`catch_up.rs`).
+//! 5. The tag is removed, and the node is recorded as updated, rolled back or failed (`outcome.rs`).
 //!
-//! Where the request asks for a task, that is done in place of step 3 (`task.rs`).
+//! A reboot, command or scavenge replaces step 3 (`task.rs`). `external_changes.rs` handles changes made outside the
+//! update.
 //!
-//! What somebody else does to an instance meanwhile stands in `foreign.rs`.
-//!
-//! Between two steps a fact announces the next call, and then the call is made. [`TURN`] lists these calls. What becomes of an announced call is the same
-//! for all, and told once: [`Hand::announced`] in `call.rs`.
+//! Every call is recorded as an intent before it is made. [`CALL_STEPS`] lists the calls. They share one implementation
+//! of timeouts and retries: [`NodeContext::follow_intent`] in `intent.rs`, with the delays in `backoff.rs`.
 
 use std::time::Duration;
 
@@ -25,29 +24,29 @@ use super::super::limits::{
 use super::super::state::Step;
 use super::{Hand, Next};
 
-/// A call of a node's turn.
+/// A step that makes a call, with the handlers for each stage of that call.
 pub(super) struct Announced {
-    /// The step that begins when the call is announced. [`Step::out_of_service`] tells whether the node counts as out of service then.
+    /// The step that the intent starts. [`Step::out_of_service`] determines whether the node is out of service in it.
     pub step: Step,
-    /// What has come of it: the fact that says so, or what somebody else did meanwhile. `None`: nothing that can be seen.
+    /// Checks for the call's effect, or for an external change. Returns `None` if neither is visible.
     pub seen: fn(&Hand<'_>) -> Option<Next>,
-    /// What must hold before it, and the call itself. `Err`: what there is to wait for.
+    /// Checks the preconditions and builds the call. Returns `Err` with the next step if they do not hold.
     pub call: fn(&Hand<'_>) -> Result<Call, Next>,
-    /// Once it was taken, its effect shows within this.
+    /// How long an accepted call may take to show its effect.
     pub shows_within: Duration,
-    /// What is said until then.
+    /// The wait to report during that time.
     pub awaited: fn(&Hand<'_>) -> Next,
-    /// Nobody knows whether it was made: what there is to wait for before it is announced again.
+    /// The wait before a retry, if the outcome of the call is unknown.
     pub unknown: fn(&Hand<'_>) -> Option<Next>,
-    /// So often it is announced. Then it counts as refused.
+    /// The maximum number of attempts, after which the call counts as refused.
     pub tries: u32,
-    /// It came to nothing, and is announced again, if it is still wanted.
+    /// Retries a call that had no effect, if it is still wanted.
     pub again: fn(&Hand<'_>) -> Next,
-    /// It was refused for good, with this code and these words.
+    /// Handles a permanent failure, given its code and message.
     pub refused: fn(&Hand<'_>, &str, &str) -> Next,
 }
 
-/// The calls of a turn, in order. The last three are only made where something goes wrong, or at the end.
+/// The calls of a node update, in order. The last three are made only after a problem, or at the end.
 pub(super) const TURN: [Announced; 9] = [
     Announced {
         step: Step::Tagging,
@@ -87,7 +86,13 @@ pub(super) const TURN: [Announced; 9] = [
         seen: |hand| hand.stop_seen(),
         call: |hand| hand.stop_call(),
         shows_within: ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT).saturating_add(SETTLE_AFTER),
-        awaited: |hand| hand.wait("instanceStopping", "EC2 took the call to stop it, and still says running", vec![]),
+        awaited: |hand| {
+            hand.wait(
+                "instanceStopping",
+                "EC2 accepted the stop request, but still reports the instance as running",
+                vec![],
+            )
+        },
         unknown: |hand| hand.may_have_stopped(),
         tries: CALL_TRIES_MAX,
         again: |hand| hand.stop_again(),
@@ -111,7 +116,7 @@ pub(super) const TURN: [Announced; 9] = [
         shows_within: SETTLE_AFTER,
         awaited: |hand| hand.start_awaited(),
         unknown: |hand| hand.may_have_started(),
-        // What becomes of each start is a fact of its own, and decides with which type the next one is made.
+        // The outcome of each start is a separate event, which determines the type of the next start.
         tries: 1,
         again: |hand| hand.stopped(),
         refused: |hand, code, _| hand.not_started(code),
@@ -134,7 +139,7 @@ pub(super) const TURN: [Announced; 9] = [
         shows_within: PRIORITY_TIMEOUT,
         awaited: |hand| hand.priority_awaited(),
         unknown: |_| None,
-        // Whatever it takes: a node left at the lowest priority would lose every election to come.
+        // Unlimited, because a node left at the lowest priority would lose every future election.
         tries: u32::MAX,
         again: |hand| hand.restore_again(),
         refused: |hand, _, _| hand.restore_again(),
@@ -156,7 +161,7 @@ pub(super) const TURN: [Announced; 9] = [
 ];
 
 impl Hand<'_> {
-    /// What comes next for the node in hand, by its step.
+    /// Dispatches on the current node's step.
     pub(super) fn at_its_step(&self) -> Next {
         match self.hand.step {
             Step::Selected | Step::PriorityLowered | Step::Transferred | Step::Tagged => self.in_service(),

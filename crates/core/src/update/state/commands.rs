@@ -1,4 +1,4 @@
-//! Commands: what they change as soon as they stand in the stream, and which of them wait for an answer.
+//! Applies commands to the state, and tracks which of them have not been acknowledged yet.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
 impl State {
-    /// Takes a command. One that cannot be held is not obeyed, but for that a person ends the update.
+    /// Applies a command. If too many are pending, only a cancellation takes effect.
     pub(super) fn command(&mut self, recorded: &Recorded, command: &Event) {
         let held = self.hold(recorded, command.type_name(), Ok(Box::new(without_lists(command))));
         if held || matches!(command, Event::CancelRequested(_)) {
@@ -17,19 +17,19 @@ impl State {
         }
     }
 
-    /// Holds a command until it is answered. Not where that would be one too many.
+    /// Adds a command to the pending list. Returns `false`, and marks the history invalid, if the list is full.
     pub(super) fn hold(&mut self, recorded: &Recorded, type_name: &str, command: Result<Box<Event>, String>) -> bool {
         let held = self.unanswered.len() < UNANSWERED_HELD;
         if held {
             let (revision, type_name) = (recorded.revision, type_name.to_owned());
             self.unanswered.push(UnansweredCommand { revision, type_name, command });
         } else {
-            self.break_at(recorded, format!("more than {UNANSWERED_HELD} unanswered commands"));
+            self.break_at(recorded, format!("more than {UNANSWERED_HELD} pending commands"));
         }
         held
     }
 
-    /// Commands take hold as soon as they stand in the stream; the fact that follows only acknowledges them.
+    /// Commands take effect as soon as they are in the stream. The fact that follows only acknowledges them.
     fn obey(&mut self, revision: Revision, seen: Moment, command: &Event) {
         if let Event::CancelRequested(c) = command {
             self.cancelled.get_or_insert_with(|| c.clone());
@@ -51,7 +51,7 @@ impl State {
             && self.cancelled.is_none()
         {
             (self.rollback, self.rollback_at) = (Some(r.clone()), Some(revision));
-            // Going back waits at no gate of the way forwards, and for nobody who paused before.
+            // A rollback clears any earlier pause and any pending approval, except one about possible data loss.
             self.awaited = self.awaited.take().filter(|a| a.gate == Gate::DataUnknown);
             if self.paused.take().is_some() {
                 self.accept_foreign();
@@ -67,7 +67,7 @@ impl State {
 
     fn approve(&mut self, awaited: AwaitedApproval) {
         match awaited.gate {
-            // It covers what was in doubt when it was asked for, and nothing that comes to be in doubt later.
+            // The approval covers only the nodes that were in doubt when it was requested.
             Gate::DataUnknown => self.data_unknown.retain(|(since, _)| *since > awaited.revision),
             Gate::BeforeLeader | Gate::AfterFirst | Gate::EachNode => {
                 self.approved.insert((awaited.gate, awaited.node));
@@ -75,14 +75,15 @@ impl State {
         }
     }
 
-    /// Whether that fact is one that a retry can answer now: what parked the update, or the failure that it is held after.
+    /// Whether the event at revision `answers` can be retried now: it parked the update, or is the failure that put it
+    /// on hold.
     fn may_retry(&self, answers: Revision) -> bool {
         let parked = self.parked.is_some() && self.parked_at == Some(answers);
         let held = self.held() && self.failure.as_ref().is_some_and(|f| f.revision == answers);
         (parked || held) && self.cancelled.is_none()
     }
 
-    /// The step that stands still begins anew; after a failure the node that failed is taken again.
+    /// Restarts the blocked step. After a failure, the failed node becomes eligible for selection again.
     fn retry(&mut self, seen: Moment) {
         self.parked = None;
         self.lacked.clear();
@@ -100,7 +101,7 @@ impl State {
         }
     }
 
-    /// The plan, or the rejection, answers the waivers it took.
+    /// Acknowledges the waivers that the plan, or the rejection, took into account.
     pub(super) fn waivers_answered(&mut self) {
         let taken: BTreeSet<Revision> = self.waivers.iter().map(|w| w.revision).collect();
         self.unanswered.retain(|u| !taken.contains(&u.revision));
@@ -110,29 +111,30 @@ impl State {
         let before = self.unanswered.len();
         self.unanswered.retain(|u| u.revision != revision);
         if self.unanswered.len() == before {
-            Err(format!("answers revision {revision}, which needs no answer"))
+            Err(format!("refers to revision {revision}, which is not a pending command"))
         } else {
             Ok(())
         }
     }
 
-    /// Answers the first unanswered command of that type, and says where it stands.
+    /// Acknowledges the oldest pending command of this type, and returns its revision.
     pub(super) fn answer_first(&mut self, type_name: &str) -> Result<Revision, String> {
         let at = self
             .unanswered
             .iter()
             .position(|u| u.type_name == type_name && u.command.is_ok())
-            .ok_or_else(|| format!("no {type_name} to answer"))?;
+            .ok_or_else(|| format!("no pending {type_name}"))?;
         Ok(self.unanswered.remove(at).revision)
     }
 
-    /// An end is the answer to the commands that it obeys.
+    /// Acknowledges the pending commands of these types, which a final event fulfils.
     pub(super) fn answered_by_the_end(&mut self, commands: &[&str]) {
         self.unanswered.retain(|u| u.command.is_err() || !commands.contains(&u.type_name.as_str()));
     }
 }
 
-/// What is held of a command. Of a second request only that it is one matters, and its lists take more room than their text.
+/// A copy of a command for the pending list. A duplicate request is only refused, so its lists are dropped: they take
+/// more memory than their JSON.
 fn without_lists(command: &Event) -> Event {
     let Event::UpdateRequested(request) = command else { return command.clone() };
     UpdateRequested { nodes: None, fallback_types: None, resumes: None, ..request.clone() }.into()

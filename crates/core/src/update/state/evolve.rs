@@ -1,4 +1,4 @@
-//! How the next event changes the state of an update.
+//! Applies the next event to the state of an update.
 
 use super::super::event::*;
 use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
@@ -6,12 +6,14 @@ use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
 impl State {
-    /// Takes the next event. A fact that is illegal here is not applied; the state says so from then on.
+    /// Applies the next event. A fact that is illegal in this state is not applied, and marks the history as invalid
+    /// (`broken`).
     pub fn evolve(&mut self, recorded: &Recorded) {
         self.try_evolve(recorded);
     }
 
-    /// The same. Says whether the event counts: it is legal here, and not ignored after an illegal one.
+    /// Like [`Self::evolve`], but returns whether the event was applied: it is legal, and is not ignored because of an
+    /// earlier illegal event.
     pub(crate) fn try_evolve(&mut self, recorded: &Recorded) -> bool {
         let expected = self.last.map_or(Revision(0), |(r, _)| r.next());
         if recorded.revision < expected {
@@ -37,7 +39,7 @@ impl State {
             }
             Body::Event(event) if self.broken.is_none() || self.counts_although_broken(event) => {
                 let applied = self.apply(recorded, event).map_err(|why| self.break_at(recorded, why));
-                // One that was skipped had no turn.
+                // Skipped nodes do not count, because nothing was done to them.
                 if let Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_) = **event {
                     self.turn_ended = Some(recorded.seen);
                 }
@@ -51,8 +53,8 @@ impl State {
 
     fn evolve_first(&mut self, body: &Body) {
         let bad = |found: String| {
-            let wanted = "UpdateRequested with the fields of the contract as the first event of the stream";
-            let remedy = "append a corrected UpdateRequested to a fresh clusterUpdate-{uuid} stream";
+            let wanted = "a valid UpdateRequested as the first event of the stream";
+            let remedy = "append a corrected UpdateRequested to a new clusterUpdate-{uuid} stream";
             Reason::new("badRequest", found, wanted, remedy)
         };
         match body {
@@ -60,7 +62,7 @@ impl State {
                 if let Event::UpdateRequested(request) = &**event {
                     self.request = Some(request.clone());
                 } else {
-                    self.bad_request = Some(bad(format!("{} first", event.type_name())));
+                    self.bad_request = Some(bad(format!("the first event is {}", event.type_name())));
                 }
             }
             Body::Unreadable { type_name, problem } => {
@@ -72,9 +74,9 @@ impl State {
         }
     }
 
-    /// What is folded even after something illegal: who holds the update, what answers and waits were written down, what becomes of
-    /// the node that is down, and that a person ends it. Else the same would be recorded for ever, the node would stay down, and the
-    /// cluster would never be free for another update.
+    /// Whether an event is applied even though the history is invalid. Lease changes, acknowledgements and waits are,
+    /// or they would be recorded forever. So are events about the node that is down, or it would stay down, and a
+    /// cancellation, or the cluster would never be free for another update.
     fn counts_although_broken(&self, event: &Event) -> bool {
         let returns = self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service() && node_of(event) == Some(&h.node));
         let asks_to_end = matches!(event, Event::CancelRequested(_)) && self.cancelled.is_none() && self.end.is_none();
@@ -93,7 +95,7 @@ impl State {
             )
     }
 
-    /// What the node in hand has left of its time is not less after a standstill.
+    /// Excludes the time for which the update was suspended from the current node's timeout.
     fn keep_time(&mut self, seen: Moment) {
         if self.stands_still() {
             self.still_since.get_or_insert(seen);
@@ -106,13 +108,13 @@ impl State {
 
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "`apply_to_node` has the facts about the node in hand, and refuses what it does not know"
+        reason = "`apply_to_node` handles the facts about the current node, and rejects all others"
     )]
     fn apply(&mut self, recorded: &Recorded, event: &Event) -> Result<(), String> {
         if self.end.is_some() && event.kind() == Kind::Fact {
-            // Answers to commands that came after the end are the only facts that may follow it.
+            // Only the refusal of a late command may follow the final event.
             let Event::CommandRefused(refused) = event else {
-                return Err(format!("{} after the end", event.type_name()));
+                return Err(format!("{} after the update ended", event.type_name()));
             };
             return self.answer(refused.command.revision);
         }
@@ -153,7 +155,7 @@ impl State {
     }
 }
 
-/// Whether it says that the update went on: what it waited for is over then.
+/// Whether the event shows that the update made progress, which clears any delay or park.
 fn is_progress(event: &Event) -> bool {
     let waits = matches!(
         event,

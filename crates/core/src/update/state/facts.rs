@@ -1,4 +1,4 @@
-//! Facts about the whole update.
+//! Applies the facts about the update as a whole.
 
 use super::super::event::*;
 use super::{
@@ -21,7 +21,7 @@ impl State {
 
     pub(super) fn accept(&mut self, recorded: &Recorded) -> Result<(), String> {
         if self.holder.is_none() || self.accepted_at.is_some() {
-            return Err("UpdateAccepted without a holder, or twice".into());
+            return Err("UpdateAccepted without a lease holder, or for the second time".into());
         }
         self.accepted_at = Some(recorded.at);
         Ok(())
@@ -39,7 +39,7 @@ impl State {
 
     pub(super) fn take_plan(&mut self, e: &UpdatePlanned) -> Result<(), String> {
         if self.accepted_at.is_none() || self.plan.is_some() {
-            return Err("UpdatePlanned before acceptance, or twice".into());
+            return Err("UpdatePlanned before acceptance, or for the second time".into());
         }
         self.types = e.members.iter().map(|m| (m.node.clone(), m.old_type.clone())).collect();
         self.waivers_answered();
@@ -47,13 +47,13 @@ impl State {
         Ok(())
     }
 
-    /// Takes a node in hand.
+    /// Makes a node the current node.
     pub(super) fn select(&mut self, e: &NodeSelected, recorded: &Recorded) -> Result<(), String> {
         let Some(member) = self.member(&e.node).cloned() else {
             return Err("NodeSelected for a node outside the plan".into());
         };
         if self.in_hand.is_some() || !self.may_take(&e.node) {
-            return Err("NodeSelected while a node is in hand, or for a node that is done".into());
+            return Err("NodeSelected while another node is selected, or for a finished node".into());
         }
         self.taken(&e.node, e.role);
         let rolling_back = self.results.contains_key(&e.node);
@@ -65,10 +65,12 @@ impl State {
     pub(super) fn skip(&mut self, e: &NodeSkipped) -> Result<(), String> {
         let old_type = self.member(&e.node).map(|member| member.old_type.clone());
         let Some(old_type) = old_type.filter(|_| self.in_hand.is_none() && self.may_take(&e.node)) else {
-            return Err("NodeSkipped while a node is in hand, outside the plan, or for a node that is done".into());
+            return Err(
+                "NodeSkipped while a node is selected, for a node outside the plan, or for a finished node".into()
+            );
         };
         self.taken(&e.node, e.role);
-        // One that is done is skipped on the way back alone, where somebody gave it its old type again.
+        // A finished node is skipped only during a rollback, if its original type was restored externally.
         if self.results.contains_key(&e.node) {
             self.types.insert(e.node.clone(), old_type);
         }
@@ -76,8 +78,8 @@ impl State {
         Ok(())
     }
 
-    /// What the next step waits for, perhaps for the second or third thing in a row. A shut window, the rest between two nodes and a freeze were asked for: what is
-    /// waited for after them is waited for anew.
+    /// Records a delay. Consecutive delays share one start time, even if their reasons differ. A closed window, the
+    /// delay between nodes and a change freeze are intentional, so they reset that time.
     pub(super) fn delay(&mut self, e: &StepDelayed, seen: Moment) {
         let holds_up = |delay: &StepDelayed| ![WINDOW_CLOSED, DWELLING, FROZEN].contains(&delay.reason.as_str());
         let waited_before = holds_up(e) && self.delayed.as_ref().is_some_and(holds_up);
@@ -86,18 +88,18 @@ impl State {
     }
 
     pub(super) fn await_approval(&mut self, e: &ApprovalAwaited, revision: Revision) {
-        // Approvals are held for good: those of nodes that are there.
+        // Approvals are never dropped, so only the names of planned nodes are kept.
         let node = e.node.clone().filter(|node| self.member(node).is_some());
         self.awaited = Some(AwaitedApproval { gate: e.gate, node, revision });
     }
 
     pub(super) fn pause(&mut self, e: &UpdatePaused) -> Result<(), String> {
-        // Somebody else's change pauses without a command.
+        // An external change pauses the update without a command.
         let asked = self.answer_first("PauseRequested").ok();
         if asked.is_none() && (self.foreign.is_none() || self.paused.is_some()) {
             return Err("UpdatePaused without a reason to pause".into());
         }
-        // Whoever has asked to go back since then does not want it held.
+        // A later rollback request overrides the pause.
         if asked.is_none_or(|asked| Some(asked) > self.rollback_at) {
             self.paused = Some(e.clone());
         }
@@ -114,7 +116,7 @@ impl State {
         Ok(())
     }
 
-    /// Somebody changed an instance while no node was in hand.
+    /// Applies an external change that was detected while no node was selected.
     pub(super) fn foreign_change_between(&mut self, e: &ForeignChangeSeen) -> Result<(), String> {
         if self.member(&e.node).is_none() {
             return Err("ForeignChangeSeen for a node outside the plan".into());
@@ -132,7 +134,8 @@ impl State {
             SERVER_UPGRADED | SERVER_VERSION => {
                 self.came_back_with(&e.node, "server ", format!("{}, was {}", e.found, e.expected));
                 if e.what == SERVER_VERSION {
-                    // Its instance is as it was: whatever becomes of that is told as ever.
+                    // The instance itself is unchanged, so it stays out of `foreign_nodes`, and a later change to it is
+                    // still reported.
                     self.foreign = Some(ForeignChange::of(e));
                 }
             }
@@ -146,7 +149,7 @@ impl State {
         Ok(())
     }
 
-    /// What is otherwise since a node's turn, beside what was wanted of it: each thing once.
+    /// Adds a side effect of the update to a node's outcome, once per kind.
     fn came_back_with(&mut self, node: &NodeName, what: &str, how: String) {
         let Some(outcome) = self.results.get_mut(node) else { return };
         let told = outcome.left_in.take().unwrap_or_default();
@@ -166,8 +169,8 @@ impl State {
         self.foreign_nodes.insert(e.node.clone());
     }
 
-    /// A person says to go on with what is there: a node that was left to somebody else's change is taken again. On the way back there is
-    /// nothing to take it again for.
+    /// Accepts the external change, so that a node which was left alone because of it is selected again. That is
+    /// unnecessary during a rollback.
     pub(super) fn accept_foreign(&mut self) {
         if self.foreign.take().is_some() && !self.rolls_back() {
             let foreign = &self.foreign_nodes;
@@ -185,15 +188,16 @@ impl State {
 
     pub(super) fn finish(&mut self, end: End) -> Result<(), String> {
         if self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service()) {
-            return Err("an end while a node is out of service".into());
+            return Err("a final event while a node is out of service".into());
         }
-        // Of one that a person ends because its history cannot be trusted, the next plan finds what is left on a node in service.
+        // An update with an invalid history may be cancelled regardless. The next plan detects anything left on a node
+        // in service.
         let trusted = self.in_hand.as_ref().filter(|_| self.broken.is_none());
         if trusted.is_some_and(|h| h.intent.is_some() && h.step >= Step::Stopping) {
-            return Err("an end while an intent is unresolved".into());
+            return Err("a final event while an intent is unresolved".into());
         }
         if trusted.is_some_and(|h| h.fence.is_some()) {
-            return Err("an end while the update's tag is on an instance".into());
+            return Err("a final event while the update's tag is on an instance".into());
         }
         self.in_hand = None;
         self.end = Some(end);

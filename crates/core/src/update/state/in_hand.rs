@@ -1,4 +1,4 @@
-//! The node in hand: what is known of its turn.
+//! The state of the current node's update.
 
 use std::collections::BTreeMap;
 
@@ -8,114 +8,115 @@ use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId, Revision
 use crate::domain::time::Moment;
 use crate::update::event::{CaughtUp, NodeRejoined, PhaseSeconds, PlannedMember, Role};
 
-/// An intent without its outcome.
+/// An intent whose outcome has not been recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenIntent {
     pub revision: Revision,
-    /// When this process first saw it.
+    /// When this process first saw the intent.
     pub seen: Moment,
 }
 
-/// A priority that we lowered.
+/// A priority that this update lowered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lowered {
-    /// What it was.
+    /// The original priority.
     pub original: i32,
-    /// What it was set to.
+    /// The lowered priority.
     pub to: i32,
 }
 
-/// The update's tag on the instance in hand, from the first intent to write it until it is gone, or given up.
+/// The fencing tag on the current node's instance, from the first intent to write it until it is removed or its removal
+/// is abandoned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
-    /// The value that was asked for last.
+    /// The value in the latest intent to write the tag.
     pub value: String,
-    /// When this process first saw that it was asked for: a call may be under way for a while after.
+    /// When this process first saw that intent. Its call may be in flight for a while afterwards.
     pub asked_seen: Moment,
-    /// Whether it was seen.
+    /// Whether EC2 has confirmed the tag.
     pub stands: bool,
-    /// The value whose removal was asked for last.
+    /// The value in the latest intent to remove the tag.
     pub remove: Option<String>,
 }
 
-/// A failed start.
+/// A failed attempt to start the instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedStart {
     pub instance_type: InstanceType,
     pub code: String,
-    /// Whether the same type was worth another try.
+    /// Whether a retry with the same type can succeed.
     pub again: bool,
-    /// When this process first saw it.
+    /// When this process first saw the failure.
     pub seen: Moment,
 }
 
-/// The node in hand.
+/// The current node: the one that is being updated.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InHand {
     pub node: NodeName,
-    /// Its role when selected.
+    /// The node's role when it was selected.
     pub role: Role,
     pub instance: InstanceId,
-    /// Its type when it was selected: it surely starts with that one.
+    /// The instance type when the node was selected, which is known to start.
     pub old_type: InstanceType,
-    /// The type it shall have: the plan's new one, or the plan's old one where it is rolled back.
+    /// The target type: the plan's new type, or its old type during a rollback.
     pub wanted_type: InstanceType,
-    /// Whether it was done, and is brought back to what it was before this update.
+    /// Whether the node was already updated, and is now being rolled back.
     pub rolling_back: bool,
     pub step: Step,
-    /// When this process first saw that step.
+    /// When this process first saw the current step.
     pub step_seen: Moment,
-    /// When this process first saw the selection, later by the time for which it was paused since.
+    /// The start of the node timeout: when this process first saw the selection, plus any time suspended since.
     pub selected_seen: Moment,
-    /// The intent without an outcome, if there is one.
+    /// The intent whose outcome is pending, if any.
     pub intent: Option<OpenIntent>,
-    /// The priority we lowered, until it is restored.
+    /// The lowered priority, until it is restored.
     pub lowered: Option<Lowered>,
-    /// Intents of the present kind so far.
+    /// The number of intents of the current kind so far.
     pub attempt: u32,
-    /// Tries to lower its priority so far.
+    /// The number of attempts to lower the priority so far.
     pub lowerings: u32,
     pub resignations: u32,
-    /// Epoch in which it led when the first was asked for.
+    /// The leader's epoch at the latest resignation.
     pub led_in: Option<i32>,
     pub baseline: Option<Baseline>,
     /// The process that was stopped.
     pub process_before: Option<ProcessId>,
-    /// Types with which it may be started again, the old one last.
+    /// The types with which the instance may be started again. The original type is last.
     pub return_types: Vec<InstanceType>,
-    /// Revision of the last stop intent: the return ticket.
+    /// The revision of the latest stop intent, which authorizes a recovery start.
     pub ticket: Option<Revision>,
-    /// When this process first saw the first intent of its last stop.
+    /// When this process first saw the first intent of the latest stop.
     pub stop_seen: Option<Moment>,
-    /// Type that the last modification was asked for.
+    /// The type in the latest modification intent.
     pub intended_type: Option<InstanceType>,
-    /// Why EC2 refused the stop for good, if it did.
+    /// The reason why the stop failed permanently, if it did.
     pub stop_refused: Option<String>,
     pub fence: Option<Fence>,
-    /// How often it was asked for.
+    /// The number of intents to write the tag.
     pub tags: u32,
-    /// Why it is not to be had, if so.
+    /// The reason why the tag could not be written, if so.
     pub fence_refused: Option<String>,
     pub started_type: Option<InstanceType>,
-    /// Whether it was started while the store had no leader.
+    /// Whether the instance was started without a recorded intent, as in a recovery start.
     pub started_by_ticket: bool,
-    /// A type that somebody else gave it while it was down by our doing.
+    /// A type that was set externally while this update had the instance stopped.
     pub foreign_type: Option<InstanceType>,
-    /// Whether its one reboot was asked for, or another stop and start.
+    /// Whether the single permitted reboot, or a second stop and start, has been requested.
     pub rebooted: bool,
-    /// Why that reboot was not made, where it was refused for good.
+    /// The reason why the reboot failed permanently, if it did.
     pub reboot_refused: Option<String>,
     pub failed_starts: Vec<FailedStart>,
-    /// Its first entry after the start, as recorded.
+    /// The node's first recorded gossip entry after the start.
     pub rejoined: Option<NodeRejoined>,
     /// The recorded catch-up.
     pub caught_up: Option<CaughtUp>,
-    /// Times of the steps, for the report.
+    /// When each step was first reached, for the report.
     pub marks: BTreeMap<Step, jiff::Timestamp>,
 }
 
 impl InHand {
-    /// A node just taken in hand, with the type that its instance has.
+    /// The state of a newly selected node whose instance has the type `has`.
     pub fn new(member: &PlannedMember, has: InstanceType, rolling_back: bool, role: Role, recorded: &Recorded) -> Self {
         Self {
             node: member.node.clone(),
@@ -132,28 +133,29 @@ impl InHand {
         }
     }
 
-    /// Whether a task is being done to it in place of a stop. It may serve all the time. One that is rebooted since it is silent was stopped before.
+    /// Whether a task is running instead of a stop. The node may stay in service throughout. The reboot of an
+    /// unresponsive node uses the same step, but always follows a stop.
     pub fn has_a_task(&self) -> bool {
         self.step == Step::Rebooting && self.ticket.is_none()
     }
 
-    /// Whether its task was done, and its process ran on all the time.
+    /// Whether the node's process kept running throughout its task.
     pub fn ran_on(&self) -> bool {
         self.reboot_refused.as_deref() == Some(NOT_RESTARTED)
     }
 
-    /// What is being done to it, for people.
+    /// The name of the current phase, for display.
     pub fn doing(&self) -> &'static str {
         if self.has_a_task() { "at work" } else { self.step.name() }
     }
 
-    /// An intent is recorded: the step begins, or is tried again.
+    /// Applies an intent, which starts or retries a step.
     pub(super) fn intend(&mut self, step: Step, attempt: u32, recorded: &Recorded) {
         self.attempt = attempt;
         self.go(step, Some(OpenIntent { revision: recorded.revision, seen: recorded.seen }), recorded);
     }
 
-    /// Something is so: no intent is open any more.
+    /// Applies an outcome, which closes any open intent.
     pub(super) fn reach(&mut self, step: Step, recorded: &Recorded) {
         self.go(step, None, recorded);
     }
@@ -167,12 +169,12 @@ impl InHand {
         self.intent = intent;
     }
 
-    /// The number of the next intent of the kind that leads to `step`.
+    /// The attempt number of the next intent for `step`.
     pub fn next_attempt(&self, step: Step) -> u32 {
         if self.step == step { self.attempt.saturating_add(1) } else { 1 }
     }
 
-    /// Seconds per phase up to `now`, as the facts' writers dated them.
+    /// The duration of each phase up to `now`, from the timestamps of the events.
     pub fn phases(&self, now: jiff::Timestamp) -> PhaseSeconds {
         let mark = |step: Step| self.marks.get(&step).copied();
         let selected = mark(Step::Selected).unwrap_or(now);

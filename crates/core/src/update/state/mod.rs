@@ -1,4 +1,4 @@
-//! The state of one update: the fold of its events. Silent: folding never acts.
+//! The state of an update, folded from its events. Folding has no side effects.
 
 mod codes;
 mod commands;
@@ -24,40 +24,43 @@ pub use in_hand::*;
 pub use recorded::*;
 pub use step::Step;
 
-// As it was released.
+// The released name, kept for compatibility.
 #[doc(hidden)]
 pub use self::FirstFailure as Failure;
 
-// As it was released.
+// The released name, kept for compatibility.
 #[doc(hidden)]
 pub use self::UnansweredCommand as Unanswered;
 
-/// With more unanswered commands than this a node that is down is brought back before they are answered: somebody appends in a loop.
+/// With more pending commands than this, a node that is down is recovered before they are acknowledged. So many
+/// indicate a client that appends in a loop.
 pub const UNANSWERED_MAX: usize = 100;
 
-/// Unanswered commands that are held; with more of them the history is not folded on. One of the longest takes some 20 KB.
+/// The maximum number of pending commands. Beyond it the history is treated as invalid. The largest command takes about
+/// 20 KB.
 pub const UNANSWERED_HELD: usize = 10_000;
 
-/// What a person does with an update whose history cannot be trusted.
-pub const HISTORY_ILLEGAL_REMEDY: &str = "see that event with `esdb-rollout history`; if a newer worker wrote it, run the newer version everywhere; \
-    if not, `esdb-rollout cancel` ends the update, and names nodes that do not run; its tag may stay on an instance and refuse the next update: \
-    aws ec2 delete-tags --resources INSTANCE --tags Key=esdb-rollout:update";
+/// The remedy for an update whose history is invalid.
+pub const HISTORY_ILLEGAL_REMEDY: &str = "inspect that event with `esdb-rollout history`; if a newer worker wrote it, run the newer version \
+     everywhere; otherwise `esdb-rollout cancel` ends the update and lists any nodes that are not running; if its \
+     tag remains on an instance and blocks the next update, remove it: aws ec2 delete-tags --resources INSTANCE \
+     --tags Key=esdb-rollout:update";
 
-/// Code of an update whose node in hand serves, as other members see it, and does not answer the worker.
+/// Park code: other members report the current node in service, but the worker cannot reach it.
 pub const NODE_NOT_REACHED: &str = "nodeNotReached";
 
-/// Who holds the update.
+/// The lease holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     pub worker: WorkerName,
     pub incarnation: Incarnation,
     pub reason: AssignedBecause,
     pub revision: Revision,
-    /// When this process first saw it.
+    /// When this process first saw the assignment.
     pub seen: Moment,
 }
 
-/// Where the update waits for an approval.
+/// The approval that the update is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AwaitedApproval {
     pub gate: Gate,
@@ -68,28 +71,28 @@ pub struct AwaitedApproval {
 /// How the update ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum End {
-    /// All nodes done.
+    /// All nodes were updated or skipped.
     Completed(UpdateCompleted),
-    /// It failed.
+    /// The update failed.
     Failed(UpdateFailed),
-    /// It was cancelled.
+    /// The update was cancelled.
     Cancelled(UpdateCancelled),
-    /// It was rejected.
+    /// The request was rejected.
     Rejected(UpdateRejected),
-    /// Another took its place.
+    /// Another update replaced this one.
     Superseded(UpdateSuperseded),
 }
 
-/// A command that has not been answered.
+/// A command that has not been acknowledged or refused yet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UnansweredCommand {
     pub revision: Revision,
     pub type_name: String,
-    /// What it says; `Err` with the problem if it cannot be read.
+    /// The parsed command, or the parse error.
     pub command: Result<Box<Event>, String>,
 }
 
-/// The first failure: the update ends with it once every node runs.
+/// The first failure. The update ends with it once every node is running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstFailure {
     pub code: String,
@@ -97,7 +100,7 @@ pub struct FirstFailure {
     pub revision: Revision,
 }
 
-/// A change that somebody else made. Until a person says to go on, the update is paused between two nodes.
+/// An external change. The update pauses between two nodes until an operator resumes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignChange {
     pub node: NodeName,
@@ -114,66 +117,69 @@ impl ForeignChange {
 /// The state of one update.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
-    /// Revision and id of the last event.
+    /// The revision and id of the last event.
     pub last: Option<(Revision, Uuid)>,
     pub requested_at: Option<jiff::Timestamp>,
     pub last_at: Option<jiff::Timestamp>,
-    /// When this process first saw the last event. For decisions.
+    /// When this process first saw the last event, on the monotonic clock.
     pub last_seen: Option<Moment>,
     pub request: Option<UpdateRequested>,
-    /// What is wrong with the first event, if it is no readable request.
+    /// The problem with the first event, if it is not a valid request.
     pub bad_request: Option<Reason>,
     pub holder: Option<Holder>,
     pub accepted_at: Option<jiff::Timestamp>,
     pub plan: Option<UpdatePlanned>,
     pub results: BTreeMap<NodeName, NodeOutcome>,
-    /// Order in which nodes were selected or skipped.
+    /// The order in which nodes were selected or skipped.
     pub order: Vec<NodeName>,
-    /// Role of each node at its selection.
+    /// The role of each node when it was selected.
     pub roles: BTreeMap<NodeName, Role>,
     pub phases: BTreeMap<NodeName, PhaseSeconds>,
-    /// The type each node was last seen with by a fact.
+    /// The last recorded instance type of each node.
     pub types: BTreeMap<NodeName, InstanceType>,
+    /// The current node, if one is selected.
     pub in_hand: Option<InHand>,
     pub unanswered: Vec<UnansweredCommand>,
-    /// Waivers that came before the plan, for the plan to take.
+    /// The waivers received before the plan, which planning applies.
     pub waivers: Vec<Waiver>,
     pub paused: Option<UpdatePaused>,
-    /// Whether it shall end, and the command that says so.
+    /// The cancellation command, if there is one.
     pub cancelled: Option<CancelRequested>,
     pub awaited: Option<AwaitedApproval>,
-    /// Unanswered commands that granted the approval awaited then.
+    /// The revisions of approvals and retries that took effect but have not been acknowledged.
     pub granting: BTreeSet<Revision>,
-    /// Since when the time of the node in hand stands still, by this process's sight. For decisions.
+    /// Since when the current node's timeout has been suspended, on the monotonic clock.
     pub still_since: Option<Moment>,
-    /// Approvals granted at the gates that a request asks for: gate, and the node it was about.
+    /// The approvals granted at the request's gates, each with its node.
     pub approved: BTreeSet<(Gate, Option<NodeName>)>,
-    /// Nodes of which it is unknown whether they kept their data, and which no approval has covered: with the fact that says so.
+    /// The nodes that may have lost their data and that no approval covers, each with the revision of its `CaughtUp`
+    /// event.
     pub data_unknown: Vec<(Revision, NodeName)>,
     pub parked: Option<UpdateParked>,
-    /// Revision of the fact that parked it.
+    /// The revision of the last `UpdateParked` event.
     pub parked_at: Option<Revision>,
     pub failure: Option<FirstFailure>,
-    /// Whether the nodes done so far shall be brought back, and the command that says so.
+    /// The rollback command, if there is one.
     pub rollback: Option<RollbackRequested>,
-    /// Where that stands.
+    /// The revision of the rollback command.
     pub rollback_at: Option<Revision>,
-    /// Whether a node that was to be brought back could not be: nothing more is touched then.
+    /// Whether the rollback of a node failed. No further node is changed after that.
     pub rollback_failed: bool,
-    /// A change by somebody else that no person has acknowledged yet.
+    /// An external change that no operator has acknowledged yet.
     pub foreign: Option<ForeignChange>,
-    /// Nodes that were brought back, or are stopped, because of somebody else's change.
+    /// The nodes that were rolled back, or are stopped, because of an external change.
     pub foreign_nodes: BTreeSet<NodeName>,
-    /// Why the next step waits, as last recorded.
+    /// The last recorded reason for delaying the next step.
     pub delayed: Option<StepDelayed>,
-    /// When this process first saw that it waits, be it for something else at first. For decisions.
+    /// When this process first saw the current run of delays, whatever their reasons, on the monotonic clock.
     pub delayed_seen: Option<Moment>,
-    /// When this process first saw that a node's turn ended. For decisions.
+    /// When this process first saw the end of the last node update, on the monotonic clock.
     pub turn_ended: Option<Moment>,
-    /// Types that EC2 had no room for, by zone, and when this process last saw that.
+    /// The types that lacked capacity, by zone, and when this process last saw that.
     pub lacked: BTreeMap<(InstanceType, Option<String>), Moment>,
     pub elections: u32,
     pub end: Option<End>,
+    /// The reason why the history is invalid, if it is.
     pub broken: Option<String>,
 }
 

@@ -25,25 +25,26 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
 pub struct Recorded {
     pub revision: Revision,
     pub id: Uuid,
-    /// When the writer (or else the store) says it was written. For people and reports.
+    /// When the event was written, according to its writer or else the event store. For display and reports.
     pub at: jiff::Timestamp,
-    /// When this process first saw it. For decisions.
+    /// When this process first saw the event, on the monotonic clock. For decisions.
     pub seen: Moment,
     pub body: Body,
 }
 
-/// What an event says, as far as it can be understood.
+/// The content of an event, as far as it can be parsed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// One of ours.
+    /// A known event.
     Event(Box<Event>),
-    /// Somebody's that cannot be read: to be answered by a refusal.
+    /// A client's event that cannot be parsed. It is refused.
     Unreadable { type_name: String, problem: String },
-    /// Of a type that [`Event`] lacks: one that was added since, which the fold passes over, or one of a newer worker.
+    /// An event type that [`Event`] lacks: either a later addition, which this fold ignores, or one from a newer
+    /// worker.
     Newer { type_name: String },
 }
 
-/// The node a fact is about.
+/// The node that a fact concerns.
 pub fn node_of(event: &Event) -> Option<&NodeName> {
     if let Event::StepDelayed(StepDelayed { node, .. }) | Event::ApprovalAwaited(ApprovalAwaited { node, .. }) = event {
         return node.as_ref();

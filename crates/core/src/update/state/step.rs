@@ -1,21 +1,21 @@
-//! The steps of a node's turn.
+//! The steps of a node update.
 
 use std::fmt;
 
-/// What a node's step is. Each `…ing` is an intent not yet followed by its outcome.
+/// The current step of a node update. Each `…ing` step is an intent whose outcome is pending.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
-    /// Selected; in service.
+    /// The node is selected, and still in service.
     #[default]
     Selected,
     LoweringPriority,
     PriorityLowered,
     Resigning,
-    /// Another node leads.
+    /// Another node has become the leader.
     Transferred,
     Tagging,
     Tagged,
-    /// Its instance is being stopped: from here on it is out of service by our doing.
+    /// The instance is being stopped. From this step on, the node counts as out of service.
     Stopping,
     Stopped,
     Modifying,
@@ -23,24 +23,24 @@ pub enum Step {
     Starting,
     StartFailed,
     Started,
-    /// Its instance is being rebooted, since it runs and its process stays silent.
+    /// The instance is being rebooted because its node is unresponsive, or a task is running.
     Rebooting,
-    /// Its process answers.
+    /// The node is responding.
     Rejoined,
-    /// It has caught up: back in service.
+    /// The node has caught up, and is back in service.
     CaughtUp,
     RestoringPriority,
-    /// The update's tag is being removed from its instance: after it has caught up, or on the way out of its turn.
+    /// The fencing tag is being removed, after the node has caught up or because it is being abandoned.
     Untagging,
 }
 
 impl Step {
-    /// Whether the node counts as out of service by our doing.
+    /// Whether this update has the node out of service in this step.
     pub fn out_of_service(self) -> bool {
         self >= Step::Stopping && self < Step::CaughtUp
     }
 
-    /// The name people see.
+    /// The step's name in messages, events and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Step::Selected => "selected",

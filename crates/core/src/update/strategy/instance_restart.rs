@@ -1,9 +1,9 @@
-//! `Ec2InstanceRestart`: stop and start, on the same type. A stop and a start move an instance to another host.
+//! `Ec2InstanceRestart`: stops and starts each instance without changing its type, which moves it to another host.
 //!
 //! # Guarantees
 //! Every node is stopped and started once.
 //! # Assumptions
-//! The data is on volumes that outlive a stop (EBS).
+//! The data is on volumes that survive a stop (EBS).
 
 use super::NodeChange;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -17,7 +17,7 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
         ("fallbackTypes", types.join(", "))
     });
     let reason = |(field, found): (&str, String)| {
-        let remedy = format!("leave {field} out, or ask for Ec2InstanceTypeUpdate");
+        let remedy = format!("omit {field}, or use Ec2InstanceTypeUpdate");
         let wanted = "none: Ec2InstanceRestart keeps each node's type";
         Reason::new("targetTypeNotWanted", format!("{field} {found}"), wanted, remedy)
     };
@@ -25,8 +25,8 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
 }
 
 pub(super) fn change(request: &UpdateRequested, node: &NodeName, old_type: &InstanceType) -> NodeChange {
-    // Nothing that can be seen tells a restart that was asked for from another: here the other run is believed.
+    // The requested restart cannot be distinguished from any other by observation, so the previous run is trusted.
     let done = request.resumed(node).is_some_and(|r| r.done);
-    let already = done.then(|| "the previous run says that it is done".to_owned());
+    let already = done.then(|| "the previous run already restarted it".to_owned());
     NodeChange { new_type: old_type.clone(), return_types: vec![old_type.clone()], already }
 }

@@ -1,4 +1,4 @@
-//! What is done to each node. One file a strategy; this one only dispatches.
+//! The strategies that stop and start an instance. Each has its own file, and this module dispatches to them.
 
 mod instance_restart;
 mod instance_type;
@@ -12,32 +12,32 @@ use crate::domain::instance::Instance;
 
 pub use wanted::{wanted_text, wanted_types};
 
-/// What is done to each node, by its stored name.
+/// The operation to perform on each node, by its stored name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum Strategy {
-    /// Stop, change the type, start.
+    /// Stop the instance, change its type, and start it.
     #[default]
     Ec2InstanceTypeUpdate,
-    /// Stop, start.
+    /// Stop the instance and start it.
     Ec2InstanceRestart,
 }
 
-/// What the order of steps needs to know of a strategy.
+/// The change that a strategy makes to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeChange {
     pub new_type: InstanceType,
-    /// Types to start it with, in order; the type it has now is last.
+    /// The types to start the instance with, in order. Its current type is last.
     pub return_types: Vec<InstanceType>,
-    /// Why nothing is to be done to it, if so (provided that it runs and has caught up).
+    /// The reason to skip the node, if there is one. It is skipped only if it is running and has caught up.
     pub already: Option<String>,
 }
 
 impl Strategy {
-    /// Names, for messages.
+    /// The names of the strategies, for messages.
     pub const NAMES: &'static [&'static str] = &["Ec2InstanceTypeUpdate", "Ec2InstanceRestart"];
 
-    /// What is wrong with the request, beyond what is wrong with any.
+    /// Validates the parts of a request that are specific to this strategy.
     pub fn check(self, request: &UpdateRequested) -> Vec<Reason> {
         match self {
             Strategy::Ec2InstanceTypeUpdate => instance_type::check(request),
@@ -45,7 +45,7 @@ impl Strategy {
         }
     }
 
-    /// What it does to this node's instance, whose type was `old_type` when planned.
+    /// The change for this node's instance, whose type before the change is `old_type`.
     pub fn change(
         self,
         request: &UpdateRequested,
@@ -59,10 +59,10 @@ impl Strategy {
         }
     }
 
-    /// The way back of a node that was done, whatever the strategy: to the type it had when planned, and with the one it has now if it will
-    /// not start with that.
+    /// The rollback of a finished node, for any strategy: back to its type at planning time (`had`), with its current
+    /// type (`has`) as the fallback.
     pub fn way_back(instance: &Instance, had: &InstanceType, has: &InstanceType) -> NodeChange {
-        let already = (&instance.instance_type == had).then(|| format!("its type is {had} again"));
+        let already = (&instance.instance_type == had).then(|| format!("its type is already back to {had}"));
         NodeChange { new_type: had.clone(), return_types: vec![had.clone(), has.clone()], already }
     }
 }

@@ -1,6 +1,6 @@
-//! The wanted types of a request: `m6i.xlarge` for all nodes, `m6i.xlarge,esdb-4=m6i.large` where some are to have another one.
+//! The target types of a request: `m6i.xlarge` for all nodes, or `m6i.xlarge,esdb-4=m6i.large` with per-node overrides.
 //!
-//! To a worker too old for the second form that is one type, which EC2 does not know: it refuses the request.
+//! A worker too old for the second form reads it as a single type that EC2 does not know, and rejects the request.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::UpdateRequested;
 
 impl UpdateRequested {
-    /// Each wanted type, with the node that alone is to have it.
+    /// Each target type, with its node if it is an override.
     pub fn wanted_types(&self) -> Vec<(Option<NodeName>, InstanceType)> {
         wanted_types(self.target_instance_type.as_ref().map_or("", InstanceType::as_str))
     }
 
-    /// The wanted types, and those to try where they do not start.
+    /// The target types and the fallback types.
     pub fn types_to_try(&self) -> BTreeSet<InstanceType> {
         let wanted = self.wanted_types().into_iter().map(|(_, wanted)| wanted);
         wanted.chain(self.fallback_types.iter().flatten().cloned()).collect()
     }
 
-    /// The type that this node is to have; `None` where it keeps its own.
+    /// The target type of `node`, or `None` if it keeps its type.
     pub fn wanted_type(&self, node: &NodeName) -> Option<InstanceType> {
         let wanted = self.wanted_types();
         let of = |whose: Option<&NodeName>| wanted.iter().find(|(of, _)| of.as_ref() == whose).map(|(_, t)| t.clone());
@@ -27,7 +27,7 @@ impl UpdateRequested {
     }
 }
 
-/// Each wanted type of a text such as `m6i.xlarge,NODE=m6i.large`, with the node that alone is to have it.
+/// Parses text such as `m6i.xlarge,NODE=m6i.large` into target types, each with its node if it is an override.
 pub fn wanted_types(text: &str) -> Vec<(Option<NodeName>, InstanceType)> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let each = parts.map(|part| match part.rsplit_once('=') {
@@ -37,7 +37,7 @@ pub fn wanted_types(text: &str) -> Vec<(Option<NodeName>, InstanceType)> {
     each.collect()
 }
 
-/// The same as text: one type where all nodes have that, and else each node with its own.
+/// Formats target types: a single type if all nodes share it, or else `NODE=TYPE` for each node.
 pub fn wanted_text(types: &[(NodeName, InstanceType)]) -> Option<InstanceType> {
     let (_, first) = types.first()?;
     if types.iter().all(|(_, t)| t == first) {

@@ -1,4 +1,4 @@
-//! How an update ends.
+//! The final events of an update.
 
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::stored::stored;
@@ -9,70 +9,70 @@ macro_rules! ends {
         $(#[$about])*
         struct $name {
             $($fields)*
-            /// From acceptance to here, seconds; at least, after a take-over.
+            /// The time since the update was accepted, in seconds. After a takeover this is a lower bound.
             seconds: f64,
-            /// How each node ended.
+            /// The outcome of each node.
             nodes: Vec<NodeOutcome>,
-            /// Elections this update caused.
+            /// The number of leader elections that this update caused.
             elections: u32,
-            /// Nodes that are not seen to run: empty, or a person is needed now.
+            /// The nodes that are not known to be running. Any node listed here needs immediate attention.
             not_running: Vec<NodeName>,
         }
     )* } };
 }
 
 ends! {
-    /// An end: all nodes done.
+    /// Final event: all nodes were updated or skipped.
     struct UpdateCompleted {}
-    /// An end: it failed.
+    /// Final event: the update failed.
     struct UpdateFailed {
-        /// Stable code.
+        /// The stable error code.
         code: String,
-        /// What a person should do.
+        /// The recommended action for the operator.
         remedy: String,
     }
-    /// An end: it was cancelled.
+    /// Final event: the update was cancelled.
     struct UpdateCancelled {
-        /// Who asked.
+        /// The user who cancelled the update.
         by: Option<String>,
-        /// Why.
+        /// The reason given for the cancellation.
         why: Option<String>,
     }
-    /// An end: another update took its place.
+    /// Final event: another update replaced this one.
     struct UpdateSuperseded {
-        /// Which.
+        /// The id of the superseding update.
         superseded_by: UpdateId,
     }
 }
 
 stored! {
-    /// One node at the end.
+    /// The outcome of one node when the update ended.
     struct NodeOutcome {
-        /// The node.
+        /// The node's name.
         node: NodeName,
-        /// How it ended.
+        /// The node's result.
         result: NodeResult,
-        /// What it was left in, where that is not plain.
+        /// The state in which the node was left, if the result does not imply it.
         left_in?: String,
     }
 
-    /// How one node ended.
+    /// The result for one node.
     enum NodeResult {
-        /// Not begun.
+        /// The node's update did not start.
         Pending,
-        /// Needed nothing.
+        /// The node needed no change.
         Skipped,
-        /// Done.
+        /// The node was updated.
         Updated,
-        /// Brought back as it was.
+        /// The node was restored to its original state.
         RolledBack,
-        /// Failed.
+        /// The node's update failed.
         Failed,
     }
 }
 
 impl Event {
-    /// Whether it says how an update that was planned came to its end.
+    /// Whether this is the final event of an update that was not rejected.
     pub fn ends_the_update(&self) -> bool {
         matches!(
             self,

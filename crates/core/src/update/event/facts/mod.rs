@@ -1,4 +1,4 @@
-//! Facts about the whole update, from its request on.
+//! Facts about the update as a whole.
 
 mod ends;
 mod plan;
@@ -17,137 +17,137 @@ pub use plan::*;
 pub use turn::*;
 
 stored! {
-    /// The worker that took the update, and why.
+    /// A worker acquired the update's lease.
     struct WorkerAssigned {
-        /// Its name.
+        /// The worker's name.
         worker: WorkerName,
-        /// Its incarnation.
+        /// The worker's incarnation, which identifies its process.
         incarnation: Incarnation,
-        /// Why.
+        /// How the worker acquired the lease.
         reason: AssignedBecause,
     }
 
-    /// Why a worker took an update.
+    /// How a worker acquired an update's lease.
     enum AssignedBecause {
-        /// It admitted it.
+        /// The worker admitted the update.
         Admitted,
-        /// The worker that held it fell silent.
+        /// The previous holder's lease expired.
         Silent,
-        /// The worker that held it handed it over.
+        /// The previous holder handed the update over.
         HandedOver,
     }
 
-    /// The request was understood and will be carried out.
+    /// The request is valid and will be carried out.
     struct UpdateAccepted {
-        /// The request as understood.
+        /// The request as parsed.
         request: UpdateRequested,
-        /// Canonical id of the cluster: the addresses of its expected members, sorted.
+        /// The canonical id of the cluster: the sorted addresses of its expected members.
         cluster_id: String,
     }
 
-    /// The request will not be carried out: an end.
+    /// Final event: the request was rejected.
     struct UpdateRejected {
-        /// Why.
+        /// The reasons for the rejection.
         reasons: Vec<Reason>,
     }
 
-    /// A command was not obeyed.
+    /// A command was refused.
     struct CommandRefused {
-        /// Which.
+        /// The refused command.
         command: CommandRef,
-        /// Why.
+        /// The reasons for the refusal.
         reasons: Vec<Reason>,
     }
 
-    /// Names a command.
+    /// Identifies a command in the stream.
     #[derive(Eq)]
     struct CommandRef {
-        /// Its stored type.
+        /// The command's event type.
         #[serde(rename = "type")]
         type_name: String,
-        /// Its revision.
+        /// The command's revision.
         revision: Revision,
     }
 
-    /// Why something was refused.
+    /// A reason for refusing a request or command.
     #[derive(Eq)]
     struct Reason {
-        /// Stable code.
+        /// The stable error code.
         code: String,
-        /// What was found.
+        /// The actual value or state.
         found: String,
-        /// What was wanted.
+        /// The expected value or state.
         wanted: String,
-        /// How to mend it.
+        /// How to fix the problem.
         remedy: String,
     }
 
-    /// The next step waits, and why. Written when the reason changes.
+    /// The next step is delayed. Recorded whenever the reason changes.
     struct StepDelayed {
-        /// The node in hand, if one is.
+        /// The node that the delay concerns, if any. Usually the current node.
         node?: NodeName,
-        /// The step that waits.
+        /// The delayed step.
         step: String,
-        /// Stable code of the reason.
+        /// The stable code of the reason.
         reason: String,
-        /// In words.
+        /// A description of the reason.
         detail: String,
-        /// The numbers behind it.
+        /// Measurements related to the delay.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         numbers: Vec<Number>,
     }
 
-    /// A number behind a reason to wait.
+    /// A measurement related to a wait.
     struct Number {
-        /// What it counts, with its unit.
+        /// The name of the measurement, including its unit.
         name: String,
-        /// How much.
+        /// The measured value.
         value: f64,
     }
 
-    /// What clients saw that wrote to the cluster meanwhile.
+    /// The results of the write probes.
     struct WritesProbed {
-        /// The probe whose write waited longest.
+        /// The probe that had the longest write gap.
         by: String,
-        /// What became of the writes of all, since the fact of this type before.
+        /// The combined results of all probes since the previous `WritesProbed` event.
         writes: ProbedWrites,
-        /// How long a write may wait, as the request says, seconds.
+        /// The longest write gap that the request allows, in seconds.
         limit_seconds?: f64,
     }
 
-    /// The update waits for a person's approval.
+    /// The update is waiting for an operator's approval.
     struct ApprovalAwaited {
-        /// Which.
+        /// The approval gate.
         gate: Gate,
-        /// The node it is about.
+        /// The node that the approval applies to.
         node?: NodeName,
-        /// What to know before granting it.
+        /// Information for the approver.
         detail: String,
     }
 
-    /// The update cannot go on without a person.
+    /// The update needs an operator's attention.
     struct UpdateParked {
-        /// Stable code.
+        /// The stable error code.
         code: String,
-        /// What was found.
+        /// A description of the problem.
         found: String,
-        /// What a person should do.
+        /// The recommended action for the operator.
         remedy: String,
     }
 }
 
 asked! {
-    /// The update is paused.
+    /// The update was paused.
     #[derive(Default)]
     struct UpdatePaused {}
 
-    /// The update goes on.
+    /// The update was resumed.
     #[derive(Default)]
     struct UpdateResumed {}
 }
 
 impl Reason {
-    /// With a stable code: what was found, what was wanted, and how to mend it.
+    /// Creates a reason from a stable code, the actual and expected state, and the remedy.
     pub fn new(code: &str, found: impl Into<String>, wanted: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { code: code.to_owned(), found: found.into(), wanted: wanted.into(), remedy: remedy.into() }
     }
@@ -164,13 +164,13 @@ impl fmt::Display for Reason {
 }
 
 impl WritesProbed {
-    /// What was worse than the request allows.
+    /// Describes how the results violate the request's limit, if they do.
     pub fn too_much(&self) -> Option<String> {
         let ProbedWrites { longest_gap_seconds: waited, longest_gap_since: since, .. } = &self.writes;
         let limit = self.limit_seconds.filter(|limit| waited > limit);
-        let since = since.map(|at| format!(" from {} UTC on", at.strftime("%H:%M:%S"))).unwrap_or_default();
+        let since = since.map(|at| format!(" starting at {} UTC", at.strftime("%H:%M:%S"))).unwrap_or_default();
         let gap = limit.map(|limit| {
-            format!("a write of probe {} waited {}{since}, and {limit} s are allowed", self.by, at_most(*waited))
+            format!("a write by probe {} took {}{since}; the limit is {limit} s", self.by, at_most(*waited))
         });
         let harm = self.writes.harm().filter(|_| self.limit_seconds.is_some());
         let found: Vec<String> = gap.into_iter().chain(harm).collect();

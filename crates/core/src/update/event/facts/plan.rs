@@ -1,4 +1,4 @@
-//! The plan: what will be done, to whom, and what was checked before.
+//! The stored plan: the nodes, their order, and the results of the preflight checks.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,102 +8,104 @@ use crate::domain::quorum::Voters;
 use crate::domain::stored::{shown_as_stored, stored};
 
 stored! {
-    /// What will be done, to whom, in which order.
+    /// The plan of the update: which nodes it changes, and in which order.
     struct UpdatePlanned {
-        /// Voting nodes: from configuration or `/info/options`, never from gossip.
+        /// The number of voters, from the configuration or `/info/options`, never from gossip.
         voters: Voters,
-        /// All expected members, those that are not to be done included.
+        /// All expected members, including those that are not updated.
         members: Vec<PlannedMember>,
-        /// The nodes to be done, in order as of now; roles are read again before every step.
+        /// The nodes to update, in the expected order. Roles are checked again before every step.
         order: Vec<NodeName>,
-        /// What was checked.
+        /// The results of the preflight checks.
         checks: Vec<PlannedCheck>,
-        /// Digest of members and order.
+        /// A digest of the members and their order.
         digest: String,
     }
 
-    /// A member as planned.
+    /// A cluster member at planning time.
     struct PlannedMember {
-        /// The node.
+        /// The node's name.
         node: NodeName,
-        /// Its HTTP address.
+        /// The node's HTTP address.
         address: Address,
-        /// Its role when planned.
+        /// The node's role at planning time.
         role: Role,
-        /// Its instance.
+        /// The id of the node's EC2 instance.
         instance: InstanceId,
-        /// Its zone.
+        /// The instance's Availability Zone.
         zone?: String,
-        /// Its type when planned.
+        /// The instance type at planning time.
         old_type: InstanceType,
-        /// Its type afterwards.
+        /// The instance type after the update.
         new_type: InstanceType,
-        /// Its priority when planned.
+        /// The node's priority at planning time.
         priority: i32,
-        /// Its server version.
+        /// The node's server version.
         version?: String,
-        /// State of its instance when planned. Missing in histories older than the field.
+        /// The instance state at planning time. Absent in older histories.
         instance_state?: InstanceState,
-        /// Another update's tag on its instance, which a person took for left behind: this value, and no other, may be overwritten.
+        /// Another update's fencing tag on the instance, which an operator declared stale. Only this exact value may be
+        /// overwritten.
         stale_fence?: String,
     }
 
-    /// A check of the plan.
+    /// The result of a preflight check.
     #[derive(Default, Eq)]
     struct PlannedCheck {
-        /// Stable code.
+        /// The stable code of the check.
         code: String,
-        /// What was found.
+        /// The actual value or state.
         found: String,
-        /// What came of it. Missing, like all that follows, in histories older than the field: there every check listed had passed.
+        /// The outcome of the check. This field and the following ones are absent in older histories, which list only
+        /// checks that passed.
         outcome?: CheckOutcome,
-        /// What it means if it has not passed.
+        /// The consequence if the check did not pass.
         severity?: Severity,
-        /// The node it is about.
+        /// The node that the check applies to.
         node?: NodeName,
-        /// What was wanted, if it has not passed.
+        /// The expected value or state, if the check did not pass.
         wanted?: String,
-        /// How to mend it, if it has not passed.
+        /// How to fix the problem, if the check did not pass.
         remedy?: String,
-        /// Who waived it.
+        /// The user who waived the check.
         waived_by?: String,
-        /// Why it was waived.
+        /// The reason given for the waiver.
         why?: String,
-        /// Until when it is waived.
+        /// The expiry time of the waiver.
         until?: jiff::Timestamp,
     }
 
-    /// What came of a check.
+    /// The outcome of a preflight check.
     enum CheckOutcome {
-        /// It is as wanted.
+        /// The check passed.
         Passed,
-        /// It is not.
+        /// The check failed.
         Failed,
-        /// It could not be told.
+        /// The result could not be determined.
         Unknown,
     }
 
-    /// What a check that has not passed means.
+    /// The consequence of a preflight check that did not pass.
     enum Severity {
         /// The update is refused.
         Refuse,
-        /// A person should know before it begins.
+        /// The operator should review the warning before the update starts.
         Warn,
-        /// Told for the record.
+        /// The result is informational.
         Info,
     }
 }
 
-/// Role of a node, as gossip spells it.
+/// A node's role, spelled as in gossip.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub enum Role {
-    /// Leads.
+    /// The leader.
     Leader,
-    /// Follows.
+    /// A voter that is not the leader.
     #[default]
     Follower,
-    /// Read-only replica.
+    /// A read-only replica, which does not vote.
     ReadOnlyReplica,
 }
 

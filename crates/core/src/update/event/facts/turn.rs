@@ -1,4 +1,4 @@
-//! Facts about one node, from its selection to the end of its turn.
+//! Facts about one node, from its selection to its outcome.
 
 use uuid::Uuid;
 
@@ -14,26 +14,26 @@ macro_rules! node_facts {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
         $(#[$about])*
         struct $name {
-            /// The node.
+            /// The node's name.
             node: NodeName,
-            /// The try this belongs to, from 1.
+            /// The attempt number, starting at 1.
             attempt: u32,
             $($fields)*
-            /// What it rests on.
+            /// The observations on which the event is based.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             observed: Vec<Evidence>,
         }
     )* } };
 }
 
-/// Facts about a node's instance tell its type as well.
+/// Declares facts about a node's instance, adding the instance id and type.
 macro_rules! instance_facts {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { node_facts! { $(
         $(#[$about])*
         struct $name {
-            /// The instance.
+            /// The instance id.
             instance: InstanceId,
-            /// Its type: the new one, where that is changed.
+            /// The instance type. For a type change, this is the new type.
             #[serde(rename = "type")]
             instance_type: InstanceType,
             $($fields)*
@@ -42,313 +42,318 @@ macro_rules! instance_facts {
 }
 
 node_facts! {
-    /// A node was taken in hand.
+    /// A node was selected as the current node.
     struct NodeSelected {
-        /// Its role then.
+        /// The node's role when it was selected.
         role: Role,
-        /// Why it and not another.
+        /// The reason why this node is next.
         because: String,
     }
-    /// A node needs nothing.
+    /// A node was skipped because it needs no change.
     struct NodeSkipped {
-        /// Its role then.
+        /// The node's role when it was skipped.
         role: Role,
-        /// Why.
+        /// The reason for skipping the node.
         because: String,
     }
     /// Intent: lower a node's priority.
     struct PriorityLoweringRequested {
-        /// From.
+        /// The original priority.
         original: i32,
-        /// To: below the lowest of all voters.
+        /// The new priority, which is lower than that of every other voter.
         priority: i32,
     }
-    /// The priority is lowered.
+    /// The node's priority was lowered.
     struct PriorityLowered {
-        /// From.
+        /// The original priority.
         original: i32,
-        /// To, as the node's own entry says.
+        /// The new priority, as the node reports it.
         priority: i32,
     }
     /// Intent: make the leader resign.
     struct ResignationRequested {
-        /// The process that leads.
+        /// The leader's process id.
         from: ProcessId,
-        /// Its epoch. A later one than when it resigned before says that it won the election in between. Missing in histories older than the
-        /// field.
+        /// The leader's epoch. If it is later than at the previous resignation, the node was re-elected in between.
+        /// Absent in older histories.
         epoch?: i32,
     }
-    /// Another node leads now.
+    /// Another node became the leader.
     struct LeadershipTransferred {
-        /// The node that leads now, by its own word.
+        /// The node that now reports itself as the leader.
         new_leader: NodeName,
-        /// Its epoch, in which every other voter follows.
+        /// The new leader's epoch, which every other voter shares.
         epoch: i32,
     }
-    /// Intent: stop an instance. Also the return ticket: it names the types with which it may be started again.
+    /// Intent: stop an instance. This event also authorizes a recovery start, and lists the types with which the
+    /// instance may be started again.
     struct InstanceStopRequested {
-        /// The instance.
+        /// The instance id.
         instance: InstanceId,
-        /// Types with which it may be started again, in order, the old one last.
+        /// The types with which the instance may be started again, in order. The original type is last.
         return_types: Vec<InstanceType>,
-        /// Positions before the stop; absent where the node did not answer.
+        /// The log positions before the stop. Absent if the node did not respond.
         baseline: Option<Baseline>,
-        /// The process that is stopped; absent where the node did not answer.
+        /// The id of the process being stopped. Absent if the node did not respond.
         process: Option<ProcessId>,
     }
-    /// Intent: do to a node what the request asks for in place of a stop: reboot its instance, or run a command.
+    /// Intent: run a reboot, command or scavenge on a node instead of stopping it.
     struct TaskStarted {
-        /// The instance.
+        /// The instance id.
         instance: InstanceId,
-        /// `reboot`, or the name of a command in the worker's configuration.
+        /// `reboot`, `scavenge`, or the name of a command in the worker's configuration.
         task: String,
-        /// The run: the same where it is begun again, since nobody knows what came of it.
+        /// The run id. It stays the same when a task with an unknown outcome is repeated.
         run: Uuid,
-        /// Positions before it; absent where the node did not answer.
+        /// The log positions before the task. Absent if the node did not respond.
         baseline?: Baseline,
-        /// The last process seen before it; absent where the worker has seen none.
+        /// The id of the last process seen before the task. Absent if the worker has seen none.
         process?: ProcessId,
     }
-    /// That has ended.
+    /// A reboot, command or scavenge finished, with its outcome.
     struct TaskEnded {
-        /// `reboot`, or the name of a command in the worker's configuration. What it said last stands in `observed`.
+        /// `reboot`, `scavenge`, or the name of a command in the worker's configuration. The task's last output is in
+        /// `observed`.
         task: String,
-        /// The run.
+        /// The run id.
         run: Uuid,
-        /// Whether the node's process ended with it: then a new one is waited for.
+        /// Whether the task ended the node's process. If so, the update waits for a new process.
         restarted: bool,
-        /// Why it failed, or was not begun.
+        /// The error code, if the task failed or did not start.
         code?: String,
     }
-    /// Intent: cancel what is reserved for a node.
+    /// Intent: cancel the capacity reservations for a node.
     struct CapacityReleaseRequested {}
-    /// Nothing is reserved for the node any more.
+    /// The node's capacity reservations were released.
     struct CapacityReleased {}
-    /// The node answers again, as a new process.
+    /// The node is responding again, with a new process unless a task left it running.
     struct NodeRejoined {
-        /// The process.
+        /// The process id.
         instance_id_of_process: ProcessId,
-        /// Its first state seen.
+        /// The first node state observed.
         state: NodeState,
-        /// Its first epoch seen.
+        /// The first epoch observed.
         epoch: i32,
-        /// Its first writer position seen, bytes.
+        /// The first writer position observed, in bytes.
         writer: i64,
-        /// Its first commit position seen, bytes.
+        /// The first commit position observed, in bytes.
         commit: i64,
     }
-    /// The node has really caught up.
+    /// The node has caught up with the leader.
     struct CaughtUp {
-        /// The process.
+        /// The process id.
         instance_id_of_process: ProcessId,
-        /// Its state.
+        /// The node's state.
         state: NodeState,
-        /// Its epoch, the leader's.
+        /// The node's epoch, which equals the leader's.
         epoch: i32,
-        /// Replication delay, seconds.
+        /// The replication lag, in seconds.
         delay_seconds: f64,
-        /// Index delay, seconds.
+        /// The index lag, in seconds.
         index_delay_seconds: f64,
-        /// The measurements it rests on.
+        /// The measurements that show that the node has caught up.
         samples: Vec<CatchUpSample>,
-        /// Whether the data came back with it.
+        /// Whether the node kept its data.
         data_kept: DataJudgement,
     }
-    /// Something was changed that this update did not change.
+    /// An external change or another unexpected state was detected.
     struct ForeignChangeSeen {
-        /// What.
+        /// The stable code of the kind of change.
         what: String,
-        /// What was found.
+        /// The actual value or state.
         found: String,
-        /// What was expected.
+        /// The expected value or state.
         expected: String,
     }
-    /// Intent: give a node its priority back.
+    /// Intent: restore a node's original priority.
     struct PriorityRestorationRequested {
-        /// To.
+        /// The priority to restore.
         priority: i32,
     }
-    /// The priority is what it was.
+    /// The node's original priority was restored.
     struct PriorityRestored {
-        /// To.
+        /// The restored priority.
         priority: i32,
-        /// Who did it.
+        /// How the priority was restored.
         by: RestoredBy,
     }
-    /// The node is done.
+    /// The node was updated.
     struct NodeUpdated {
-        /// Its type now.
+        /// The current instance type.
         #[serde(rename = "type")]
         instance_type: InstanceType,
-        /// Seconds per phase.
+        /// The duration of each phase, in seconds.
         seconds: PhaseSeconds,
     }
-    /// The node runs again as it was before.
+    /// The node is running in its original state again.
     struct NodeRolledBack {
-        /// Its type now.
+        /// The current instance type.
         #[serde(rename = "type")]
         instance_type: InstanceType,
-        /// Seconds per phase.
+        /// The duration of each phase, in seconds.
         seconds: PhaseSeconds,
-        /// Why.
+        /// The stable code of the reason.
         code: String,
-        /// What a person should do.
+        /// The recommended action for the operator.
         remedy: String,
     }
-    /// The node could not be done.
+    /// The node's update failed.
     struct NodeFailed {
-        /// Stable code.
+        /// The stable error code.
         code: String,
-        /// What a person should do.
+        /// The recommended action for the operator.
         remedy: String,
-        /// What the node was left in.
+        /// The state in which the node was left.
         left_in: String,
     }
 }
 
 instance_facts! {
-    /// The instance is stopped.
+    /// The instance stopped.
     struct InstanceStopped {
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
     }
     /// Intent: change the type of a stopped instance.
     struct TypeModificationRequested {}
-    /// The type is changed.
+    /// The instance type was changed.
     struct TypeModified {
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
-        /// Done while the store had no leader.
+        /// Whether the change was made without a recorded intent, while the event store had no leader.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         return_ticket: bool,
     }
     /// Intent: start an instance.
     struct InstanceStartRequested {}
-    /// The instance runs.
+    /// The instance is running.
     struct InstanceStarted {
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
-        /// Done while the store had no leader.
+        /// Whether the instance was started without a recorded intent, as in a recovery start.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         return_ticket: bool,
     }
-    /// The instance would not start with that type.
+    /// The instance failed to start with this type.
     struct InstanceStartFailed {
-        /// EC2's code, also where the type could not be changed.
+        /// EC2's error code for the start, or for the type change if that failed.
         code: String,
-        /// Whether the same type is worth another try.
+        /// Whether a retry with the same type can succeed.
         again: bool,
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
     }
-    /// Intent: reboot an instance that runs while its node is silent.
+    /// Intent: reboot a running instance whose node is unresponsive.
     struct InstanceRebootRequested {}
-    /// The reboot was accepted.
+    /// The reboot request finished. EC2 accepted it unless `code` is set.
     struct InstanceRebooted {
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
-        /// EC2's code, where it refused, or did not answer: a reboot is made once. `nodeAnswers` or `instanceNotRunning`, where it was called off.
+        /// The error code if EC2 refused the reboot or did not respond; the reboot is not repeated. `nodeAnswers` or
+        /// `instanceNotRunning` if the reboot was aborted.
         code?: String,
     }
-    /// Intent: have EC2 reserve a place for an instance type, so that a node can be started with it.
+    /// Intent: create a capacity reservation for an instance type, so that the node can start with it.
     struct CapacityRequested {
-        /// How many places are reserved for that type with this one, in the instance's zone, with its platform and tenancy. Instances that run may
-        /// take some.
+        /// The total number of instances reserved for this type, including this reservation, for the instance's zone,
+        /// platform and tenancy. Running instances may consume some of them.
         places: u32,
-        /// When the reservation ends by itself. Its tag, and the token of the call, are the update's id, `@` and this fact's revision.
+        /// When the reservation expires. Its tag and the call's idempotency token consist of the update's id, `@` and
+        /// this event's revision.
         until: jiff::Timestamp,
     }
-    /// Intent: write the update's tag on an instance, or remove it.
+    /// Intent: write or remove the update's fencing tag on an instance.
     struct TagRequested {
-        /// The tag's value: the update's id, `@`, the revision of the fact that asked for it to be written, ` of ` and the cluster. Older versions
-        /// leave the cluster out. Whoever else would work on the instance sees it, also without this store.
+        /// The tag's value: the update's id, `@`, the revision of the intent that wrote it, ` of ` and the cluster
+        /// name. Older versions omit the cluster. Other installations can see the tag without access to this event
+        /// store.
         value: String,
-        /// Whether it is removed. It is written if this is missing.
+        /// `true` to remove the tag. If absent, the tag is written.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         remove: bool,
     }
-    /// The instance carries the update's tag.
+    /// The instance has the update's fencing tag.
     struct Tagged {
-        /// The tag's value, as EC2 said twice in a row.
+        /// The tag's value, confirmed by two consecutive descriptions.
         value: String,
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
     }
-    /// The instance does not carry the update's tag any more, or it could not be removed.
+    /// The update's fencing tag was removed from the instance, or its removal failed.
     struct Untagged {
         /// The tag's last value.
         value: String,
-        /// What EC2 said.
+        /// EC2's response.
         ec2: Ec2Word,
-        /// Why it may stand still: EC2's code, or ours. A person removes it then.
+        /// The error code, from EC2 or the worker, if the tag may still exist. An operator must then remove it.
         code?: String,
     }
 }
 
 stored! {
-    /// One thing that was observed: what, who said it, and how old it was.
+    /// An observation, with its source and age.
     struct Evidence {
-        /// What.
+        /// The observed value or state.
         what: String,
-        /// Who said it: a node, `ec2`, `store`.
+        /// The source: a node name, `ec2` or `store`.
         by: String,
-        /// How old it was, seconds.
+        /// The age of the observation, in seconds.
         age_seconds: f64,
     }
 
-    /// What EC2 said.
+    /// EC2's response about an instance.
     #[derive(Eq)]
     struct Ec2Word {
-        /// The state.
+        /// The instance state.
         state: InstanceState,
-        /// Code of the state reason.
+        /// The code of the state reason.
         reason?: String,
-        /// Request id of the call.
+        /// The request id of the call.
         request_id?: String,
     }
 
-    /// One measurement of a node that catches up.
+    /// One lag measurement of a node that is catching up.
     struct CatchUpSample {
-        /// How long before the fact it was taken, seconds.
+        /// The age of the measurement when the event was recorded, in seconds.
         age_seconds: f64,
-        /// Replication delay, seconds.
+        /// The replication lag, in seconds.
         delay_seconds: f64,
-        /// Index delay, seconds.
+        /// The index lag, in seconds.
         index_delay_seconds: f64,
-        /// Writer position, bytes.
+        /// The writer position, in bytes.
         writer: i64,
     }
 
-    /// Seconds per phase of one node.
+    /// The duration of each phase of a node update, in seconds.
     #[derive(Default)]
     struct PhaseSeconds {
-        /// From selection until its stop was asked for: agreement, priority, resignation.
+        /// From the selection to the stop request, including leader agreement, the priority change and the resignation.
         prepare: f64,
-        /// Until stopped.
+        /// From the stop request until the instance stopped.
         stop: f64,
-        /// Until its type was changed.
+        /// From the stop until the type was changed.
         modify: f64,
-        /// Until running.
+        /// From the type change, or else the stop, until the instance was running.
         start: f64,
-        /// Until the process answered.
+        /// From the start until the node responded.
         rejoin: f64,
-        /// Until caught up.
+        /// From the first response until the node had caught up.
         catch_up: f64,
-        /// All of it.
+        /// The total duration.
         total: f64,
     }
 
-    /// Who gave a priority back.
+    /// How a priority was restored.
     enum RestoredBy {
-        /// A call.
+        /// The worker set it through the node's API.
         Call,
-        /// The restart of the process, which starts with its configured priority.
+        /// The process restarted with its configured priority.
         Restart,
     }
 }
 
 impl InstanceStopRequested {
-    /// The disk on which the node's database lay then, if it told that.
+    /// The disk that held the node's database at the time of the stop, if the node reported it.
     pub fn disk(&self) -> Option<Disk> {
         self.observed.iter().filter(|e| e.by == self.node.as_str()).find_map(|e| e.what.parse().ok())
     }

@@ -1,4 +1,4 @@
-//! The node is back, and its turn ends.
+//! Applies the facts about a node's return to service and its outcome.
 
 use super::super::super::event::*;
 use super::super::{
@@ -19,7 +19,7 @@ impl InHand {
         self.reach(Step::CaughtUp, recorded);
     }
 
-    /// A task may end before the restart that it causes.
+    /// Notes a late restart. A task can end before the restart that it causes.
     fn note_process(&mut self, process: ProcessId) {
         if self.ran_on() && self.process_before != Some(process) {
             self.reboot_refused = None;
@@ -36,7 +36,7 @@ impl State {
 
     pub(super) fn node_rolled_back(&mut self, e: &NodeRolledBack, revision: Revision) {
         if e.code == FOREIGN_CHANGE && self.foreign.is_none() {
-            // Whoever resumed while it was in hand has not been asked about this.
+            // An operator who resumed during the node's update has not seen this outcome, so pause again.
             let (what, found) = (FOREIGN_TYPE.to_owned(), e.instance_type.to_string());
             self.foreign = Some(ForeignChange { node: e.node.clone(), what, found });
         } else if ![CANCELLED, ROLLED_BACK, FOREIGN_CHANGE].contains(&e.code.as_str()) {

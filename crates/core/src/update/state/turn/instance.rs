@@ -1,4 +1,4 @@
-//! What becomes of the instance: by our calls from the stop to the start, and by what others do to it.
+//! Applies the facts about the instance: this update's calls from the stop to the start, and external changes.
 
 use super::super::super::event::*;
 use super::super::{
@@ -9,15 +9,15 @@ use crate::domain::ec2::{lacks_capacity, may_pass};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::time::Moment;
 
-/// Failed starts of a node that are held, the newest: at a start every five minutes those of three days.
+/// The number of most recent failed starts that are kept: three days' worth at one start every five minutes.
 const FAILED_STARTS_HELD: usize = 1_000;
 
-/// What is held of a name that may have been forged: EC2's have some twenty characters.
+/// Truncates a name that may be forged. EC2's names have about twenty characters.
 fn excerpt(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
-/// The type that the instance has, by a fact that tells it.
+/// The instance type that an event reports, if it reports one.
 pub(super) fn type_told(event: &Event) -> Option<&InstanceType> {
     if let Event::InstanceStopped(InstanceStopped { instance_type, .. })
     | Event::TypeModified(TypeModified { instance_type, .. })
@@ -32,12 +32,12 @@ pub(super) fn type_told(event: &Event) -> Option<&InstanceType> {
 }
 
 impl InHand {
-    /// Nothing is asked about another instance than the plan's.
+    /// Rejects an intent for any instance other than the planned one.
     pub(super) fn check_instance(&self, fact: &str, instance: &InstanceId) -> Result<(), String> {
         if *instance == self.instance {
             Ok(())
         } else {
-            Err(format!("{fact} for {instance} where the plan says {}", self.instance))
+            Err(format!("{fact} for {instance}, but the plan has {}", self.instance))
         }
     }
 
@@ -48,7 +48,7 @@ impl InHand {
         self.process_before = e.process.or(self.process_before);
         self.ticket = Some(recorded.revision);
         if matches!(self.step, Step::Started | Step::Rejoined) {
-            // A stop and a start do all that a reboot does, and the process that comes then is another.
+            // A second stop and start counts as the reboot, and also produces a new process.
             (self.rebooted, self.stop_refused, self.stop_seen) = (true, None, None);
         }
         self.stop_seen.get_or_insert(recorded.seen);
@@ -59,7 +59,7 @@ impl InHand {
     pub(super) fn modify(&mut self, e: &TypeModificationRequested, recorded: &Recorded) -> Result<(), String> {
         let to = &e.instance_type;
         if !self.return_types.contains(to) {
-            return Err(format!("TypeModificationRequested to {to}, which the return ticket does not name"));
+            return Err(format!("TypeModificationRequested to {to}, which the stop intent does not list"));
         }
         self.intended_type = Some(to.clone());
         self.intend(Step::Modifying, e.attempt, recorded);
@@ -97,12 +97,12 @@ impl InHand {
         self.reach(Step::Started, recorded);
     }
 
-    /// A task is to be done to it in place of its stop.
+    /// Applies the start of a task that replaces the stop.
     pub(super) fn begin_task(&mut self, e: &TaskStarted, recorded: &Recorded) -> Result<(), String> {
         self.check_instance("TaskStarted", &e.instance)?;
         self.baseline = e.baseline.or(self.baseline);
         self.process_before = e.process.or(self.process_before);
-        // One that is begun anew may have restarted the node before: only what comes from now on tells of its data.
+        // An earlier attempt may have restarted the node, so only later observations show whether it kept its data.
         self.stop_seen = Some(recorded.seen);
         self.intend(Step::Rebooting, e.attempt, recorded);
         Ok(())
@@ -110,13 +110,13 @@ impl InHand {
 
     pub(super) fn end_task(&mut self, e: &TaskEnded, recorded: &Recorded) {
         if e.code.as_deref() == Some(PUT_OFF) {
-            // It may have worked all night: the node's time limit is for what comes before.
+            // A suspended task may have run all night. That time does not count towards the node timeout.
             self.selected_seen = self.selected_seen.after(recorded.seen.since(self.step_seen));
         }
         if matches!(e.code.as_deref(), Some(NOT_BEGUN | PUT_OFF | INTERRUPTED)) {
             return self.reach(Step::Selected, recorded);
         }
-        // Whoever rebooted it, or ran a command on it, has done what a reboot would do for a silent node.
+        // The task counts as the single reboot that an unresponsive node may get.
         self.rebooted = true;
         self.ticket = Some(recorded.revision);
         self.started_type = Some(self.old_type.clone());
@@ -124,23 +124,24 @@ impl InHand {
         self.reach(Step::Started, recorded);
     }
 
-    /// Something is not as we made it, or as we asked for it.
+    /// Applies a `ForeignChangeSeen` event to the current node.
     pub(super) fn find_changed(&mut self, e: &ForeignChangeSeen, recorded: &Recorded) {
         match e.what.as_str() {
-            // Whoever stopped it after our start: bringing it back is still our duty.
+            // The instance was stopped externally after this update started it. The update must still recover it.
             FOREIGN_STOP if matches!(self.step, Step::Started | Step::Rejoined) => self.reach(Step::Stopped, recorded),
             FOREIGN_TYPE => self.foreign_type = Some(e.found.as_str().into()),
             FENCE_NOT_WRITTEN if self.step < Step::Stopping => {
                 self.fence_refused = Some(e.found.clone());
                 self.reach(Step::Selected, recorded);
             }
-            // It was to be brought back, and runs on as it did: the process that was to be stopped is the one that has to catch up.
+            // The stop for a rollback did not happen, so the process that is still running is the one that must catch
+            // up.
             STOP_NOT_DONE if self.step == Step::Stopping && self.started_type.is_some() => {
                 self.process_before = None;
                 self.stop_refused = (e.found != TURNED_BACK).then(|| e.found.clone());
                 self.reach(Step::Started, recorded);
             }
-            // A stop that did not and will not happen, or that was another machine's: the node goes on serving.
+            // The stop did not happen, or affected another machine. The node stays in service.
             STOP_NOT_DONE if matches!(self.step, Step::Stopping | Step::Started) => {
                 self.stop_refused = (e.found != TURNED_BACK).then(|| e.found.clone());
                 self.reach(Step::Selected, recorded);
@@ -151,7 +152,7 @@ impl InHand {
 }
 
 impl State {
-    /// What EC2 had no room for in the node's zone.
+    /// Remembers that a type lacked capacity in the node's zone.
     pub(super) fn remember_lack(&mut self, e: &InstanceStartFailed, seen: Moment) {
         if lacks_capacity(&e.code) && self.lacked.len() < FAILED_STARTS_HELD {
             let zone = self.member(&e.node).and_then(|member| member.zone.clone());
@@ -159,7 +160,7 @@ impl State {
         }
     }
 
-    /// EC2 has room for the type there again.
+    /// Forgets a lack of capacity after a successful start with that type in that zone.
     pub(super) fn forget_lack(&mut self, e: &InstanceStarted) {
         if let Some(zone) = self.member(&e.node).map(|member| member.zone.clone()) {
             self.lacked.remove(&(e.instance_type.clone(), zone));

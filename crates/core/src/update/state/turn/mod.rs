@@ -1,4 +1,4 @@
-//! Facts about the node in hand, by the phase of its turn.
+//! Applies the facts about the current node. Each submodule covers one phase of the node update.
 
 mod ends;
 mod instance;
@@ -10,16 +10,16 @@ use super::{FENCE_NOT_WRITTEN, Recorded, STOP_NOT_DONE, State, Step, node_of};
 use crate::domain::catch_up::DataKept;
 
 impl State {
-    /// A fact that is illegal here changes nothing.
+    /// Applies a fact about the current node. An illegal fact changes nothing.
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "`apply` lists every event and gives the facts about a node to this"
+        reason = "`apply` handles all other events, and passes only the facts about a node"
     )]
     pub(super) fn apply_to_node(&mut self, recorded: &Recorded, event: &Event) -> Result<(), String> {
         let illegal = |why: String| Err(format!("{} {why}", event.type_name()));
-        let Some(hand) = self.in_hand.as_mut() else { return illegal("without a node in hand".into()) };
+        let Some(hand) = self.in_hand.as_mut() else { return illegal("while no node is selected".into()) };
         let Some(node) = node_of(event).filter(|node| **node == hand.node) else {
-            return illegal(format!("for another node than {}", hand.node));
+            return illegal(format!("for a node other than {}", hand.node));
         };
         if !hand.may_be_followed_by(event) {
             return illegal(format!("while the node is {}", hand.step.name()));
@@ -32,7 +32,7 @@ impl State {
                 self.elections = self.elections.saturating_add(u32::from(won_again));
             }
             Event::LeadershipTransferred(_) => {
-                // Epoch numbers do not count: one election may raise them by several.
+                // Count transfers rather than epochs, because one election can advance the epoch by more than one.
                 self.elections = self.elections.saturating_add(1);
                 hand.reach(Step::Transferred, recorded);
             }
@@ -74,7 +74,7 @@ impl State {
             Event::NodeUpdated(e) => self.node_updated(e),
             Event::NodeRolledBack(e) => self.node_rolled_back(e, recorded.revision),
             Event::NodeFailed(e) => self.node_failed(e, recorded.revision),
-            _ => return illegal("is no fact about a node".into()),
+            _ => return illegal("is not an event about a node".into()),
         }
         if let Some(has) = instance::type_told(event) {
             self.types.insert(node.clone(), has.clone());

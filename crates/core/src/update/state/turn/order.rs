@@ -1,11 +1,11 @@
-//! What may follow what in a node's turn.
+//! The legal transitions of a node update.
 
 use super::super::super::event::*;
 use super::super::{INSTANCE_TERMINATED, InHand, Step};
 
 impl InHand {
-    /// Whether that fact may come now. A return ticket's facts need no intent.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "only facts about the node in hand are asked about")]
+    /// Whether `event` is legal in the current step. The facts of a recovery start need no intent.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only facts about the current node are passed in")]
     pub(super) fn may_be_followed_by(&self, event: &Event) -> bool {
         let at = self.step;
         let (is_lowered, is_tagged) = (self.lowered.is_some(), self.fence.is_some());
@@ -15,13 +15,13 @@ impl InHand {
             Event::LeadershipTransferred(_) => at == Step::Resigning,
             Event::PriorityRestorationRequested(_) => is_lowered && !at.out_of_service(),
             Event::PriorityRestored(_) => is_lowered,
-            // Nothing is asked about tags of a node that is out of service.
+            // Tags are not changed while the node is out of service.
             Event::TagRequested(e) if e.remove => is_tagged && !at.out_of_service(),
             Event::TagRequested(_) => at < Step::Stopping,
             Event::Tagged(_) => is_tagged && at == Step::Tagging,
             Event::Untagged(_) => is_tagged && !at.out_of_service(),
-            // One that runs and does not come back is stopped once more, and started as it was. One that does not start may get a type that its stop did
-            // not name.
+            // A node that starts but does not rejoin is stopped again to restore it. One that fails to start may need a
+            // new stop intent that lists another type.
             Event::InstanceStopRequested(_) => {
                 at <= Step::Stopping || matches!(at, Step::StartFailed | Step::Started | Step::Rejoined)
             }
@@ -32,7 +32,7 @@ impl InHand {
             Event::TypeModified(e) => at == Step::Modifying || e.return_ticket,
             Event::InstanceStarted(e) => at == Step::Starting || e.return_ticket,
             Event::InstanceStartFailed(_) => matches!(at, Step::Starting | Step::Modifying),
-            // Again only where the one before came to nothing, which nothing was recorded of.
+            // A reboot is requested again only if the previous intent had no recorded outcome.
             Event::InstanceRebootRequested(_) => match at {
                 Step::Started | Step::Rejoined => !self.rebooted,
                 step => step == Step::Rebooting,
@@ -43,12 +43,12 @@ impl InHand {
             Event::NodeRejoined(_) => matches!(at, Step::Started | Step::Rejoined),
             Event::CaughtUp(_) => at == Step::Rejoined,
             Event::NodeUpdated(_) => at == Step::CaughtUp && !is_lowered && !is_tagged,
-            // A node that goes on serving, since nothing was done to it yet, is as it was before.
+            // A node that was never stopped is already in its original state.
             Event::NodeRolledBack(_) => {
                 let serves = at < Step::Stopping || matches!(at, Step::CaughtUp | Step::RestoringPriority);
                 serves && !is_lowered && !is_tagged
             }
-            // What is terminated comes back by no call that may still be under way, and its tag goes with it.
+            // No call in flight can revive a terminated instance, and its tag disappears with it.
             Event::NodeFailed(e) => {
                 let settled = (self.intent.is_none() || at < Step::Stopping) && !is_tagged;
                 settled || e.code == INSTANCE_TERMINATED

@@ -1,4 +1,4 @@
-//! Before the stop, and after the return: the node's priority, its leadership, and the update's tag on its instance.
+//! Applies the facts about the node's priority, leadership and fencing tag, before the stop and after the catch-up.
 
 use super::super::super::event::*;
 use super::super::{Fence, InHand, Lowered, Recorded, Step};
@@ -22,7 +22,8 @@ impl InHand {
         }
     }
 
-    /// Says whether it has won an election since it resigned before: it leads in a later epoch than then.
+    /// Applies a resignation intent. Returns whether the node was re-elected since its previous resignation, as a later
+    /// epoch shows.
     pub(super) fn resign(&mut self, e: &ResignationRequested, recorded: &Recorded) -> bool {
         let won_again = self.led_in.zip(e.epoch).is_some_and(|(before, now)| now > before);
         self.resignations += 1;
@@ -31,7 +32,7 @@ impl InHand {
         won_again
     }
 
-    /// The update's tag is to be written, or removed.
+    /// Applies an intent to write or remove the fencing tag.
     pub(super) fn ask_for_tag(&mut self, e: &TagRequested, recorded: &Recorded) -> Result<(), String> {
         self.check_instance("TagRequested", &e.instance)?;
         match &mut self.fence {
