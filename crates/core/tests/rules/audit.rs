@@ -1,4 +1,5 @@
-//! The second look before a call: one sound scene, and each way to spoil it with the rule that must object.
+//! Tests of the audit, and the fixture that the submodules share: one valid scenario, and mutations of it that a
+//! specific rule must reject.
 
 mod decisions;
 mod folding;
@@ -41,45 +42,46 @@ fn tag(update: UpdateId, revision: u64) -> String {
     format!("{update}@{revision}")
 }
 
-/// Spoils a scene.
+/// Mutates a scenario.
 type Spoil = Box<dyn Fn(&mut Scene)>;
 
-/// Everything that an audit looks at.
+/// All inputs of a decision or an audit.
 #[derive(Clone)]
 struct Scene {
     events: Vec<(&'static str, Value)>,
-    /// State, epoch and writer of each node, the replica last.
+    /// The state, epoch and writer position of each node. The replica is last.
     nodes: Vec<(NodeState, i32, i64)>,
-    /// What the leader says of its priority.
+    /// The leader's priority.
     priority: i32,
-    /// That of everybody else.
+    /// The priority of all other nodes.
     others_priority: i32,
-    /// Nodes that do not answer.
+    /// The nodes that do not respond.
     silent: Vec<usize>,
-    /// Whether the others see them alive all the same.
+    /// Whether other nodes still report the unresponsive nodes as alive.
     gossiping: bool,
-    /// Whose view says what of whom, where that is not as it is.
+    /// Incorrect gossip entries: the reporting node, the node reported on, and the reported state.
     says: Vec<(usize, usize, NodeState)>,
     replicas: std::ops::Range<usize>,
     /// A node whose index is far behind its log.
     unindexed: Option<usize>,
-    /// Whether `/health/live` says of nobody that it lives.
+    /// Whether `/health/live` fails on every node.
     unhealthy: bool,
-    /// A living member of no plan, in every view.
+    /// The state of a live member that is in every view but not in the plan.
     stranger: Option<NodeState>,
-    /// A node whose process took another's place three looks ago.
+    /// A node that restarted three polls ago.
     restarted: Option<usize>,
-    /// For how many seconds each node says that its process has run, and whether the update began it.
+    /// Each node's reported uptime in seconds, and whether the update started its process.
     ages: Vec<(u64, bool)>,
-    /// Looks made, one a second, the last at [`NOW`].
+    /// The number of polls, one per second, ending at [`NOW`].
     looks: u64,
-    /// The last of them that found anything new.
+    /// The last poll in which the gossip entries were refreshed.
     refreshed: u64,
     instance_state: InstanceState,
-    /// Whether EC2 said `pending` since the last call.
+    /// Whether EC2 has reported `pending` since the last call.
     pending_seen: bool,
-    /// The tags on the instance in hand and on that of the leader, and how old what EC2 said is.
+    /// The fencing tags on the first node's instance and on the leader's.
     tags: [Option<String>; 2],
+    /// The age of EC2's description, in seconds.
     described: u64,
     fence: bool,
     intent: Option<IntentInHand>,
@@ -88,14 +90,14 @@ struct Scene {
     own_instance: Option<InstanceId>,
     took_over_at: Option<Moment>,
     ticket_spent: bool,
-    /// The type that EC2 says.
+    /// The instance type that EC2 reports.
     has: &'static str,
-    /// For how many seconds appends have failed.
+    /// How long appends have been failing, in seconds.
     appends_fail: Option<u64>,
     action: Action,
 }
 
-/// For so many looks a node is silent that counts as down.
+/// The number of failed polls after which a node counts as down.
 const DOWN: u64 = 11;
 
 fn name(n: usize) -> NodeName {
@@ -194,17 +196,17 @@ impl Scene {
             .collect()
     }
 
-    /// The node that is acted upon.
+    /// The index of the current node.
     fn in_hand(&self) -> usize {
         usize::from(self.action.node == name(1))
     }
 
-    /// What was seen of the nodes that answer: once before, where that is asked for, and from then on once a second.
+    /// The observations of the responding nodes: one poll at `before`, if given, then one per second.
     fn heard(&self, before: Option<Moment>) -> ClusterWatch {
         let mut watch = ClusterWatch::new((0..self.nodes.len()).map(name));
         let looks = (1..=self.looks).map(|look| (look, ago(self.looks - look)));
         for (look, at) in before.map(|at| (0, at)).into_iter().chain(looks) {
-            // The leader first, so that the others are measured against what it just said.
+            // Poll the leader first, so that the others' lag is measured against its latest position.
             let leader_first = [1, 0].into_iter().chain(2..self.nodes.len());
             for n in leader_first.filter(|n| *n < self.nodes.len()) {
                 if !self.silent.contains(&n) {
@@ -219,7 +221,7 @@ impl Scene {
         watch
     }
 
-    /// The same, and since when the others have been silent.
+    /// Adds the unresponsive nodes to the observations.
     fn watch(&self, heard: &ClusterWatch, silent_since: Moment) -> ClusterWatch {
         let mut watch = heard.clone();
         for n in &self.silent {
@@ -259,7 +261,7 @@ impl Scene {
         View { server: address(of as u16), members }
     }
 
-    /// The rules that object.
+    /// The audit rules that the action violates.
     fn objections(&self) -> Vec<&'static str> {
         self.look(|state, observed| match audit(&self.action, state, observed, NOW) {
             Ok(()) => vec![],
@@ -267,7 +269,7 @@ impl Scene {
         })
     }
 
-    /// What keeps the first node from being stopped, by the rules that decide.
+    /// The pre-stop blockers of the first node.
     fn blockers(&self) -> Vec<Blocker> {
         self.judge(|scene| safety::stop_blockers(scene, &name(0)))
     }
@@ -280,12 +282,12 @@ impl Scene {
         })
     }
 
-    /// What is decided in it.
+    /// The next step.
     fn next(&self) -> Next {
         self.look(|state, observed| react(state, observed, NOW))
     }
 
-    /// The same, if all that stands in the stream was seen so many seconds ago, and this of the nodes.
+    /// The next step with these observations, if every event was seen `seconds` ago.
     fn next_after(&self, seconds: u64, watch: &ClusterWatch) -> Next {
         let mut history = self.history();
         history.iter_mut().for_each(|recorded| recorded.seen = ago(seconds));
@@ -338,7 +340,7 @@ impl Scene {
     }
 }
 
-/// The scene in which a stop is asked for, and a worker that has just heard what came after it.
+/// The pause or cancellation arrives between the stop intent and its call.
 #[test]
 fn a_stop_is_not_called_once_the_update_is_not_to_go_on() {
     let stops = |s: &Scene| matches!(s.next(), Next::Act(a) if a.call == stop(0));
@@ -354,7 +356,7 @@ fn a_stop_is_not_called_once_the_update_is_not_to_go_on() {
     assert!(matches!(s.next(), Next::Wait(w) if w.code == "stopCalledOff"), "{:?}", s.next());
 }
 
-/// What keeps it from answering was there before, and it is known that nothing was done to it: nobody has to look.
+/// The node was unresponsive before and the call was never made, so no operator is needed.
 #[test]
 fn a_stop_that_was_never_called_is_given_up_or_asked_for_anew_though_its_node_is_silent() {
     let mut s = Scene { silent: vec![0], looks: 11, fence: false, ..sound() };
@@ -372,7 +374,7 @@ fn a_stop_that_was_never_called_is_given_up_or_asked_for_anew_though_its_node_is
     assert!(given_up(s.next()), "{:?}", s.next());
 }
 
-/// That EC2 let the start before fall back says nothing of one whose announcement was not acknowledged yet.
+/// The failure of a previous start does not apply to a start whose intent is not acknowledged yet.
 #[test]
 fn a_start_that_was_not_called_has_not_failed() {
     let mut s = sound();
@@ -389,14 +391,13 @@ fn a_start_that_was_not_called_has_not_failed() {
     s.intent = Some(read_back(ago(2)));
     assert!(matches!(s.next(), Next::Wait(w) if w.code == "storeAwaited"), "{:?}", s.next());
     s.intent = Some(read_back(ago(6)));
-    // And people are told that the store was too slow.
+    // The slow event store is also reported.
     let asks_anew = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]));
     assert!(asks_anew(s.next()), "{:?}", s.next());
     s.intent.as_mut().unwrap().called = Some((ago(1), None));
     assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::InstanceStartFailed(_)])), "{:?}", s.next());
 }
 
-/// Answers are appended, and the store may be away for as long as the node is, or refuse them.
 #[test]
 fn nothing_is_planned_before_the_time_that_a_request_names() {
     for (second, code) in [(1, "notBefore"), (0, "surveying")] {
@@ -404,10 +405,11 @@ fn nothing_is_planned_before_the_time_that_a_request_names() {
         s.events.truncate(2);
         s.events[0].1["notBefore"] = json!(jiff::Timestamp::from_second(second).unwrap());
         let Next::Wait(waiting) = s.next() else { panic!("{:?}", s.next()) };
-        assert_eq!(waiting.code, code, "{second} s after the moment that it is");
+        assert_eq!(waiting.code, code, "{second} s in the future");
     }
 }
 
+/// Acknowledgements are appends, which can fail for as long as the node is down.
 #[test]
 fn what_brings_a_node_back_comes_before_the_answer_to_a_command() {
     let mut s = sound();
@@ -429,82 +431,90 @@ fn what_brings_a_node_back_comes_before_the_answer_to_a_command() {
         Next::Record(_) | Next::Wait(_) | Next::Done(_) => false,
     };
     assert!(starts(s.next()), "{:?}", s.next());
-    // While it has nothing to do but to wait, commands are answered.
+    // Commands are acknowledged while the node's recovery only has to wait.
     s.store = StoreSeen::default();
     s.instance_state = InstanceState::Stopping;
     assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
 }
 
-/// What only those rules object to that decide: the last look is short.
+/// Marks cases that only the pre-stop checks reject, because the audit is deliberately short.
 const SAFETY: &str = "safety";
 
 #[test]
 fn each_way_to_spoil_a_stop_is_objected_to_by_its_rule() {
-    assert_eq!(sound().objections(), Vec::<&str>::new(), "the sound scene");
+    assert_eq!(sound().objections(), Vec::<&str>::new(), "the valid scenario");
     let table: [(&str, &str, Spoil); 31] = [
         ("S9", "this worker runs on it", Box::new(|s| s.own_instance = Some(id(0)))),
-        ("S4", "another worker holds it", Box::new(|s| s.me = Incarnation(Uuid::from_u128(8)))),
-        ("S4", "the intent is another's", Box::new(|s| s.intent = None)),
+        ("S4", "another worker holds the lease", Box::new(|s| s.me = Incarnation(Uuid::from_u128(8)))),
+        ("S4", "the intent is another worker's", Box::new(|s| s.intent = None)),
         ("S4", "the window has passed", Box::new(|s| s.intent.as_mut().unwrap().first_sent = ago(6))),
         ("S4", "the call was made", Box::new(|s| s.intent.as_mut().unwrap().called = Some((NOW, None)))),
         ("S4", "the intent was only read back", Box::new(|s| s.intent.as_mut().unwrap().acknowledged = None)),
-        ("S4", "it was taken over a moment ago", Box::new(|s| s.took_over_at = Some(ago(9)))),
+        ("S4", "the takeover was too recent", Box::new(|s| s.took_over_at = Some(ago(9)))),
         ("S4", "the warrant is an older intent", Box::new(|s| s.action.warrant = Warrant::Intent(Revision(4)))),
         (
             "S4",
-            "a return ticket is no warrant to stop",
+            "a recovery start does not authorize a stop",
             Box::new(|s| s.action.warrant = Warrant::ReturnTicket(Revision(5))),
         ),
-        ("S5", "another node than the one in hand", Box::new(|s| s.action.node = name(2))),
+        ("S5", "not the current node", Box::new(|s| s.action.node = name(2))),
         ("S5", "another node's instance", Box::new(|s| s.action.call = stop(2))),
-        ("S9", "the instance carries no tag", Box::new(|s| s.tags[0] = None)),
-        ("S9", "the instance carries another's tag", Box::new(|s| s.tags[0] = Some(tag(OTHER, 4)))),
-        ("S9", "the tag only begins as this update's", Box::new(|s| s.tags[0] = Some(format!("{UPDATE}0@4")))),
-        ("S9", "the tag was seen long ago", Box::new(|s| s.described = 6)),
-        ("S2", "it leads", Box::new(|s| s.nodes.swap(0, 1))),
-        ("S2", "it says that it leads as well", Box::new(|s| s.says = vec![(0, 0, NodeState::Leader)])),
-        ("S2", "it is a leader to be", Box::new(|s| s.says = vec![(0, 0, NodeState::PreLeader)])),
-        ("S2", "another says that it leads as well", Box::new(|s| s.says = vec![(2, 2, NodeState::Leader)])),
-        (SAFETY, "most voters take it for the leader", Box::new(|s| *s = taken_for_leader())),
-        ("S2", "another follows in an older epoch", Box::new(|s| s.nodes[2].1 = 0)),
-        ("S2", "nobody leads", Box::new(|s| s.nodes[1].0 = NodeState::Unknown)),
-        (SAFETY, "the replica does not answer", Box::new(|s| s.silent = vec![3])),
-        ("S3", "another voter does not answer", Box::new(|s| s.silent = vec![2])),
+        ("S9", "the instance has no tag", Box::new(|s| s.tags[0] = None)),
+        ("S9", "the instance has another update's tag", Box::new(|s| s.tags[0] = Some(tag(OTHER, 4)))),
+        (
+            "S9",
+            "the tag only shares a prefix with this update's",
+            Box::new(|s| s.tags[0] = Some(format!("{UPDATE}0@4"))),
+        ),
+        ("S9", "the description is stale", Box::new(|s| s.described = 6)),
+        ("S2", "it is the leader", Box::new(|s| s.nodes.swap(0, 1))),
+        ("S2", "it also reports that it is the leader", Box::new(|s| s.says = vec![(0, 0, NodeState::Leader)])),
+        ("S2", "it is about to become the leader", Box::new(|s| s.says = vec![(0, 0, NodeState::PreLeader)])),
+        (
+            "S2",
+            "another node also reports that it is the leader",
+            Box::new(|s| s.says = vec![(2, 2, NodeState::Leader)]),
+        ),
+        (SAFETY, "most voters report it as the leader", Box::new(|s| *s = taken_for_leader())),
+        ("S2", "another voter is in an older epoch", Box::new(|s| s.nodes[2].1 = 0)),
+        ("S2", "there is no leader", Box::new(|s| s.nodes[1].0 = NodeState::Unknown)),
+        (SAFETY, "the replica is unresponsive", Box::new(|s| s.silent = vec![3])),
+        ("S3", "another voter is unresponsive", Box::new(|s| s.silent = vec![2])),
         ("S3", "another voter is catching up", Box::new(|s| s.nodes[2].0 = NodeState::CatchingUp)),
         ("S3", "another voter is far behind", Box::new(|s| s.nodes[2].2 = 100)),
         ("S3", "another voter's index is far behind", Box::new(|s| s.unindexed = Some(2))),
-        (SAFETY, "a living stranger", Box::new(|s| s.stranger = Some(NodeState::Follower))),
+        (SAFETY, "an unexpected live member", Box::new(|s| s.stranger = Some(NodeState::Follower))),
         (
             "S2",
-            "a stranger leads",
+            "an unexpected member is the leader",
             Box::new(|s| (s.nodes[1].0, s.stranger) = (NodeState::Follower, Some(NodeState::Leader))),
         ),
         ("S3", "more voters are configured", Box::new(|s| s.events[3].1["voters"] = json!(5))),
         (
             "S6",
-            "the old type is not the last to return with",
+            "the original type is not the last fallback",
             Box::new(|s| s.events[5].1["returnTypes"] = json!(["a.old", "a.new"])),
         ),
     ];
     assert_eq!(sound().blockers(), []);
-    // Of what has never been heard the plan says whether it votes.
+    // For a node that has never responded, the plan determines whether it is a voter.
     let unheard = Scene { silent: vec![2, 3], ..sound() };
     let not_ready = |b: Blocker| if let Blocker::VoterNotReady(n, _) = b { Some(n) } else { None };
     let waits_for: Vec<NodeName> = unheard.blockers().into_iter().filter_map(not_ready).collect();
     assert_eq!(waits_for, [name(2)]);
-    // One lost answer does not say that a node is down, and whoever is down need not agree.
+    // One lost response does not mean that a node is down. A node that is down need not agree on the leader.
     let silent = |looks| Scene { silent: vec![0], looks, ..sound() }.blockers();
     assert!(matches!(silent(sound().looks)[..], [Blocker::NoAgreement(_)]), "{:?}", silent(sound().looks));
     assert_eq!(silent(11), []);
     for (rule, what, spoil) in table {
-        // That downtime is accepted changes nothing where three vote.
+        // Accepting downtime makes no difference with three voters.
         for accepts in [false, true] {
             let mut scene = sound();
             scene.events[0].1["acceptDowntime"] = json!(accepts);
             spoil(&mut scene);
             let found = scene.objections();
-            assert!(rule == SAFETY || found.contains(&rule), "{what}: {rule} is wanted, found {found:?}");
-            // What decides objects by itself.
+            assert!(rule == SAFETY || found.contains(&rule), "{what}: expected {rule}, found {found:?}");
+            // The pre-stop checks also block it, independently of the audit.
             let waits =
                 !scene.blockers().is_empty() || scene.judge(|s| safety::restarted_beside(s, &name(0))).is_some();
             assert!(!matches!(rule, "S2" | "S3" | SAFETY) || waits, "{what}: nothing blocks the stop");
@@ -520,7 +530,7 @@ fn a_cluster_without_a_fence_needs_no_tag() {
     assert_eq!(scene.objections(), Vec::<&str>::new());
 }
 
-/// The tag is to be written: its intent is the sixth event.
+/// A scenario whose sixth event is the intent to write the tag.
 fn tagging() -> Scene {
     let mut scene = sound();
     scene.events[5] = (
@@ -532,14 +542,14 @@ fn tagging() -> Scene {
     scene
 }
 
-/// The first node answers again, and has not caught up.
+/// A scenario in which the first node responds again, but has not caught up.
 fn catching_up() -> Scene {
     let mut scene = calling(stop(0), 0, &folding::done_upto("NodeRejoined"));
     scene.nodes[0].0 = NodeState::CatchingUp;
     scene
 }
 
-/// What was not seen to move while it was down did not stand still.
+/// The time for which a node was down does not count as a stalled catch-up.
 #[test]
 fn a_node_that_was_down_for_long_is_given_time_to_catch_up() {
     let scene = catching_up();
@@ -560,7 +570,7 @@ fn a_node_that_comes_further_is_for_a_person_once_its_time_is_up() {
     }
 }
 
-/// It would keep the others from being stopped.
+/// Otherwise it would block the stop of the other replica.
 #[test]
 fn of_replicas_the_one_that_is_down_comes_first() {
     let mut scene = sound();
@@ -584,7 +594,7 @@ fn of_replicas_the_one_that_is_down_comes_first() {
     }
 }
 
-/// Its supervisor starts it again where it ends, as it does once after a truncation; where it goes on ending, a person is called.
+/// A supervisor restarts the process once after a truncation, so only repeated restarts park the update.
 #[test]
 fn a_node_that_keeps_ending_is_for_a_person() {
     let scene = catching_up();
@@ -600,7 +610,7 @@ fn a_node_that_keeps_ending_is_for_a_person() {
     }
 }
 
-/// Of its priority a node says what it was when it last refreshed its entry.
+/// A node reports the priority that it had when it last refreshed its gossip entry.
 #[test]
 fn a_priority_is_given_back_once_the_entry_that_says_so_was_refreshed() {
     let lowered = json!({ "original": 3, "priority": -1 });
@@ -632,7 +642,7 @@ fn a_tag_stands_once_ec2_has_named_it_twice_and_just_now() {
     }
 }
 
-/// The tag was written, and is to be removed.
+/// A scenario in which the tag was written and its removal is requested.
 fn untagging() -> Scene {
     let mut scene = tagging();
     let data = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "value": tag(UPDATE, 5), "remove": true });
@@ -656,26 +666,26 @@ fn each_way_to_spoil_a_call_about_a_tag_is_objected_to_by_its_rule() {
     let call = |value: String| Call::Tag { instance: id(0), value };
     let table: [(Option<&str>, &str, Spoil); 15] = [
         (None, "none", Box::new(|_| ())),
-        (None, "a tag of this update's stands", Box::new(|s| s.tags[0] = Some(tag(UPDATE, 3)))),
-        (None, "another's tag that was taken for left behind", Box::new(stale)),
+        (None, "the instance has this update's tag", Box::new(|s| s.tags[0] = Some(tag(UPDATE, 3)))),
+        (None, "another update's tag that was declared stale", Box::new(stale)),
         (
             Some("S9"),
-            "another value than the one that was taken for left behind",
+            "a value other than the one declared stale",
             Box::new(move |s| {
                 stale(s);
                 s.tags[0] = Some(tag(OTHER, 5));
             }),
         ),
-        (Some("S9"), "another's tag stands", Box::new(|s| s.tags[0] = Some(tag(OTHER, 4)))),
-        (Some("S9"), "a tag that names no update stands", Box::new(|s| s.tags[0] = Some(String::new()))),
-        (Some("S9"), "another's tag stands on another instance", Box::new(|s| s.tags[1] = Some(tag(OTHER, 4)))),
-        (Some("S9"), "it was described long ago", Box::new(|s| s.described = 6)),
-        (Some("S4"), "the cluster has no fence", Box::new(|s| s.fence = false)),
+        (Some("S9"), "another update's tag", Box::new(|s| s.tags[0] = Some(tag(OTHER, 4)))),
+        (Some("S9"), "a tag that names no update", Box::new(|s| s.tags[0] = Some(String::new()))),
+        (Some("S9"), "another update's tag on another instance", Box::new(|s| s.tags[1] = Some(tag(OTHER, 4)))),
+        (Some("S9"), "the description is stale", Box::new(|s| s.described = 6)),
+        (Some("S4"), "fencing is disabled", Box::new(|s| s.fence = false)),
         (Some("S4"), "the value is another intent's", Box::new(move |s| s.action.call = call(tag(UPDATE, 4)))),
         (Some("S4"), "the value is another update's", Box::new(move |s| s.action.call = call(tag(OTHER, 5)))),
-        (Some("S4"), "the intent is another's", Box::new(|s| s.intent = None)),
-        (Some("S4"), "it was taken over a moment ago", Box::new(|s| s.took_over_at = Some(ago(9)))),
-        (Some("S4"), "the intent is one to stop", Box::new(|s| s.events[5] = sound().events.remove(5))),
+        (Some("S4"), "the intent is another worker's", Box::new(|s| s.intent = None)),
+        (Some("S4"), "the takeover was too recent", Box::new(|s| s.took_over_at = Some(ago(9)))),
+        (Some("S4"), "the intent is a stop intent", Box::new(|s| s.events[5] = sound().events.remove(5))),
         (
             Some("S5"),
             "another node's instance",
@@ -686,7 +696,7 @@ fn each_way_to_spoil_a_call_about_a_tag_is_objected_to_by_its_rule() {
         let found = scene.objections();
         match rule {
             None => assert_eq!(found, Vec::<&str>::new(), "{what}"),
-            Some(rule) => assert!(found.contains(&rule), "{what}: {rule} is wanted, found {found:?}"),
+            Some(rule) => assert!(found.contains(&rule), "{what}: expected {rule}, found {found:?}"),
         }
     };
     for (rule, what, spoil) in table {
@@ -697,9 +707,9 @@ fn each_way_to_spoil_a_call_about_a_tag_is_objected_to_by_its_rule() {
     let untag = |n: usize, value: String| Call::Untag { instance: id(n), value };
     let table: [(Option<&str>, &str, Spoil); 6] = [
         (None, "none", Box::new(|_| ())),
-        (None, "the cluster has no fence any more", Box::new(|s| s.fence = false)),
-        (Some("S4"), "another's tag", Box::new(move |s| s.action.call = untag(0, tag(OTHER, 5)))),
-        (Some("S4"), "a value that is not asked for", Box::new(move |s| s.action.call = untag(0, tag(UPDATE, 4)))),
+        (None, "fencing has been disabled since", Box::new(|s| s.fence = false)),
+        (Some("S4"), "another update's tag", Box::new(move |s| s.action.call = untag(0, tag(OTHER, 5)))),
+        (Some("S4"), "a value that was not requested", Box::new(move |s| s.action.call = untag(0, tag(UPDATE, 4)))),
         (Some("S4"), "its call was made", Box::new(|s| s.intent.iter_mut().for_each(|i| i.called = Some((NOW, None))))),
         (Some("S5"), "another node's instance", Box::new(move |s| s.action.call = untag(2, tag(UPDATE, 5)))),
     ];
@@ -742,7 +752,7 @@ fn a_return_ticket_brings_back_and_does_nothing_else() {
         (ticket(start(), away(10, Some(true)), stopped), Some("S4")),
         (ticket(start(), away(10, None), stopped), Some("S4")),
         (ticket(start(), StoreSeen::default(), stopped), Some("S4")),
-        // It leads and takes nothing.
+        // The event store has a leader, but accepts no writes.
         (leads(60), None),
         (leads(59), Some("S4")),
         (ticket(modify("a.old"), away(10, Some(false)), stopped), Some("S4")),
@@ -754,7 +764,7 @@ fn a_return_ticket_brings_back_and_does_nothing_else() {
         let found = scene.objections();
         match rule {
             None => assert_eq!(found, Vec::<&str>::new(), "line {i}"),
-            Some(rule) => assert!(found.contains(&rule), "line {i}: {rule} is wanted, found {found:?}"),
+            Some(rule) => assert!(found.contains(&rule), "line {i}: expected {rule}, found {found:?}"),
         }
     }
 }
@@ -774,12 +784,12 @@ fn a_replacement_waits_longer_and_starts_the_instance_as_it_is() {
         let led = |stopped| Stranded { leads: true, stopped_for: Duration::from_secs(stopped), ..scene };
         assert!(
             audit_rescue(&action, &state, &led(59)).is_err(),
-            "the store leads, and whoever holds the update may be at it"
+            "the event store has a leader, so the lease holder may be active"
         );
         let long = audit_rescue(&action, &state, &led(60)).is_ok();
-        assert_eq!(long, audit_rescue(&action, &state, &scene).is_ok(), "for a minute nobody was");
+        assert_eq!(long, audit_rescue(&action, &state, &scene).is_ok(), "the lease holder has not acted for a minute");
         let anothers = Stranded { anothers: true, ..scene };
-        assert!(audit_rescue(&action, &state, &anothers).is_err(), "somebody else has it in hand");
+        assert!(audit_rescue(&action, &state, &anothers).is_err(), "the instance has another update's tag");
         audit_rescue(&action, &state, &scene).is_ok()
     };
     let start = |n: usize| Call::StartInstance { instance: id(n) };
@@ -787,12 +797,12 @@ fn a_replacement_waits_longer_and_starts_the_instance_as_it_is() {
     assert!(!judge(start(0), 5, 59, 2), "a minute");
     assert!(!judge(start(0), 5, 60, 1), "twice");
     assert!(!judge(start(0), 4, 60, 2), "the last stop intent");
-    assert!(!judge(start(1), 5, 60, 2), "the instance in hand");
+    assert!(!judge(start(1), 5, 60, 2), "the current node's instance");
     assert!(!judge(stop(0), 5, 60, 2), "a start");
-    assert!(!judge(Call::ModifyType { instance: id(0), to: InstanceType::from("a.old") }, 5, 60, 2), "as it is");
+    assert!(!judge(Call::ModifyType { instance: id(0), to: InstanceType::from("a.old") }, 5, 60, 2), "unchanged");
 }
 
-/// A sound scene of another call than a stop: what stands in the stream up to its intent, and the call.
+/// A valid scenario for `call` on node `of`, whose history ends with `facts`.
 fn calling(call: Call, of: usize, facts: &[(&'static str, Value)]) -> Scene {
     let mut s = sound();
     s.events.truncate(5);
@@ -830,7 +840,7 @@ fn resigning() -> Scene {
     calling(Call::Resign { address: address(1) }, 1, &facts)
 }
 
-/// The node is stopped, and its next intent is this one.
+/// A scenario in which the node is stopped, and `intent` is the latest intent.
 fn stopped(intent: &'static str, call: Call) -> Scene {
     let stop = json!({ "returnTypes": ["a.new", "a.old"], "baseline": null, "process": null });
     let facts = [("InstanceStopRequested", stop), ("InstanceStopped", json!({})), (intent, json!({}))];
@@ -855,7 +865,7 @@ fn rebooting() -> Scene {
     Scene { silent: vec![0], looks: 10, ..s }
 }
 
-/// The stop in a cluster of fewer than three voters, where its owner accepts the downtime.
+/// A stop in a cluster with this many voters, where the request accepts downtime.
 fn few(voters: usize) -> Scene {
     let mut s = sound();
     s.events[0].1["acceptDowntime"] = json!(true);
@@ -868,7 +878,7 @@ fn few(voters: usize) -> Scene {
     s
 }
 
-/// Five voters, of which each follows by its own word but one, and of which three take another for the leader.
+/// Five voters. One reports itself as the leader, but three still report the first node as the leader.
 fn taken_for_leader() -> Scene {
     let mut s = sound();
     s.replicas = 9..9;
@@ -895,14 +905,14 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
     let rows: Vec<(&str, Scene, Spoil, Option<&str>)> = vec![
         ("the window's last moment", sound(), Box::new(move |s| late(s, 5_000)), None),
         (
-            "the call of a worker before cannot come any more",
+            "the quiet period after a takeover is over",
             sound(),
             Box::new(|s| s.took_over_at = Some(Moment(NOW.0 - TAKE_OVER_QUIET))),
             None,
         ),
         ("past the window", sound(), Box::new(move |s| late(s, 5_001)), Some("S4")),
         (
-            "a node that is down already is stopped",
+            "stops a node that is already down",
             sound(),
             Box::new(|s| {
                 s.silent = vec![0];
@@ -911,38 +921,38 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
             None,
         ),
         ("lowers", lowering(-1), Box::new(|_| ()), None),
-        ("gives back", lowering(3), Box::new(|_| ()), None),
-        ("sets something else", lowering(0), Box::new(|_| ()), Some("S7")),
+        ("restores", lowering(3), Box::new(|_| ()), None),
+        ("sets another priority", lowering(0), Box::new(|_| ()), Some("S7")),
         (
-            "lowers another's",
+            "lowers another node's priority",
             lowering(-1),
             Box::new(another(Call::SetPriority { address: address(0), priority: -1 })),
             Some("S5"),
         ),
-        ("lowers after a take-over", lowering(-1), Box::new(quiet), Some("S4")),
+        ("lowers after a takeover", lowering(-1), Box::new(quiet), Some("S4")),
         ("resigns", resigning(), Box::new(|_| ()), None),
         ("another resigns", resigning(), Box::new(another(Call::Resign { address: address(0) })), Some("S5")),
-        ("one that follows resigns", resigning(), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
-        ("resigns after a take-over", resigning(), Box::new(quiet), Some("S4")),
-        ("resigns, another silent", resigning(), Box::new(|s| s.silent = vec![2]), Some("S3")),
-        ("resigns, another far behind", resigning(), Box::new(|s| s.nodes[2].2 = 100), Some("S3")),
+        ("a follower resigns", resigning(), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
+        ("resigns after a takeover", resigning(), Box::new(quiet), Some("S4")),
+        ("resigns while another voter is unresponsive", resigning(), Box::new(|s| s.silent = vec![2]), Some("S3")),
+        ("resigns while another voter lags", resigning(), Box::new(|s| s.nodes[2].2 = 100), Some("S3")),
         ("stops on another intent", stopped("TypeModificationRequested", stop(0)), Box::new(|_| ()), Some("S6")),
-        ("changes the type, even after a take-over", modifying("a.new"), Box::new(quiet), None),
-        ("changes it to a type of no ticket", modifying("a.huge"), Box::new(|_| ()), Some("S6")),
+        ("changes the type, even after a takeover", modifying("a.new"), Box::new(quiet), None),
+        ("changes to a type that the stop intent does not list", modifying("a.huge"), Box::new(|_| ()), Some("S6")),
         (
-            "changes the type of what runs",
+            "changes the type of a running instance",
             modifying("a.new"),
             Box::new(|s| s.instance_state = InstanceState::Running),
             Some("S6"),
         ),
         (
-            "changes another's",
+            "changes another instance's type",
             modifying("a.new"),
             Box::new(another(Call::ModifyType { instance: id(1), to: "a.new".into() })),
             Some("S5"),
         ),
         (
-            "starts, even after a take-over",
+            "starts, even after a takeover",
             stopped("InstanceStartRequested", Call::StartInstance { instance: id(0) }),
             Box::new(quiet),
             None,
@@ -954,21 +964,31 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
             Some("S5"),
         ),
         ("reboots", rebooting(), Box::new(|_| ()), None),
-        ("reboots unasked", rebooting(), Box::new(|s| s.events[0].1["onSilentNode"] = json!("hold")), Some("S6")),
-        ("reboots what answers", rebooting(), Box::new(|s| s.silent = vec![]), Some("S6")),
-        ("reboots what it has hardly listened to", rebooting(), Box::new(|s| s.looks = 8), Some("S6")),
-        ("reboots what the others see alive", rebooting(), Box::new(|s| s.gossiping = true), Some("S6")),
-        ("reboots, and reaches nobody", rebooting(), Box::new(|s| s.silent = vec![0, 1, 2, 3]), Some("S6")),
-        ("reboots what is stopped", rebooting(), Box::new(|s| s.instance_state = InstanceState::Stopped), Some("S6")),
+        (
+            "reboots without permission",
+            rebooting(),
+            Box::new(|s| s.events[0].1["onSilentNode"] = json!("hold")),
+            Some("S6"),
+        ),
+        ("reboots a responsive node", rebooting(), Box::new(|s| s.silent = vec![]), Some("S6")),
+        ("reboots before the timeout", rebooting(), Box::new(|s| s.looks = 8), Some("S6")),
+        ("reboots a node that others report alive", rebooting(), Box::new(|s| s.gossiping = true), Some("S6")),
+        ("reboots while no node is reachable", rebooting(), Box::new(|s| s.silent = vec![0, 1, 2, 3]), Some("S6")),
+        (
+            "reboots a stopped instance",
+            rebooting(),
+            Box::new(|s| s.instance_state = InstanceState::Stopped),
+            Some("S6"),
+        ),
         ("reboots another", rebooting(), Box::new(another(Call::RebootInstance { instance: id(1) })), Some("S5")),
         ("reboots its own machine", rebooting(), Box::new(|s| s.own_instance = Some(id(0))), Some("S9")),
-        ("reboots after a take-over", rebooting(), Box::new(quiet), Some("S4")),
-        ("stops the sole voter, which leads", few(1), Box::new(|_| ()), None),
+        ("reboots after a takeover", rebooting(), Box::new(quiet), Some("S4")),
+        ("stops the only voter, which is the leader", few(1), Box::new(|_| ()), None),
         ("the same, not accepted", few(1), Box::new(|s| s.events[0].1["acceptDowntime"] = json!(false)), Some("S2")),
         ("stops one of two", few(2), Box::new(|_| ()), None),
         ("the same, not accepted", few(2), Box::new(|s| s.events[0].1["acceptDowntime"] = json!(false)), Some("S3")),
-        ("one of two that leads", few(2), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
-        ("the other of two silent", few(2), Box::new(|s| s.silent = vec![1]), Some("S3")),
+        ("stops the leader of two", few(2), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
+        ("the other of two is unresponsive", few(2), Box::new(|s| s.silent = vec![1]), Some("S3")),
     ];
     for (what, mut scene, spoil, rule) in rows {
         spoil(&mut scene);
@@ -980,10 +1000,10 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
     }
 }
 
-/// Of which node, of what scene, and what blocks its stop and its resignation.
+/// A test case: name, node, scenario, the blockers of its stop, and the blockers of its resignation.
 type Blocked = (&'static str, usize, Scene, &'static [&'static str], &'static [&'static str]);
 
-/// By the rules that decide: every reason there is, and no other.
+/// Each case must report exactly the expected blockers.
 #[test]
 fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
     let down = |s: Scene, who: &[usize]| Scene { silent: who.to_vec(), looks: DOWN, ..s };
@@ -1013,20 +1033,20 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
     let rows: Vec<Blocked> = vec![
         ("a follower", 0, sound(), &[], &["agreementAwaited"]),
         ("the leader", 1, unselected(sound()), &["leads"], &[]),
-        ("another than the one in hand", 2, sound(), &["outOfService"], &["agreementAwaited"]),
+        ("not the current node", 2, sound(), &["outOfService"], &["agreementAwaited"]),
         ("the replica", 3, unselected(sound()), &[], &["agreementAwaited"]),
-        ("nobody", 7, sound(), &["notPlanned"], &["agreementAwaited"]),
-        ("one that leads", 0, leading(sound()), &["leads"], &[]),
-        ("another calls it leader", 0, says(2, 0, NodeState::Leader), &[], &["agreementAwaited"]),
-        ("most voters take it for the leader", 0, taken_for_leader(), &["calledLeader"], &["agreementAwaited"]),
+        ("a node outside the plan", 7, sound(), &["notPlanned"], &["agreementAwaited"]),
+        ("the current node is the leader", 0, leading(sound()), &["leads"], &[]),
+        ("one other voter reports it as the leader", 0, says(2, 0, NodeState::Leader), &[], &["agreementAwaited"]),
+        ("most voters report it as the leader", 0, taken_for_leader(), &["calledLeader"], &["agreementAwaited"]),
         (
-            "it says so as well",
+            "it also reports itself as the leader",
             0,
             says(0, 0, NodeState::Leader),
             &["agreementAwaited", "voterNotReady"],
             &["agreementAwaited", "voterNotReady"],
         ),
-        ("the replica calls another leader", 0, says(3, 2, NodeState::Leader), &[], &["agreementAwaited"]),
+        ("the replica reports another leader", 0, says(3, 2, NodeState::Leader), &[], &["agreementAwaited"]),
         ("down", 0, down(sound(), &[0]), &[], &["agreementAwaited"]),
         (
             "another voter down",
@@ -1036,21 +1056,21 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
             &["agreementAwaited", "voterNotReady"],
         ),
         (
-            "another voter down, of a replica",
+            "the replica, while a voter is down",
             3,
             unselected(down(sound(), &[2])),
             &["agreementAwaited"],
             &["agreementAwaited", "voterNotReady"],
         ),
         (
-            "another catches up",
+            "another voter is catching up",
             0,
             of(2, NodeState::CatchingUp),
             &["voterNotReady"],
             &["agreementAwaited", "voterNotReady"],
         ),
         (
-            "the leader resigns beside one that catches up",
+            "the leader, while another voter is catching up",
             1,
             unselected(of(2, NodeState::CatchingUp)),
             &["leads", "voterNotReady"],
@@ -1058,7 +1078,7 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
         ),
         ("the replica catches up", 0, of(3, NodeState::PreReadOnlyReplica), &[], &["agreementAwaited"]),
         (
-            "a voter more is configured",
+            "one more voter is configured",
             0,
             voters(sound(), 4),
             &["unexpectedMember"],
@@ -1066,21 +1086,21 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
         ),
         ("a seed that was not reached", 0, beside(NodeState::Manager, sound()), &[], &["agreementAwaited"]),
         (
-            "a living stranger",
+            "an unexpected live member",
             0,
             beside(NodeState::Follower, sound()),
             &["unexpectedMember"],
             &["unexpectedMember", "agreementAwaited"],
         ),
         (
-            "the leader beside a stranger",
+            "the leader, with an unexpected member",
             1,
             beside(NodeState::Follower, unselected(sound())),
             &["unexpectedMember", "leads"],
             &["unexpectedMember"],
         ),
         (
-            "a voter less is configured",
+            "one voter fewer is configured",
             0,
             voters(sound(), 2),
             &["unexpectedMember", "tooFewVoters"],
@@ -1089,7 +1109,7 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
         ("one of two", 0, few(2), &[], &["agreementAwaited"]),
         ("one of two, not accepted", 0, refusing(few(2)), &["tooFewVoters"], &["agreementAwaited"]),
         ("one of two, down", 0, down(few(2), &[0]), &[], &["agreementAwaited"]),
-        ("one of two that leads", 0, leading(few(2)), &["leads"], &[]),
+        ("the leader of two", 0, leading(few(2)), &["leads"], &[]),
         (
             "one of two, the other down",
             0,
@@ -1104,18 +1124,18 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
             &["agreementAwaited", "voterNotReady", "voterNotReady"],
             &["agreementAwaited", "voterNotReady", "voterNotReady"],
         ),
-        ("the sole one", 0, few(1), &[], &[]),
-        ("the sole one, not accepted", 0, refusing(few(1)), &["tooFewVoters", "leads"], &[]),
-        ("the sole one, down", 0, down(few(1), &[0]), &[], &["agreementAwaited"]),
+        ("the only voter", 0, few(1), &[], &[]),
+        ("the only voter, not accepted", 0, refusing(few(1)), &["tooFewVoters", "leads"], &[]),
+        ("the only voter, down", 0, down(few(1), &[0]), &[], &["agreementAwaited"]),
         (
-            "the sole one, down, not accepted",
+            "the only voter, down, not accepted",
             0,
             refusing(down(few(1), &[0])),
             &["tooFewVoters", "agreementAwaited"],
             &["agreementAwaited"],
         ),
         (
-            "the sole one, not heard just now",
+            "the only voter, briefly unresponsive",
             0,
             Scene { silent: vec![0], ..few(1) },
             &["agreementAwaited"],
@@ -1132,7 +1152,7 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// Whose process is young keeps the others from being stopped for a while, unless an update began it.
+/// The wait does not apply if an update caused the restart.
 #[test]
 fn a_voter_whose_process_is_young_keeps_the_others_from_being_stopped() {
     let beside = |n: usize, s: Scene| {
@@ -1142,17 +1162,17 @@ fn a_voter_whose_process_is_young_keeps_the_others_from_being_stopped() {
     let restarted = |n: usize| Scene { restarted: Some(n), ..sound() };
     let began = |ages: &[(u64, bool)]| Scene { ages: ages.to_vec(), ..sound() };
     let rows = [
-        ("nobody says how old it is", 0, sound(), None),
-        ("it took another's place", 0, restarted(2), Some((name(2), 3))),
+        ("no node reports its uptime", 0, sound(), None),
+        ("a new process was observed", 0, restarted(2), Some((name(2), 3))),
         ("a replica has no vote", 0, restarted(3), None),
-        ("nor does it need one", 3, restarted(2), None),
-        ("its own restart is no reason to leave it as it is", 2, restarted(2), None),
-        ("what is down already costs nothing", 0, Scene { silent: vec![0], looks: DOWN, ..restarted(2) }, None),
-        ("its node says so", 0, ages([DAY, DAY, 60]), Some((name(2), 60))),
-        ("of two the one that takes longer", 0, ages([DAY, 200, 60]), Some((name(2), 60))),
+        ("stopping a replica does not affect the quorum", 3, restarted(2), None),
+        ("a node's own restart does not block its stop", 2, restarted(2), None),
+        ("a node that is already down may be stopped", 0, Scene { silent: vec![0], looks: DOWN, ..restarted(2) }, None),
+        ("the node reports a short uptime", 0, ages([DAY, DAY, 60]), Some((name(2), 60))),
+        ("the most recent of two restarts counts", 0, ages([DAY, 200, 60]), Some((name(2), 60))),
         ("the whole cluster was started", 0, ages([130, 60, 70]), Some((name(1), 60))),
         ("it has run for long enough", 0, ages([DAY, DAY, 300]), None),
-        ("an update began it", 0, began(&[(DAY, false), (DAY, false), (60, true)]), None),
+        ("an update caused the restart", 0, began(&[(DAY, false), (DAY, false), (60, true)]), None),
     ];
     for (what, n, scene, found) in rows {
         assert_eq!(beside(n, scene), found, "{what}");
@@ -1165,7 +1185,8 @@ fn whoever_is_told_of_a_stranger_learns_where_it_is_and_what_not_to_do() {
     s.events.pop();
     let Next::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
     let [Event::NodeFailed(failed)] = facts.as_slice() else { panic!("{facts:?}") };
-    let told = [address(9).to_string(), "Stop and restart nothing".into(), format!("esdb-rollout retry {UPDATE}")];
+    let told =
+        [address(9).to_string(), "before you stop or restart any node".into(), format!("esdb-rollout retry {UPDATE}")];
     assert!(told.iter().all(|part| failed.remedy.contains(part)), "{failed:?}");
 }
 
@@ -1194,5 +1215,5 @@ fn a_stop_needs_a_free_place_for_each_type_where_capacity_is_held() {
     }
     let start = Call::StartInstance { instance: id(0) };
     let starts = Scene { action: Action { call: start, ..scene.action.clone() }, ..scene };
-    assert_eq!(objections(None, &starts), 0, "what brings a node back waits for nothing");
+    assert_eq!(objections(None, &starts), 0, "recovering a node needs no reservation");
 }

@@ -1,4 +1,5 @@
-//! The rules by themselves: what decides, what audits it, and what real clusters did. No world, no time: run these all day.
+//! Fast tests of the pure rules: lifecycle decisions, pre-stop checks, the audit, and replays of real clusters. They
+//! need no simulator and no clock.
 
 mod audit;
 #[path = "../../../../tests/support/golden.rs"]

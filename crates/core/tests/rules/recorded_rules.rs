@@ -1,8 +1,10 @@
-//! The rules for *caught up* and for *agreement*, replayed over recordings of real clusters (`tests/fixtures/recorded/`).
+//! Replays recordings of real clusters (`tests/fixtures/recorded/`) against the rules for catch-up and leader
+//! agreement.
 //!
-//! The recordings hold no `timeStamp` of gossip entries, so something has to stand in for a refresh:
-//! a change of any value of the node's own entry. The restarts were taken under write load, where every refresh moves the writer position. A
-//! node that cannot write refreshes unseen: fewer refreshes than there were, never more. Agreement rests on no refresh.
+//! The recordings lack the `timeStamp` of gossip entries, so any change in a node's own entry counts as a refresh. The
+//! restarts were recorded under write load, where every refresh advances the writer position. A node that cannot write
+//! refreshes without a visible change, so the replay can undercount refreshes but never overcounts them. Leader
+//! agreement does not depend on refreshes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,15 +22,16 @@ use esdb_rollout_core::domain::watch::{Answer, ClusterWatch, Sent};
 use serde::Deserialize;
 use uuid::Uuid;
 
-/// `maxReplicationDelay` by default.
+/// The default `maxReplicationDelay`.
 const MAX_DELAY: Duration = Duration::from_secs(5);
-/// Between two gossip rounds of a node, after its first twenty, which are 100 ms apart.
+/// The interval between a node's gossip rounds, after the first twenty, which are 100 ms apart.
 const GOSSIP_ROUND: Duration = Duration::from_secs(2);
-/// Within this the rule has to fire once all views agree.
+/// The maximum time from the agreement of all views until the rule must report the node as caught up.
 const PROMPT: Duration = Duration::from_secs(3);
-/// A node that was frozen goes on for half a second before it notices that it lost its leader. That it lags meanwhile is told by its refreshes.
+/// The allowance for the cluster to notice a recorded action. A node that was frozen needs half a second to notice that
+/// it lost its leader; its refreshes reveal its lag in the meantime.
 const NOTICED: Duration = Duration::from_millis(100);
-/// Between two looks of this observer where the recording has only changes.
+/// The poll interval of the replay, for recordings that contain only changes.
 const LOOK: Duration = Duration::from_millis(100);
 
 const RESTARTS: [&str; 10] = [
@@ -88,7 +91,7 @@ fn state(word: &str) -> NodeState {
     state
 }
 
-/// The process that stands for a node, or for one life of it.
+/// The process id for one lifetime of a node.
 fn process(node: Number, life: u32) -> ProcessId {
     ProcessId(Uuid::from_u128(u128::from(node) << 32 | u128::from(life)))
 }
@@ -125,7 +128,7 @@ struct Own {
     commit: i64,
 }
 
-/// States by member, and whether it is called alive.
+/// Each member's state, and whether it is reported alive.
 type SeenView = BTreeMap<Number, (String, bool)>;
 
 #[derive(Debug, Deserialize)]
@@ -138,7 +141,7 @@ struct Sample {
     mark: Option<String>,
 }
 
-/// A sample with the views that were still standing filled in.
+/// A sample, completed with the views that have not changed since earlier samples.
 struct Look {
     at: Moment,
     live: BTreeMap<Number, Option<bool>>,
@@ -150,7 +153,7 @@ struct Restart {
     node: Number,
     /// When the process was started.
     start: Moment,
-    /// When the recording's own observer called it caught up.
+    /// When the recording tool considered the node caught up.
     summary: Moment,
     looks: Vec<Look>,
 }
@@ -181,7 +184,7 @@ impl Restart {
         &self.looks[0].own[&self.node].as_ref().unwrap().inst
     }
 
-    /// The own entry of the started process, if it serves: its role, and the epoch of the leader.
+    /// The restarted process's own entry, if it has its expected role and the leader's epoch.
     fn serving<'a>(&self, look: &'a Look) -> Option<&'a Own> {
         let own = look.own[&self.node].as_ref()?;
         let role = if self.node == 4 { "ReadOnlyReplica" } else { "Follower" };
@@ -189,7 +192,7 @@ impl Restart {
         (own.inst != self.before() && own.state == role && own.epoch == leader.epoch).then_some(own)
     }
 
-    /// Whether the started process has written and indexed all that its leader was known to have written and indexed [`MAX_DELAY`] before.
+    /// Whether the restarted process has written and indexed everything that the leader had [`MAX_DELAY`] earlier.
     fn holds(&self, look: &Look) -> bool {
         let Some(own) = look.own[&self.node].as_ref().filter(|own| own.inst != self.before()) else { return false };
         let known = self.looks.iter().filter(|l| look.at.since(l.at) >= MAX_DELAY);
@@ -197,18 +200,18 @@ impl Restart {
         leaders.all(|leader| own.writer >= leader.writer && own.commit >= leader.commit)
     }
 
-    /// The moment from which it holds that.
+    /// The first time at which [`Self::holds`] is true.
     fn held(&self) -> Moment {
         self.looks.iter().find(|look| self.holds(look)).expect("it comes back").at
     }
 
-    /// The moment from which the node is really back, reckoned without the rule: it serves, and holds what it has to.
+    /// When the node really recovered, computed independently of the rule: it has its role and the required data.
     fn truth(&self) -> Moment {
         let back = |look: &&Look| self.serving(look).is_some() && self.holds(look);
         self.looks.iter().find(back).expect("it comes back").at
     }
 
-    /// The moment from which all views show the same, with one leader and the node in its role.
+    /// The time from which all views are identical, with one leader and the node in its role.
     fn agreed(&self) -> Moment {
         let truth = self.truth();
         let agree = |look: &Look| {
@@ -223,22 +226,22 @@ impl Restart {
     }
 }
 
-/// In which order the answers of one sample arrive: not recorded, so it must not matter.
+/// The order in which the responses of one sample arrive. It was not recorded, so it must not matter.
 #[derive(Clone, Copy, Debug)]
 enum Order {
     Up,
     Down,
 }
 
-/// Feeds looks to a watch.
+/// Feeds polls to a [`ClusterWatch`].
 struct Observer {
     node: Number,
     before: String,
     watch: ClusterWatch,
-    /// Each node's last own entry, and its refreshes so far.
+    /// Each node's last own entry, and its number of refreshes so far.
     last: BTreeMap<Number, (Own, u64)>,
     processes: BTreeMap<String, ProcessId>,
-    /// Where each epoch begins: as far as its leader had written when it was first heard, since that was not recorded.
+    /// The start position of each epoch. It was not recorded, so the leader's first observed writer position is used.
     epochs: BTreeMap<i32, i64>,
     order: Order,
 }
@@ -261,7 +264,7 @@ impl Observer {
         *self.processes.entry(inst.to_owned()).or_insert_with(|| process(node, life))
     }
 
-    /// `also` refreshes that node's entry though its values did not change.
+    /// Feeds one poll. The entry of the node `also` counts as refreshed even if it is unchanged.
     fn absorb(&mut self, look: &Look, at: Moment, also: Option<Number>) {
         for (node, own) in &look.own {
             let Some(own) = own else { continue };
@@ -290,7 +293,7 @@ impl Observer {
             if *member == node {
                 continue;
             }
-            // Views were recorded without ids: a member is whom its node last said it was.
+            // Views were recorded without process ids, so use the id that the member itself last reported.
             let inst = self.last.get(member).map_or_else(|| format!("n{member}"), |(o, _)| o.inst.clone());
             let process = self.process(*member, &inst);
             members.push(entry(*member, process, state(word), *alive));
@@ -308,7 +311,7 @@ impl Observer {
         Answer::View { view: View { server: address(node), members }, live: look.live[&node] }
     }
 
-    /// The rule, as the product asks it: a new process, level with the leader, agreement, and then health.
+    /// The catch-up rule as the worker applies it: a new process, no lag, leader agreement, and a passing health check.
     fn caught_up(&self, now: Moment) -> bool {
         let track = self.watch.node(&name(self.node)).unwrap();
         let new = track.own(now).is_some_and(|own| Some(&own.process) != self.processes.get(&self.before));
@@ -324,18 +327,18 @@ impl Observer {
     }
 }
 
-/// What came of replaying a restart.
+/// The result of replaying a restart.
 #[derive(Debug)]
 struct Fired {
     /// When the rule fired.
     at: Moment,
-    /// Whether the recording had ended.
+    /// Whether the replay had to continue past the end of the recording.
     continued: bool,
 }
 
-/// Replays a restart. Most recordings end about 2 s after the node serves, before three refreshes can span 2 s. Those are continued
-/// by what is known of the node: its values stay, and it refreshes its entry once more, with its next gossip round, at the latest
-/// [`GOSSIP_ROUND`] after its last refresh. Nothing is made up for the others: they stay as last seen.
+/// Replays a restart. Most recordings end about 2 s after the node is back in its role, before three refreshes can span
+/// 2 s. For those, the replay continues with the node's values unchanged and one more refresh at its next gossip round,
+/// at most [`GOSSIP_ROUND`] after the last. The other nodes stay as last recorded.
 fn replay(restart: &Restart, order: Order) -> Fired {
     let mut observer = Observer::new(restart, order);
     let mut fired = None;
@@ -350,14 +353,18 @@ fn replay(restart: &Restart, order: Order) -> Fired {
         let caught_up = observer.caught_up(look.at);
         let held = look.at.since(restart.held());
         match observer.level(look.at) {
-            // Until it is started it is the old process that is asked about.
+            // Before the start, the rule applies to the old process.
             _ if look.at <= restart.start => {}
             Err(NotCaughtUp::Confirming { refreshes, span }) => {
-                assert!(refreshes == 0 || look.at >= restart.truth(), "{}: counts a refresh, and is not back", look.at);
-                assert!(span <= held, "{}: counts refreshes from before it held what it has to", look.at);
+                assert!(
+                    refreshes == 0 || look.at >= restart.truth(),
+                    "{}: counts a refresh before the node has recovered",
+                    look.at
+                );
+                assert!(span <= held, "{}: counts refreshes from before the node had the data", look.at);
             }
             Ok(()) => {
-                assert!(held >= SPAN_NEEDED, "{}: level, and has held it for {held:?}", look.at)
+                assert!(held >= SPAN_NEEDED, "{}: caught up after having the data for only {held:?}", look.at)
             }
             Err(_) => {}
         }
@@ -391,7 +398,7 @@ fn replay(restart: &Restart, order: Order) -> Fired {
 
 #[test]
 fn every_recording_of_a_restart_is_replayed() {
-    // Of another form: see `data_that_was_kept_is_judged_kept`.
+    // This file has a different format: see `data_that_was_kept_is_judged_kept`.
     let tail = "23.10.5/restart-unindexed-tail.jsonl";
     let mut found = files("restart-");
     assert!(found.contains(&tail.to_owned()));
@@ -423,7 +430,8 @@ fn caught_up_is_never_true_before_the_node_is_back_and_soon_after_it_is() {
     }
 }
 
-/// A node that kept its data and its connection is never measured to be far behind, whatever its bytes say; one that fetches is.
+/// A connected node that kept its data never shows a large lag in seconds, whatever its lag in bytes. A node that is
+/// replicating a backlog does.
 #[test]
 fn a_delay_in_seconds_tells_a_healthy_node_from_one_that_fetches() {
     let healthy = Duration::from_millis(2100);
@@ -433,7 +441,7 @@ fn a_delay_in_seconds_tells_a_healthy_node_from_one_that_fetches() {
         let mut worst = Duration::ZERO;
         let mut measured = 0;
         let mut fetching = Vec::new();
-        // Others are measured only while the leader stays: what a change of leader does to them is not their health.
+        // Measure the other nodes only if the leader does not change, because an election disturbs healthy nodes too.
         let led = restart.looks.iter().all(|l| l.own.values().flatten().any(|o| o.state == "Leader"));
         for look in &restart.looks {
             observer.absorb(look, look.at, None);
@@ -469,8 +477,9 @@ fn a_delay_in_seconds_tells_a_healthy_node_from_one_that_fetches() {
     }
 }
 
-/// A follower's first word of its index under a new leader is a moment older than that leader's own. What the leader before had indexed tells that it is
-/// level: else a resignation is followed by a wait of seconds, with the old leader out of the lead.
+/// A follower's first index position under a new leader is slightly older than that leader's. The previous leader's
+/// index position shows that it has caught up. Without that, every resignation would be followed by a wait of several
+/// seconds.
 #[test]
 fn a_change_of_leader_puts_nobodys_index_behind() {
     for file in RESTARTS.into_iter().filter(|file| file.contains("leader")) {
@@ -481,7 +490,7 @@ fn a_change_of_leader_puts_nobodys_index_behind() {
             for look in &restart.looks {
                 observer.absorb(look, look.at, None);
                 let epoch = observer.watch.samples().leader().map(|(_, epoch)| epoch);
-                // What was before the first look nobody knows.
+                // Skip the initial epoch, because its history before the first poll is unknown.
                 if epoch == *first.get_or_insert(epoch) {
                     continue;
                 }
@@ -500,7 +509,7 @@ fn a_change_of_leader_puts_nobodys_index_behind() {
     }
 }
 
-/// What the rule is there for: these would have been taken for caught up by their state and `/health/live`.
+/// Shows why the rule is needed: this node's state and `/health/live` look fine long before it has caught up.
 #[test]
 fn state_and_health_alone_are_early() {
     let restart = Restart::read("26.1.0/restart-replica-SIGTERM.jsonl");
@@ -514,7 +523,7 @@ fn state_and_health_alone_are_early() {
 
 // Timelines.
 
-/// Timelines in which a view shows two living leaders.
+/// The timelines in which a view shows two live leaders.
 const CONTESTED: [&str; 3] = [
     "23.10.5/timeline-leader-frozen.log",
     "23.10.5/timeline-resign-equal-priorities.log",
@@ -528,17 +537,17 @@ struct Member {
     epoch: i32,
 }
 
-/// What a node answers from some moment on.
+/// A node's response from some time on.
 #[derive(Clone, Debug)]
 enum Served {
     View(BTreeMap<Number, Member>),
-    /// It is frozen, or hangs: the same process may answer again.
+    /// The node is frozen or hangs. The same process may respond again.
     Nothing,
-    /// It refuses the connection: whatever answers next is another process.
+    /// The node refuses the connection. The next response comes from a new process.
     Refusal,
 }
 
-/// The lines of a timeline that say what a node serves, and the moments at which something was done.
+/// Parses a timeline into the nodes' responses and the times of the recorded actions.
 fn timeline(file: &str) -> (Vec<(Moment, Number, Served)>, Vec<Moment>) {
     let mut served = Vec::new();
     let mut done = Vec::new();
@@ -583,25 +592,25 @@ fn view(node: Number, members: &BTreeMap<Number, Member>, lives: &BTreeMap<Numbe
     View { server: address(node), members: entries.collect() }
 }
 
-/// Whom a view names, reckoned apart from the product.
+/// The live leaders in a view, computed independently of the code under test.
 fn led_by(view: &View) -> Vec<ProcessId> {
     view.members.iter().filter(|m| m.state == NodeState::Leader && m.is_alive).map(|m| m.process).collect()
 }
 
-/// What came of replaying a timeline.
+/// The result of replaying a timeline.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Told {
-    /// Moments at which the rule said *yes*.
+    /// The number of polls at which the rule reported agreement.
     yes: usize,
-    /// Moments at which a view showed two living leaders, and at which the rule said *yes* all the same.
+    /// The number of polls at which a view showed two live leaders.
     contested: usize,
-    /// Since when it says so, and of which epoch.
+    /// Since when the rule has reported agreement, and in which epoch.
     since: Option<(Moment, i32)>,
-    /// Moments at which it took a *yes* back though nothing had been done, nobody elected, and no node had fallen silent.
+    /// The times at which the rule withdrew an agreement without an action, an election or an unresponsive node.
     taken_back: Vec<Moment>,
 }
 
-/// Replays a timeline, a look every [`LOOK`], and at each checks the rule against what the nodes say of themselves.
+/// Replays a timeline with a poll every [`LOOK`], and checks the rule against the nodes' own entries at each poll.
 fn replay_timeline(file: &str) -> Told {
     let (lines, done) = timeline(file);
     let expected: BTreeSet<NodeName> = (1..=4).map(name).collect();
@@ -610,9 +619,9 @@ fn replay_timeline(file: &str) -> Told {
     let mut lives = BTreeMap::new();
     let mut told = Told::default();
     let mut lines = lines.iter().filter(|(_, node, _)| (1..=4).contains(node)).peekable();
-    let mut now = lines.peek().unwrap_or_else(|| panic!("{file} says nothing of the nodes")).0;
+    let mut now = lines.peek().unwrap_or_else(|| panic!("{file} has no gossip lines")).0;
     while lines.peek().is_some() {
-        // One look takes one change of a node at most, so that none is skipped.
+        // Apply at most one change per node and poll, so that none is skipped.
         let mut changed = BTreeSet::new();
         while let Some((_, node, served)) = lines.next_if(|(at, node, _)| *at <= now && !changed.contains(node)) {
             changed.insert(*node);
@@ -665,16 +674,17 @@ fn agreement_rests_on_what_each_voter_says_of_itself_and_is_never_taken_back() {
     let mut contested = Vec::new();
     for file in &timelines {
         let told = replay_timeline(file);
-        assert_eq!(told.taken_back, [], "{file}: said yes too early");
+        assert_eq!(told.taken_back, [], "{file}: agreement was reported too early");
         println!("{file:<48} {told:?}");
         if told.contested > 0 {
             contested.push(file.as_str());
         }
     }
-    assert_eq!(contested, CONTESTED, "where two lead");
+    assert_eq!(contested, CONTESTED, "timelines with two leaders");
 }
 
-/// Ten resignations of a loaded leader. Views of others named the new one after up to 6.4 s at voters, and 9.4 s at the replica.
+/// Ten resignations of a leader under load. The other nodes' views showed the new leader only after up to 6.4 s on
+/// voters, and 9.4 s on the replica.
 #[test]
 fn a_new_leader_is_agreed_on_within_two_seconds_of_its_election() {
     #[derive(Deserialize)]
@@ -713,17 +723,17 @@ fn a_new_leader_is_agreed_on_within_two_seconds_of_its_election() {
             if agreement.leader_node() == Some(&name(trial.new_leader)) {
                 agreed.get_or_insert(t);
             } else {
-                assert_eq!(agreed, None, "trial {n}: taken back at {t}");
+                assert_eq!(agreed, None, "trial {n}: agreement withdrawn at {t}");
             }
         }
         let took = agreed.unwrap() - led.unwrap();
-        assert!((0.0..2.0).contains(&took), "trial {n}: {took:.1} s after it led");
+        assert!((0.0..2.0).contains(&took), "trial {n}: {took:.1} s after the election");
     }
 }
 
-// Whether the data came back.
+// Data loss detection.
 
-/// Whether a node that was restarted is judged to have its data, by its own entries before the stop and after the start.
+/// Judges whether a restarted node kept its data, from its own entries before the stop and after the start.
 fn judged(before: (i64, i64), after: &[(f64, MemberEntry)], leader: (i64, i64), sent: Option<Sent>) -> DataJudgement {
     let node = name(after[0].1.address.host[1..].parse().unwrap());
     let mut watch = ClusterWatch::new([node.clone()]);
@@ -741,7 +751,7 @@ fn with_positions(entry: MemberEntry, epoch: i32, writer: i64, last_commit: i64)
     MemberEntry { epoch, writer, last_commit, ..entry }
 }
 
-/// Each node of the recordings that kept its data, whatever it says of its commit position.
+/// Covers every recorded node that kept its data, whatever commit position it reports.
 #[test]
 fn data_that_was_kept_is_judged_kept() {
     for file in RESTARTS {
@@ -761,7 +771,7 @@ fn data_that_was_kept_is_judged_kept() {
         assert_eq!(told.kept, DataKept::Yes, "{file}: {}", told.how);
     }
 
-    // 630 MB that no index table holds: the commit position begins 350 MB lower than before the stop.
+    // With 630 MB not yet in an index table, the commit position starts 350 MB lower than before the stop.
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Unindexed {
@@ -788,7 +798,7 @@ fn data_that_was_kept_is_judged_kept() {
     assert_eq!(cases.len(), 2);
     for case in cases {
         let node = if case.case == "follower" { 1 } else { 4 };
-        // Before its process answers there is an error in place of an entry.
+        // Until the process responds, the sample holds an error instead of an entry.
         let entries = case.samples.iter().filter_map(|s| Some((s.t, Entry::deserialize(&s.own).ok()?)));
         let own: Vec<_> = entries
             .map(|(t, e)| {
@@ -804,7 +814,8 @@ fn data_that_was_kept_is_judged_kept() {
     }
 }
 
-/// Under load, with what the leader says that it sent: by both witnesses, and by the leader's word alone where the node was first heard too late.
+/// Recorded under load, with the leader's count of bytes sent. If the node is first observed too late, that count alone
+/// must reveal the loss.
 #[test]
 fn data_that_was_lost_is_judged_lost() {
     #[derive(Deserialize)]
@@ -835,7 +846,7 @@ fn data_that_was_lost_is_judged_lost() {
         }
         let late = with_positions(entry, 1, case.leader_now, case.leader_now);
         let told = judged(before, &[(t + 20.0, late)], leader, Some(sent));
-        assert_eq!(told.kept, wanted, "{}, first heard late: {}", case.case, told.how);
+        assert_eq!(told.kept, wanted, "{}, first observed late: {}", case.case, told.how);
         *found.entry(lost).or_insert(0) += 1;
     }
     assert_eq!(found, BTreeMap::from([(false, 3), (true, 2)]));

@@ -1,5 +1,5 @@
-//! What comes next, and after how long: for each step of a node's turn, by what EC2 says, by what became of the call that was announced, and by
-//! what else is true.
+//! Generates the decision tables in `tests/fixtures/golden/`: the next step and its timing, for each lifecycle step,
+//! EC2 state, call outcome and other fault.
 
 use std::fmt::Write;
 use std::rc::Rc;
@@ -11,20 +11,20 @@ use esdb_rollout_core::update::observed::FleetTrouble;
 use super::*;
 use crate::golden::golden;
 
-/// The longest that anything is waited for, and a little more.
+/// Slightly more than the longest wait, in seconds.
 const LONGEST: u64 = 4 * 60 * 60 + 60;
 
-/// The process that was stopped, and the one that comes back.
+/// The id of the process that was stopped.
 const BEFORE: Uuid = Uuid::from_u128(100);
 
-/// What became of the call that the last fact announces.
+/// The status of the call for the latest intent.
 #[derive(Clone)]
 enum Fate {
-    /// Another process wrote the intent, or this one forgot.
+    /// Another process wrote the intent, or this one no longer tracks it.
     ReadBack,
-    /// The store has not acknowledged it.
+    /// The event store has not acknowledged the intent.
     Unacknowledged,
-    /// It may be made.
+    /// The intent is acknowledged, and the call may be made.
     Announced,
     Made(Option<CallOutcome>),
 }
@@ -40,31 +40,31 @@ fn fates() -> Vec<(&'static str, Fate)> {
         ("not called yet", Fate::Announced),
         ("called", Fate::Made(None)),
         ("accepted", Fate::Made(Some(CallOutcome::Accepted { request_id: None }))),
-        ("unanswered", Fate::Made(Some(CallOutcome::Unknown { message: String::new() }))),
+        ("no response", Fate::Made(Some(CallOutcome::Unknown { message: String::new() }))),
         ("throttled", refused("RequestLimitExceeded", Again::Soon)),
         ("no capacity", refused("InsufficientInstanceCapacity", Again::WithCapacity)),
-        ("refused for good", refused("InvalidParameterValue", Again::Never)),
+        ("refused permanently", refused("InvalidParameterValue", Again::Never)),
         ("not allowed", refused("UnauthorizedOperation", Again::AfterMending)),
         ("no credentials", refused("ExpiredToken", Again::AfterMending)),
     ]
 }
 
-/// How EC2 speaks of the instance in hand.
+/// How EC2 describes the current node's instance.
 #[derive(Clone, Copy, PartialEq)]
 enum Said {
-    /// It says the same again and again.
+    /// Every description has been the same.
     Ever,
-    /// It has just come to say so.
+    /// Only the latest description has this state.
     Once,
-    /// It said so then, and has not been asked since.
+    /// EC2 has not been polled since the last event.
     Before,
-    /// It said so then, and has answered nobody since.
+    /// EC2 has not responded since the last event.
     Nothing,
-    /// It names the others.
+    /// EC2 describes only the other instances.
     Forgotten,
 }
 
-/// One situation, in which everything has been as it is since the last fact.
+/// A situation that has not changed since the last event.
 #[derive(Clone)]
 struct Situation {
     scene: Scene,
@@ -72,21 +72,21 @@ struct Situation {
     said: Said,
     /// The state and the tag of another voter's instance.
     other: (InstanceState, Option<String>),
-    /// Whether the nodes were as they are then already.
+    /// Whether the nodes' positions have been unchanged since the last event.
     unmoved: bool,
-    /// For how many seconds of that time this worker did not look at the nodes.
+    /// How long after the last event this worker started polling the nodes, in seconds.
     unwatched: u64,
-    /// Whether this worker took the update over then.
+    /// Whether this worker took over at the time of the last event.
     took_over: bool,
-    /// Whether the store has had no leader since, and whether it has one and takes nothing.
+    /// Whether the event store has no leader, and whether it has one but accepts no writes.
     store: [bool; 2],
-    /// Whether the return ticket was used then.
+    /// Whether a recovery start was made at the time of the last event.
     ticket_called: bool,
-    /// Whether something stands in the history that cannot be.
+    /// Whether the history contains an illegal event.
     broken: bool,
 }
 
-/// What is written down while it is waited, and after how many milliseconds.
+/// The events recorded during a wait, each with its offset in milliseconds.
 type Told = Vec<(u64, Event)>;
 
 impl Situation {
@@ -94,7 +94,7 @@ impl Situation {
         self.scene.events.iter().any(|(fact, _)| ["UpdateCompleted", "UpdateCancelled"].contains(fact))
     }
 
-    /// What comes next, by how long it has been so. Whoever is to be told of that is, at once.
+    /// The sequence of decisions as time passes. Delays and parks are recorded as soon as they are due.
     fn timeline(&self) -> String {
         let mut history = self.scene.history();
         let heard = self.scene.heard(None);
@@ -108,7 +108,7 @@ impl Situation {
             }
             self.next(&state, &heard, since)
         };
-        // Between any two of these one thing changes at most, or is found between them as well.
+        // The decision changes about once between two of these times. Bisection finds each change.
         let seconds =
             [1, 3, 6, 9, 12, 16, 20, 25, 31, 40, 46, 61, 90, 121, 181, 301, 601, 901, 1_201, 1_801, 3_601, LONGEST];
         let mut told = Told::new();
@@ -116,7 +116,7 @@ impl Situation {
         let mut at = 0;
         for ms in seconds.map(|s| s * 1_000) {
             while outline(&next(ms, &told)) != outline(&comes) {
-                // The first moment of another decision.
+                // Find the first millisecond with a different decision.
                 let (mut low, mut high) = (at, ms);
                 while high - low > 1 {
                     let middle = low.midpoint(high);
@@ -132,7 +132,7 @@ impl Situation {
         text
     }
 
-    /// What comes next, where everything has been so since that moment.
+    /// The next step, if nothing has changed after `since`.
     fn next(&self, state: &State, heard: &ClusterWatch, since: Moment) -> Next {
         let revision = self.scene.intent.as_ref().unwrap().revision;
         let unmoved = (self.unmoved && NOW.since(since).as_secs() > 16).then(|| self.scene.heard(Some(since)));
@@ -166,7 +166,7 @@ impl Situation {
                     }
                     Said::Before | Said::Nothing => {
                         seen.at = since;
-                        // What was said before a call says nothing of what came of it.
+                        // Descriptions from before a call do not show its outcome.
                         if matches!(self.fate, Fate::Made(_)) {
                             (seen.times, seen.fence_times) = (0, 0);
                         }
@@ -196,7 +196,7 @@ impl Situation {
             };
             let next = react(state, &observed, NOW);
             if let Next::Record(facts) = &next {
-                // Once that stands in the stream, something else comes: nothing is written for ever.
+                // Once the events are applied the decision must change, or they would be recorded forever.
                 let mut written = state.clone();
                 facts.iter().for_each(|fact| fold_on(&mut written, NOW, fact));
                 assert_eq!(written.broken, state.broken, "{next:?}");
@@ -212,7 +212,7 @@ fn fold_on(state: &mut State, seen: Moment, fact: &Event) {
     state.evolve(&recorded(revision.0, seen, fact.clone()));
 }
 
-/// What comes at that moment, once all that is to be told and changes nothing stands in the stream; and what came before it.
+/// Records every delay and park that is due at `ms`. Returns their outline, and the decision that follows them.
 fn tell(ms: u64, told: &mut Told, next: &mut impl FnMut(u64, &Told) -> Next) -> (String, Next) {
     let mut text = String::new();
     loop {
@@ -251,13 +251,13 @@ fn tell(ms: u64, told: &mut Told, next: &mut impl FnMut(u64, &Told) -> Next) -> 
 fn outline(next: &Next) -> String {
     match next {
         Next::Act(Action { call, warrant: Warrant::Intent(_), .. }) => call.to_string(),
-        Next::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} on the return ticket"),
+        Next::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} as a recovery start"),
         Next::Record(facts) => facts.iter().map(fact).collect::<Vec<_>>().join(" + "),
         Next::Wait(w) => {
-            // Those of seconds change with each of them.
+            // Omit durations, which change every second.
             let numbers = w.numbers.iter().filter(|number| !number.name.starts_with("seconds"));
             let numbers: String = numbers.map(|number| format!(", {} {}", number.name, number.value)).collect();
-            let marks = [(w.delay, ", told"), (w.for_another, ", for another")];
+            let marks = [(w.delay, ", recorded"), (w.for_another, ", offered to another worker")];
             let marks: String = marks.iter().filter(|(is, _)| *is).map(|(_, mark)| *mark).collect();
             format!("wait {}{numbers}{marks}", w.code)
         }
@@ -265,10 +265,10 @@ fn outline(next: &Next) -> String {
     }
 }
 
-/// A fact with what tells its variants apart.
+/// Formats an event with the fields that distinguish its variants.
 fn fact(event: &Event) -> String {
     let data = serde_json::to_value(event).unwrap()["data"].take();
-    // Of whom a turn's facts are is known.
+    // Only selections need the node's name. Other events are about the current node.
     let whose = if matches!(event, Event::NodeSelected(_) | Event::NodeSkipped(_)) { "node" } else { "attempt" };
     let telling = [
         whose,
@@ -290,7 +290,7 @@ fn fact(event: &Event) -> String {
         .filter_map(|key| match data.get(key)? {
             Value::Bool(false) | Value::Null | Value::Object(_) => None,
             Value::Bool(true) => Some((*key).to_owned()),
-            // Digits of seconds change with each of them.
+            // Omit digits, because durations change every second.
             Value::String(text) if *key == "because" => Some(text.replace(|c: char| c.is_ascii_digit(), "")),
             Value::String(text) => Some(text.clone()),
             value => Some(value.to_string()),
@@ -301,11 +301,11 @@ fn fact(event: &Event) -> String {
         all.map(|value| value[key].as_str().unwrap_or_default().to_owned()).collect()
     };
     telling.extend(texts("reasons", "code"));
-    // Whoever reads the history later sees what EC2 said then.
+    // Every instance event must keep EC2's description as evidence.
     let evidence = texts("observed", "what");
     let of_an_instance = ["Instance", "Type", "Tag"].iter().any(|of| event.type_name().starts_with(of));
     assert!(!of_an_instance || !evidence.is_empty(), "{event:?}");
-    // Who changed something is asked of another than of EC2's descriptions.
+    // EC2's descriptions do not show who made a change, so the evidence points to CloudTrail.
     telling.extend(evidence.iter().any(|what| what.contains("CloudTrail")).then(|| "see CloudTrail".into()));
     telling.extend(data["dataKept"]["kept"].as_str().map(|kept| format!("data kept: {kept}")));
     if event.ends_the_update() {
@@ -315,10 +315,10 @@ fn fact(event: &Event) -> String {
     format!("{}({})", event.type_name(), telling.join(", "))
 }
 
-/// Its type and its data.
+/// An event's type and data.
 pub(super) type Fact = (&'static str, Value);
 
-/// The facts of a turn in which the node's type is changed, each with the step that it leads to.
+/// The events of one node's resize, each with the step that it leads to.
 fn turn(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'static str, Value)> {
     let tag =
         |remove: bool| json!({ "value": tag(UPDATE, 5), "remove": remove, "type": if remove { to } else { from } });
@@ -361,14 +361,14 @@ fn facts_of(turn: Vec<(&'static str, &'static str, Value)>) -> Vec<Fact> {
     turn.into_iter().map(|(_, fact, data)| (fact, data)).collect()
 }
 
-/// Changes one thing in a situation.
+/// Changes one aspect of a situation.
 type Change = Rc<dyn Fn(&mut Situation)>;
 
 fn change(change: impl Fn(&mut Situation) + 'static) -> Change {
     Rc::new(change)
 }
 
-/// That the last fact, an intent, stands there for the so manieth time.
+/// Repeats the last event, an intent, so that it is at attempt `tries`.
 fn at_try(s: &mut Situation, tries: u64) {
     let (fact, data) = s.scene.events.pop().unwrap();
     for attempt in 1..=tries {
@@ -379,7 +379,7 @@ fn at_try(s: &mut Situation, tries: u64) {
     s.scene.intent.as_mut().unwrap().revision = Revision(s.scene.events.len() as u64 - 1);
 }
 
-/// What becomes of the call that the last fact announces.
+/// The variations of the latest call's status.
 fn changes_of_fate() -> Vec<(String, Change)> {
     let mut all = Vec::new();
     for (what, fate) in fates() {
@@ -388,7 +388,7 @@ fn changes_of_fate() -> Vec<(String, Change)> {
     for (what, fate) in fates() {
         let tries: &[u64] = match what {
             "read back" | "called" | "accepted" => &[],
-            "unanswered" => &[4, 5, 9, 10],
+            "no response" => &[4, 5, 9, 10],
             _ => &[10],
         };
         for tries in tries.iter().copied() {
@@ -397,27 +397,27 @@ fn changes_of_fate() -> Vec<(String, Change)> {
                 at_try(s, tries);
                 s.fate = fate.clone();
             });
-            all.push((format!("{what} at try {tries}"), last));
+            all.push((format!("{what} at attempt {tries}"), last));
         }
     }
     all
 }
 
-/// What may be otherwise in the world, or stand in the stream.
+/// The variations of the environment and of the stream.
 fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
     let mut all: Vec<(String, Change)> = Vec::new();
     let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
     let silent = !healthy.scene.silent.is_empty();
     for state in ["pending", "running", "stopping", "stopped", "shutting-down", "terminated", "some-day"] {
         let state: InstanceState = serde_json::from_value(json!(state)).unwrap();
-        add(&format!("EC2 says {state}"), change(move |s| s.scene.instance_state = state));
+        add(&format!("EC2 reports {state}"), change(move |s| s.scene.instance_state = state));
         let once = change(move |s| (s.scene.instance_state, s.said) = (state, Said::Once));
-        add(&format!("EC2 has just come to say {state}"), once);
+        add(&format!("EC2 reports {state} for the first time"), once);
     }
-    add("EC2 says the other type", change(|s| s.scene.has = if s.scene.has == "a.old" { "a.new" } else { "a.old" }));
-    add("EC2 says a strange type", change(|s| s.scene.has = "a.strange"));
+    add("EC2 reports the other type", change(|s| s.scene.has = if s.scene.has == "a.old" { "a.new" } else { "a.old" }));
+    add("EC2 reports an unexpected type", change(|s| s.scene.has = "a.strange"));
     add(
-        "EC2 says a type to fall back on",
+        "EC2 reports a fallback type",
         change(|s| {
             s.scene.events[0].1["fallbackTypes"] = json!(["a.spare"]);
             let stops = s.scene.events.iter_mut().filter(|(fact, _)| *fact == "InstanceStopRequested");
@@ -425,13 +425,13 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
             s.scene.has = "a.spare";
         }),
     );
-    let silence = if silent { "the node answers" } else { "the node is silent" };
+    let silence = if silent { "the node responds" } else { "the node is unresponsive" };
     let other = move |s: &mut Situation| s.scene.silent = if silent { vec![] } else { vec![s.scene.in_hand()] };
     add(silence, change(other));
     for (what, said) in [
-        ("EC2 was not asked since", Said::Before),
-        ("EC2 says nothing more", Said::Nothing),
-        ("EC2 names only the others", Said::Forgotten),
+        ("EC2 was not polled since", Said::Before),
+        ("EC2 stops responding", Said::Nothing),
+        ("EC2 omits the instance", Said::Forgotten),
     ] {
         add(what, change(move |s| s.said = said));
         let both = change(move |s| {
@@ -440,13 +440,13 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         });
         add(&format!("{what}, and {silence}"), both);
     }
-    add("EC2 said pending in between", change(|s| s.scene.pending_seen = true));
-    add("nobody looked at the nodes at first", change(|s| s.unwatched = 5));
+    add("EC2 reported pending in between", change(|s| s.scene.pending_seen = true));
+    add("polling of the nodes started late", change(|s| s.unwatched = 5));
     let another_leads = |s: &mut Situation| {
         let nodes = &mut s.scene.nodes;
         if s.scene.action.node == name(1) { nodes.swap(1, 2) } else { nodes.swap(0, 1) }
     };
-    add("another node leads", change(another_leads));
+    add("another node is the leader", change(another_leads));
     for (what, state, writer) in [
         ("it catches up", NodeState::CatchingUp, 500),
         ("it is far behind", NodeState::Follower, 100),
@@ -460,17 +460,19 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         });
         add(what, behind);
     }
-    add("/health/live does not say that it lives", change(|s| s.scene.unhealthy = true));
+    add("/health/live fails", change(|s| s.scene.unhealthy = true));
     for priority in [-1, 0, 3] {
         add(&format!("the leader's priority is {priority}"), change(move |s| s.scene.priority = priority));
     }
-    for (what, tag) in
-        [("another's tag", Some(tag(OTHER, 4))), ("another tag of this update", Some(tag(UPDATE, 7))), ("no tag", None)]
-    {
+    for (what, tag) in [
+        ("another update's tag", Some(tag(OTHER, 4))),
+        ("another tag of this update", Some(tag(UPDATE, 7))),
+        ("no tag", None),
+    ] {
         add(what, change(move |s| s.scene.tags[s.scene.in_hand()] = tag.clone()));
     }
-    add("another's tag on another instance", change(|s| s.other.1 = Some(tag(OTHER, 4))));
-    add("another voter is silent", change(|s| s.scene.silent.push(2)));
+    add("another update's tag on another instance", change(|s| s.other.1 = Some(tag(OTHER, 4))));
+    add("another voter is unresponsive", change(|s| s.scene.silent.push(2)));
     add("another voter catches up", change(|s| s.scene.nodes[2].0 = NodeState::CatchingUp));
     for state in [InstanceState::Stopped, InstanceState::Terminated] {
         let off = change(move |s| {
@@ -481,14 +483,14 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
     }
     add("on this worker's machine", change(|s| s.scene.own_instance = Some(id(s.scene.in_hand()))));
     let away = |s: &mut Situation| s.store = [true, false];
-    add("the store takes nothing", change(|s| s.store = [false, true]));
+    add("the store accepts no writes", change(|s| s.store = [false, true]));
     add("the store has no leader", change(away));
     if silent {
         for (what, more) in [
-            ("EC2 has just come to say so", change(|s| s.said = Said::Once)),
-            ("EC2 was not asked since", change(|s| s.said = Said::Before)),
-            ("another's tag is on it", change(|s| s.scene.tags[0] = Some(tag(OTHER, 4)))),
-            ("the return ticket was used", change(|s| s.ticket_called = true)),
+            ("EC2 has reported the state only once", change(|s| s.said = Said::Once)),
+            ("EC2 was not polled since", change(|s| s.said = Said::Before)),
+            ("it has another update's tag", change(|s| s.scene.tags[0] = Some(tag(OTHER, 4)))),
+            ("a recovery start was made", change(|s| s.ticket_called = true)),
         ] {
             let both = change(move |s| {
                 away(s);
@@ -498,7 +500,7 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         }
     }
     let shut = json!({ "cron": "0 0 1 7 *", "minutes": 60, "timeZone": "UTC" });
-    add("the window is shut", change(move |s| s.scene.events[0].1["window"] = shut.clone()));
+    add("the window is closed", change(move |s| s.scene.events[0].1["window"] = shut.clone()));
     let last = healthy.scene.events.len() - 1;
     let told = |reason: &str| json!({ "step": "", "reason": reason, "detail": "", "numbers": [] });
     let parked = || json!({ "code": "longAgo", "found": "", "remedy": "" });
@@ -514,30 +516,27 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
     for (what, facts) in [
         ("paused", paused()),
         ("paused twice", and(paused(), ("PauseRequested", json!({})))),
-        ("paused, and to go on", and(paused(), ("ResumeRequested", json!({})))),
-        ("to go on", vec![("ResumeRequested", json!({}))]),
+        ("paused, and resume requested", and(paused(), ("ResumeRequested", json!({})))),
+        ("resume requested", vec![("ResumeRequested", json!({}))]),
         ("cancelled", vec![("CancelRequested", json!({}))]),
-        ("to be rolled back", vec![("RollbackRequested", json!({}))]),
+        ("rollback requested", vec![("RollbackRequested", json!({}))]),
         (
-            "to be rolled back, for two reasons",
+            "rollback requested twice",
             vec![("RollbackRequested", json!({})), ("RollbackRequested", json!({ "why": "" }))],
         ),
         ("a check is waived", vec![("CheckWaived", json!({ "answers": 0, "check": "fence", "why": "it is" }))]),
-        ("the last fact is answered by a retry", retried(last)),
-        ("the one before is answered by a retry", retried(last - 1)),
-        (
-            "a person was called, and says to try again",
-            and(vec![("UpdateParked", parked())], retried(last + 1).remove(0)),
-        ),
-        ("a person was called for something else", vec![("UpdateParked", parked())]),
-        ("the window was shut", vec![("StepDelayed", told("windowClosed"))]),
-        ("100 commands are unanswered", vec![("PauseRequested", json!({})); 100]),
-        ("101 commands are unanswered", vec![("PauseRequested", json!({})); 101]),
-        ("what cannot be stands in the stream", vec![accepted()]),
-        ("what cannot be stands in the stream, and it is cancelled", spoiled_and_cancelled()),
+        ("a retry refers to the last event", retried(last)),
+        ("a retry refers to the event before the last", retried(last - 1)),
+        ("parked, and retry requested", and(vec![("UpdateParked", parked())], retried(last + 1).remove(0))),
+        ("parked for another reason", vec![("UpdateParked", parked())]),
+        ("the window was closed", vec![("StepDelayed", told("windowClosed"))]),
+        ("100 commands are pending", vec![("PauseRequested", json!({})); 100]),
+        ("101 commands are pending", vec![("PauseRequested", json!({})); 101]),
+        ("the history is invalid", vec![accepted()]),
+        ("the history is invalid, and it is cancelled", spoiled_and_cancelled()),
     ] {
-        let broken = what.starts_with("what cannot be");
-        // After the end nothing is told any more.
+        let broken = what.starts_with("the history is invalid");
+        // These events cannot follow the final event.
         if healthy.has_ended()
             && facts.iter().any(|(fact, _)| ["UpdatePaused", "UpdateParked", "StepDelayed"].contains(fact))
         {
@@ -554,20 +553,20 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         s.scene.events.extend(forgotten.clone());
         (s.broken, s.said) = (true, Said::Forgotten);
     });
-    add("what cannot be stands in the stream, it is cancelled, and EC2 names only the others", forgotten);
+    add("the history is invalid, it is cancelled, and EC2 omits the instance", forgotten);
     let before = [("UpdateParked", parked()), ("StepDelayed", told("windowClosed"))];
     let called_before = change(move |s| {
         let last = s.scene.events.len() - 1;
         s.scene.events.splice(last..last, before.clone());
         s.scene.intent.as_mut().unwrap().revision = Revision(last as u64 + 2);
     });
-    add("a person was called before the last fact", called_before);
+    add("parked before the last event", called_before);
     all
 }
 
-/// What is tried in each situation: one thing is otherwise than it is in a healthy update.
+/// All variations of a situation. Each is one deviation from a healthy update, or a pair of them.
 fn changes(healthy: &Situation) -> Vec<(String, Change)> {
-    let mut all = vec![("as it should be".to_owned(), change(|_| ()))];
+    let mut all = vec![("healthy".to_owned(), change(|_| ()))];
     let (fact, _) = healthy.scene.events.last().unwrap();
     let intent = fact.ends_with("Requested");
     if intent {
@@ -594,7 +593,7 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     for (what, store) in [
         ("taken over", [false; 2]),
         ("taken over, and the store has no leader", [true, false]),
-        ("taken over, and the store takes nothing", [false, true]),
+        ("taken over, and the store accepts no writes", [false, true]),
     ] {
         let assigned = json!({ "worker": "w", "incarnation": ME, "reason": "silent" });
         let taken_over = change(move |s| {
@@ -606,7 +605,7 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     all
 }
 
-/// The situation after these facts, as it is in a healthy update.
+/// The healthy situation after these events.
 fn after(leads: bool, facts: &[Fact], request: &Value) -> Situation {
     let of = usize::from(leads);
     let mut scene = calling(stop(of), of, facts);
@@ -645,7 +644,7 @@ fn after(leads: bool, facts: &[Fact], request: &Value) -> Situation {
     }
 }
 
-/// Each step of a node's turn, and of the leader's where it is another.
+/// A situation for each step of a node update, including the leader's additional steps.
 fn steps() -> Vec<(String, Situation)> {
     let plain = json!({});
     let gated = json!({ "gates": ["beforeLeader"] });
@@ -653,8 +652,8 @@ fn steps() -> Vec<(String, Situation)> {
         json!({ "resumes": [{ "node": name(1), "done": false, "originalPriority": 3, "spentSeconds": 100.0 }] });
     let mut all = vec![
         ("selected".to_owned(), after(false, &[], &plain)),
-        ("selected, where whoever leads needs an approval".to_owned(), after(false, &[], &gated)),
-        ("selected, and leads, and was in hand in another update".to_owned(), after(true, &[], &resumed)),
+        ("selected, with the beforeLeader gate".to_owned(), after(false, &[], &gated)),
+        ("selected, as the leader, resumed from another update".to_owned(), after(true, &[], &resumed)),
     ];
     for leads in [false, true] {
         let mut facts = Vec::new();
@@ -681,8 +680,8 @@ fn steps() -> Vec<(String, Situation)> {
                         ("InstanceStartFailed", json!({ "type": instance_type, "code": code, "again": again }))
                     };
                     let (lacking, busy) = ("InsufficientInstanceCapacity", "RequestLimitExceeded");
-                    add("start failed, for now", &and(&[failed("a.new", lacking, true)]), &plain);
-                    add("start failed, for good", &and(&[failed("a.new", "Unsupported", false)]), &plain);
+                    add("start failed, temporarily", &and(&[failed("a.new", lacking, true)]), &plain);
+                    add("start failed, permanently", &and(&[failed("a.new", "Unsupported", false)]), &plain);
                     let start = |instance_type: &str| ("InstanceStartRequested", json!({ "type": instance_type }));
                     let spares = [
                         failed("a.new", "Unsupported", false),
@@ -691,19 +690,19 @@ fn steps() -> Vec<(String, Situation)> {
                         start("a.old"),
                         failed("a.old", lacking, true),
                     ];
-                    add("start failed for good, and twice with the type that it had", &and(&spares), &plain);
+                    add("start failed permanently, and twice with its original type", &and(&spares), &plain);
                     for (what, instance_type, code, times) in [
-                        ("start failed twice, for now", "a.new", lacking, 2),
+                        ("start failed twice, temporarily", "a.new", lacking, 2),
                         ("start failed nine times", "a.new", busy, 9),
                         ("start failed ten times", "a.new", busy, 10),
-                        ("start failed with the type that it had", "a.old", lacking, 1),
+                        ("start failed with its original type", "a.old", lacking, 1),
                     ] {
                         let tries = vec![[failed(instance_type, code, true), start(instance_type)]; times].concat();
                         add(what, &and(&tries[..tries.len() - 1]), &plain);
                     }
                 }
                 "catching up" => {
-                    for (what, state) in [("", "CatchingUp"), (", while it began", "Initializing")] {
+                    for (what, state) in [("", "CatchingUp"), (", while initializing", "Initializing")] {
                         let mut facts = facts.clone();
                         let (_, rejoined) = facts.last_mut().unwrap();
                         (rejoined["epoch"], rejoined["state"]) = (json!(-1), json!(state));
@@ -712,7 +711,7 @@ fn steps() -> Vec<(String, Situation)> {
                 }
                 "booting" => {
                     let reboots = json!({ "onSilentNode": "reboot" });
-                    add("booting, to be rebooted if it stays silent", &facts, &reboots);
+                    add("booting, to be rebooted if it stays unresponsive", &facts, &reboots);
                     let reboot = ("InstanceRebootRequested", json!({ "type": "a.new" }));
                     add("rebooting", &and(&[reboot]), &reboots);
                 }
@@ -726,46 +725,50 @@ fn steps() -> Vec<(String, Situation)> {
         change(&mut situation);
         more.push((format!("{step}, {but}"), situation));
     };
-    as_in("selected, and leads, and was in hand in another update", "where others have lower priorities", &|s| {
+    as_in("selected, as the leader, resumed from another update", "where others have lower priorities", &|s| {
         s.scene.others_priority = -3;
     });
-    as_in("resigning", "and another leads", &|s| {
+    as_in("resigning", "and another node is the leader", &|s| {
         s.scene.nodes.swap(1, 2);
         s.scene.nodes[1].0 = NodeState::PreReplica;
     });
-    as_in("starting", "and EC2 says what was true before the stop", &|s| {
+    as_in("starting", "and EC2 reports the state from before the stop", &|s| {
         (s.scene.instance_state, s.scene.has) = (InstanceState::Running, "a.old");
     });
     as_in(
-        "start failed with the type that it had",
-        "and then somebody gave it another, and another voter is silent",
+        "start failed with its original type",
+        "and then the type was changed externally, and another voter is unresponsive",
         &|s| {
             s.scene.has = "a.strange";
             s.scene.silent.push(2);
         },
     );
-    as_in("booting, to be rebooted if it stays silent", "and nobody answers", &|s| s.scene.silent = vec![0, 1, 2, 3]);
-    as_in("booting, to be rebooted if it stays silent", "and others see it alive", &|s| s.scene.gossiping = true);
-    as_in("without its tag", "and EC2 has just come to say the type before", &|s| {
+    as_in("booting, to be rebooted if it stays unresponsive", "and no node responds", &|s| {
+        s.scene.silent = vec![0, 1, 2, 3]
+    });
+    as_in("booting, to be rebooted if it stays unresponsive", "and others report it alive", &|s| {
+        s.scene.gossiping = true
+    });
+    as_in("without its tag", "and EC2 reports the previous type once", &|s| {
         (s.scene.has, s.said) = ("a.old", Said::Once);
     });
     all.extend(more);
-    // Another voter fell silent, or nobody wanted the change any more: it was started with the type that it had.
+    // The node was started with its original type, because another voter failed or the change was no longer wanted.
     let mut kept = facts_of(turn(false, ["a.old", "a.new"]));
     kept.retain(|(fact, _)| !fact.starts_with("TypeModif"));
     let starts = kept.iter_mut().filter(|(fact, _)| fact.starts_with("InstanceStart"));
     starts.for_each(|(_, data)| data["type"] = json!("a.old"));
-    all.push(("without its tag, with the type that it had".to_owned(), after(false, &kept, &plain)));
-    // On the way back, because somebody wants it, and after a failure.
+    all.push(("without its tag, with its original type".to_owned(), after(false, &kept, &plain)));
+    // Rollbacks: one requested by an operator, and one after a failure.
     let (done, failed) = (done(), failed_later());
     let wanted = [&done[..], &[("RollbackRequested", json!({}))]].concat();
     for (why, before, request) in
         [("", wanted, plain), (" after a failure", failed, json!({ "onFailure": "rollBackAll" }))]
     {
         let mut facts = [&before[..], &[selected(0)]].concat();
-        all.push((format!("to be brought back{why}"), after(false, &facts, &request)));
+        all.push((format!("selected for rollback{why}"), after(false, &facts, &request)));
         facts.extend(facts_of(turn(false, ["a.new", "a.old"])));
-        all.push((format!("brought back{why}"), after(false, &facts, &request)));
+        all.push((format!("rolled back{why}"), after(false, &facts, &request)));
     }
     all
 }
@@ -774,21 +777,21 @@ pub(super) fn selected(n: usize) -> Fact {
     ("NodeSelected", json!({ "node": name(n), "role": "Follower", "because": "" }))
 }
 
-/// A turn that ended well.
+/// The events of a successful node update.
 pub(super) fn done() -> Vec<Fact> {
     let seconds = json!({ "catchUp": 1, "modify": 1, "prepare": 1, "rejoin": 1, "start": 1, "stop": 1, "total": 6 });
     let updated = ("NodeUpdated", json!({ "type": "a.new", "seconds": seconds }));
     [&facts_of(turn(false, ["a.old", "a.new"]))[..], &[updated]].concat()
 }
 
-/// The same of that node, from its selection on.
+/// The events of a successful update of node `n`, including its selection.
 pub(super) fn done_of(n: usize) -> Vec<Fact> {
     let mut facts = [&[selected(n)], &done()[..]].concat();
     facts.iter_mut().for_each(|(_, data)| (data["node"], data["instance"]) = (json!(name(n)), json!(id(n))));
     facts
 }
 
-/// The same turn, if nobody can say whether the node kept its data.
+/// Changes a node update so that it is unknown whether the node kept its data.
 pub(super) fn in_doubt(mut facts: Vec<Fact>) -> Vec<Fact> {
     let caught_up = facts.iter_mut().find(|(fact, _)| *fact == "CaughtUp").unwrap();
     caught_up.1["dataKept"] = json!({ "kept": "unknown", "how": "" });
@@ -799,16 +802,16 @@ pub(super) fn failed(n: usize, code: &str) -> Fact {
     ("NodeFailed", json!({ "node": name(n), "code": code, "remedy": "", "leftIn": "" }))
 }
 
-/// One turn that ended well, and one that did not.
+/// A successful node update followed by a failed one.
 fn failed_later() -> Vec<Fact> {
     [&done()[..], &[selected(2), failed(2, "stopRefused")]].concat()
 }
 
-/// No node is in hand: before the first, after one that is done, after one that failed, and at the end.
+/// Situations without a current node: before the first, after a success, after a failure, and after the end.
 fn between() -> Vec<(String, Situation)> {
     let done = done();
     let and = |more: &[Fact]| [&done[..], more].concat();
-    // It lacked room for its type, and was given one to fall back on.
+    // The target type lacked capacity, so the node got a fallback type.
     let mut spare = done.clone();
     for (fact, data) in &mut spare {
         match *fact {
@@ -846,31 +849,31 @@ fn between() -> Vec<(String, Situation)> {
         ("before the first node, with gates", vec![], json!({ "gates": ["beforeLeader", "afterFirst", "eachNode"] })),
         ("after the first node", done.clone(), plain.clone()),
         ("after the first node, at a gate", done.clone(), json!({ "gates": ["afterFirst"] })),
-        ("after the first node, before each", done.clone(), json!({ "gates": ["eachNode"] })),
-        ("after the first node, with time to dwell", done.clone(), json!({ "dwellSeconds": 100 })),
-        ("after the first node, which kept nobody knows what", in_doubt(done.clone()), plain.clone()),
-        ("after the first node, for whose type there was no room", spare, json!({ "fallbackTypes": ["a.spare"] })),
-        ("after the first node, while somebody changed another", changed, plain.clone()),
-        ("after the first node, which somebody changed, to go on", accepted, plain.clone()),
+        ("after the first node, with a gate before each node", done.clone(), json!({ "gates": ["eachNode"] })),
+        ("after the first node, with a delay between nodes", done.clone(), json!({ "dwellSeconds": 100 })),
+        ("after the first node, which may have lost its data", in_doubt(done.clone()), plain.clone()),
+        ("after the first node, whose target type lacked capacity", spare, json!({ "fallbackTypes": ["a.spare"] })),
+        ("after the first node, with another node changed externally", changed, plain.clone()),
+        ("after the first node, changed externally and resumed", accepted, plain.clone()),
         ("after the first node, cancelled", and(&[("CancelRequested", plain.clone())]), plain.clone()),
         ("after the first node, which failed", vec![failed(0, "stopRefused")], plain.clone()),
         ("after the first node, which failed: hold", vec![failed(0, "stopRefused")], json!({ "onFailure": "hold" })),
         ("after the second node, which failed", failed_later(), plain.clone()),
-        ("after the second node, which failed: all go back", failed_later(), json!({ "onFailure": "rollBackAll" })),
+        ("after the second node, which failed: roll back all", failed_later(), json!({ "onFailure": "rollBackAll" })),
         ("after the second node, which failed: hold", failed_later(), json!({ "onFailure": "hold" })),
         (
-            "after the second node, which lost its data: all go back",
+            "after the second node, which lost its data: roll back all",
             and(&[selected(2), failed(2, "dataLost")]),
             json!({ "onFailure": "rollBackAll" }),
         ),
         (
-            "after two nodes, of which one cannot be brought back",
+            "after two nodes, of which one cannot be rolled back",
             and(&[&done_of(2)[..], &[("RollbackRequested", json!({})), selected(2), failed(2, "stopRefused")]].concat()),
             plain.clone(),
         ),
         ("after the end", and(&[("UpdateCompleted", end(json!({})))]), plain.clone()),
         (
-            "after the end that was asked for",
+            "after a cancellation has finished",
             and(&[("CancelRequested", plain.clone()), ("UpdateCancelled", end(json!({})))]),
             plain.clone(),
         ),
@@ -884,7 +887,7 @@ fn between() -> Vec<(String, Situation)> {
             if facts.is_empty() {
                 events.pop();
             }
-            if what.ends_with("which somebody changed, to go on") {
+            if what.ends_with("changed externally and resumed") {
                 situation.scene.has = "a.strange";
             }
             (what.to_owned(), situation)
@@ -893,42 +896,45 @@ fn between() -> Vec<(String, Situation)> {
     let find = |what: &str| all.iter().find(|(known, _)| known == what).unwrap().1.clone();
     let mut wanted = find("before the first node");
     wanted.scene.has = "a.new";
-    let mut replica = find("after the first node, which kept nobody knows what");
+    let mut replica = find("after the first node, which may have lost its data");
     replica.scene.events[3].1["order"] = json!([name(0), name(3), name(2), name(1)]);
     let mut called = wanted.clone();
     called.scene.says = vec![(2, 0, NodeState::Leader)];
-    all.push(("before the first node, which has its type".to_owned(), wanted));
-    all.push(("before the first node, which has its type, and leads in another's view".to_owned(), called));
-    all.push(("after the first node, which kept nobody knows what, and before a replica".to_owned(), replica));
+    all.push(("before the first node, which already has the target type".to_owned(), wanted));
+    all.push((
+        "before the first node, which already has the target type, and is the leader in another node's view".to_owned(),
+        called,
+    ));
+    all.push(("after the first node, which may have lost its data, and before a replica".to_owned(), replica));
     all
 }
 
-/// What stands at the top of a table.
+/// The introduction of each table.
 const HOW_TO_READ: &str = "\
-What comes next, where one thing is otherwise than in a healthy update. Look for it at the step; then at the step that this one is like, if it names
-one; then in the first list. What is named nowhere makes no difference: the step goes on \"as a rule\".
+The next step for each deviation from a healthy update. Look up a deviation under its step, then under the step that
+\"otherwise as at the step\" names, then in the first list. A deviation that is not listed has the \"default\" outcome.
 
-A line says what comes at once, and then what comes after so many seconds in which nothing changed. Where a step has a line \"its time is up\", that
-ends each of its waits but those with \"no limit\".
+Each outcome gives the immediate decision, then the decisions after the given seconds without a change. If a step has a
+\"node timeout\" entry, that ends each of its waits except those marked \"no limit\".
 ";
 
-/// What comes of one change at one step.
+/// The outcome of one variation at one step.
 struct Comes {
     change: String,
     then: String,
-    /// Whether it is more than what a part of the change comes to.
+    /// Whether the outcome differs from that of each part of a combined variation.
     is_news: bool,
 }
 
-/// What comes at one step, the healthy case first.
+/// The outcomes at one step, with the healthy case first.
 struct Row {
     step: String,
-    /// What comes once the node's time is up, if that ends the healthy case.
+    /// The outcome of the node timeout, if it ends the healthy case.
     limit: Option<String>,
     comes: Vec<Comes>,
 }
 
-/// When a node's time is up, seconds: nothing else takes nearly as long.
+/// Any decision later than this many seconds is due to the node timeout. No other wait is nearly as long.
 const TIME_IS_UP: f64 = 10_000.0;
 
 impl Row {
@@ -966,7 +972,7 @@ impl Row {
     }
 }
 
-/// What comes of a change at so many steps that it is shorter to name the others.
+/// The outcomes that a variation has at so many steps that listing the exceptions is shorter.
 fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
     let mut changes: Vec<&str> = Vec::new();
     let mut by_change: BTreeMap<&str, Vec<(&Row, &Comes)>> = BTreeMap::new();
@@ -988,7 +994,7 @@ fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
     changes.iter().filter_map(|change| Some((*change, of_most(change)?))).collect()
 }
 
-/// What comes, each with all changes of which it does.
+/// The variations, grouped by outcome.
 type ByOutcome<'a> = Vec<(&'a str, Vec<&'a str>)>;
 
 fn by_outcome<'a>(comes: impl Iterator<Item = (&'a str, &'a str)>) -> ByOutcome<'a> {
@@ -1008,27 +1014,27 @@ fn write_lines(text: &mut String, by: &ByOutcome<'_>) {
     }
 }
 
-/// What a reader does not find out at the step that this one is like, if at any, nor in the first list.
+/// The outcomes of `row` that differ from those of the similar step `like`, if any, and from the common list.
 fn differs<'a>(row: &'a Row, like: Option<&Row>, usual: &BTreeMap<&str, &str>) -> ByOutcome<'a> {
     let there: BTreeMap<&str, &str> = like.iter().flat_map(|row| &row.comes).map(|c| (&*c.change, &*c.then)).collect();
     let is_told = |c: &&Comes| match there.get(&*c.change).or(usual.get(&*c.change)) {
         Some(found) => c.then != **found,
         None => c.is_news && c.then != row.rule(),
     };
-    let then = |c: &'a Comes| if c.then == row.rule() { "as a rule" } else { &*c.then };
+    let then = |c: &'a Comes| if c.then == row.rule() { "default" } else { &*c.then };
     by_outcome(row.comes.iter().skip(1).filter(is_told).map(|c| (&*c.change, then(c))))
 }
 
 fn table(situations: Vec<(String, Situation)>) -> String {
     let rows: Vec<Row> = situations.into_iter().map(|(step, healthy)| Row::of(step, &healthy)).collect();
     let usual = usual(&rows);
-    let mut text = format!("{HOW_TO_READ}\nat each step that does not say otherwise\n");
+    let mut text = format!("{HOW_TO_READ}\nat every step, unless listed there\n");
     write_lines(&mut text, &by_outcome(usual.iter().copied()));
     let usual: BTreeMap<&str, &str> = usual.into_iter().collect();
     for (n, row) in rows.iter().enumerate() {
-        writeln!(text, "\n{}\n    as a rule\n        {}", row.step, row.rule()).unwrap();
+        writeln!(text, "\n{}\n    default\n        {}", row.step, row.rule()).unwrap();
         if let Some(limit) = &row.limit {
-            writeln!(text, "    its time is up\n        {limit}").unwrap();
+            writeln!(text, "    node timeout\n        {limit}").unwrap();
         }
         let mut shortest = (None, differs(row, None, &usual));
         for like in &rows[..n] {

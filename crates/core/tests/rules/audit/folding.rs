@@ -1,16 +1,16 @@
-//! What a history comes to, where nothing that comes next shows it at once.
+//! Tests of folded state that the next decision does not reveal.
 
 use esdb_rollout_core::update::react::verdict_word;
 
 use super::decisions::{Fact, done, done_of, in_doubt, selected};
 use super::*;
 
-/// The state after these facts, which begin in the first node's turn.
+/// The state after these facts, which follow the selection of the first node.
 fn after(facts: &[Fact]) -> State {
     fold(&calling(stop(0), 0, facts).history())
 }
 
-/// A turn that ended well, up to this fact.
+/// A successful node update, up to and including `fact`.
 pub(super) fn done_upto(fact: &str) -> Vec<Fact> {
     let mut facts = done();
     facts.truncate(facts.iter().position(|(known, _)| *known == fact).unwrap() + 1);
@@ -32,7 +32,7 @@ fn what_was_folded_already_changes_nothing() {
     }
 }
 
-/// What a node has left of its time is not less after a pause, an approval that was awaited, or hours in which its window was shut.
+/// A pause, a pending approval and a closed window do not use up the node timeout.
 #[test]
 fn a_nodes_time_stands_still_while_a_person_or_the_calendar_is_waited_for() {
     let plain = |fact: &'static str| (fact, json!({}));
@@ -53,7 +53,7 @@ fn a_nodes_time_stands_still_while_a_person_or_the_calendar_is_waited_for() {
     }
 }
 
-/// Who says to go on has a node taken again that was left to somebody else's change; on the way back there is nothing to take it for.
+/// A resume selects the node again, except during a rollback, where that is unnecessary.
 #[test]
 fn a_node_that_was_left_to_somebody_else_is_taken_again_on_the_way_forwards() {
     let changed = json!({ "what": "instanceType", "found": "a.strange", "expected": "a.old" });
@@ -75,7 +75,8 @@ fn an_end_answers_what_it_obeys_and_nothing_else() {
     assert_eq!((unanswered, state.broken), (vec!["PauseRequested"], None));
 }
 
-/// Once something stands in a history that cannot be, what brings a stopped node back counts, and nothing that would take one out of service.
+/// After an illegal event, facts that recover a stopped node still apply, but none that would take a node out of
+/// service.
 #[test]
 fn once_a_history_is_broken_only_a_node_that_is_down_goes_on() {
     let (_, accepted) = sound().events[2].clone();
@@ -90,7 +91,7 @@ fn once_a_history_is_broken_only_a_node_that_is_down_goes_on() {
     }
 }
 
-/// The way back of a node leads to the type that somebody gave it before its turn.
+/// A rollback restores the type that was set externally before the node was selected.
 #[test]
 fn a_type_that_somebody_else_gave_is_the_one_that_the_node_had() {
     for (what, found, had) in [("instanceType", "a.strange", "a.strange"), ("instanceStopped", "by ada", "a.old")] {
@@ -103,7 +104,7 @@ fn a_type_that_somebody_else_gave_is_the_one_that_the_node_had() {
 #[test]
 fn an_approval_covers_no_doubt_that_came_after_it_was_asked_for() {
     let mut facts = in_doubt(done());
-    // The request, its worker, acceptance, plan and first selection come before.
+    // Five events come first: the request, assignment, acceptance, plan and first selection.
     let answers = 5 + facts.len();
     facts.push(("ApprovalAwaited", json!({ "gate": "dataUnknown", "node": name(2), "detail": "" })));
     facts.extend(in_doubt(done_of(2)));
@@ -126,14 +127,14 @@ fn a_lack_of_capacity_is_one_of_the_nodes_zone() {
     let state = fold(&scene.history());
     let lacked: Vec<_> = state.lacked.into_keys().collect();
     assert_eq!((lacked, state.broken), (vec![("a.new".into(), Some("zone 0".to_owned()))], None));
-    // It had room after all.
+    // A later successful start clears the record.
     let started = ("InstanceStarted", json!({ "type": "a.new", "ec2": { "state": "running" } }));
     let came = [start.clone(), failed("InsufficientInstanceCapacity"), start, started];
     let state = after(&and(&busy, &came));
     assert_eq!((state.lacked.len(), state.broken), (0, None));
 }
 
-/// Only a refusal that lasts calls a person.
+/// Only a permanent error parks the update.
 #[test]
 fn a_reboot_is_refused_by_what_does_not_pass() {
     let codes = [

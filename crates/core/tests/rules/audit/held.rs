@@ -1,14 +1,14 @@
-//! What people are told of an update that is on hold after a failure: how the nodes are, and the commands that work there.
+//! Tests the alert for an update on hold after a failure: the state of the nodes, and the suggested commands.
 
 use super::decisions::{Fact, done, failed, selected};
 use super::*;
 
-/// How the nodes are said to be, and the commands that are offered, in their order.
+/// The reported state of the nodes, and the suggested commands in order.
 fn told(facts: &[Fact], spoil: fn(&mut Scene)) -> (String, String) {
     let mut scene = Scene { tags: [None, None], looks: DOWN, ..calling(stop(0), 0, facts) };
     scene.events[0].1["onFailure"] = json!("hold");
     spoil(&mut scene);
-    // EC2 has yet to describe the others, and for long enough.
+    // EC2 never describes the other instances, so let the wait for them time out.
     let watch = scene.watch(&scene.heard(None), ago(DOWN - 1));
     let next = scene.next_after(200, &watch);
     let Next::Record(recorded) = &next else { panic!("{facts:?}: {next:?}") };
@@ -19,11 +19,11 @@ fn told(facts: &[Fact], spoil: fn(&mut Scene)) -> (String, String) {
     (nodes.to_owned(), commands.collect::<Vec<_>>().join(" "))
 }
 
-/// Each failure after which an update can be held, and what else is the matter.
+/// Covers every failure that can put an update on hold, combined with other problems.
 #[test]
 fn whoever_is_called_after_a_failure_is_told_what_is_true_and_only_what_works() {
     let (all, again, anew) = ("every node is running", "retry cancel", "cancel retry");
-    // The scene has the leader's instance as the first one's.
+    // The fixture gives the leader's instance the same state as the first node's.
     let off_both = "esdb-1 is not running, esdb-2 is not running";
     let as_it_is: fn(&mut Scene) = |_| {};
     let gone: fn(&mut Scene) = |s| s.instance_state = InstanceState::Terminated;
@@ -32,7 +32,7 @@ fn whoever_is_called_after_a_failure_is_told_what_is_true_and_only_what_works() 
     let table = [
         ("instanceTerminated", gone, off_both, anew),
         ("otherInstanceTerminated", gone, off_both, anew),
-        // EC2 forgets it within an hour.
+        // EC2 stops describing a terminated instance within an hour.
         ("instanceTerminated", silent, "esdb-3 is not running", anew),
         ("stopRefused", gone, off_both, anew),
         ("unexpectedMember", as_it_is, all, anew),
@@ -43,7 +43,7 @@ fn whoever_is_called_after_a_failure_is_told_what_is_true_and_only_what_works() 
         ("InsufficientInstanceCapacity", as_it_is, all, again),
         ("stopRefused", as_it_is, all, again),
         ("stopRefused", off, off_both, again),
-        ("stopRefused", |s| s.silent = vec![0], "esdb-1 does not answer", again),
+        ("stopRefused", |s| s.silent = vec![0], "esdb-1 is not responding", again),
         ("fencedByAnother", as_it_is, all, again),
         ("fenceNotWritten", as_it_is, all, again),
         ("priorityNotLowered", as_it_is, all, again),
@@ -56,5 +56,5 @@ fn whoever_is_called_after_a_failure_is_told_what_is_true_and_only_what_works() 
     }
     let later = [&done()[..], &[selected(2), failed(2, "stopRefused")]].concat();
     let (_, commands) = told(&later, |s| s.has = "a.new");
-    assert_eq!(commands, "retry rollback cancel", "one is done, and can be brought back");
+    assert_eq!(commands, "retry rollback cancel", "one node is updated, so a rollback is possible");
 }
