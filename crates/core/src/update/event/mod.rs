@@ -67,7 +67,7 @@ macro_rules! kind {
 }
 
 macro_rules! node {
-    (Turn $event:ident) => {
+    (Node $event:ident) => {
         Some(&$event.node)
     };
     ($other:ident $event:ident) => {
@@ -139,7 +139,7 @@ macro_rules! events {
 events! {
     Command: UpdateRequested PauseRequested ResumeRequested CancelRequested RollbackRequested RetryRequested ApprovalGranted CheckWaived;
     Fact: WorkerAssigned UpdateAccepted UpdateRejected UpdatePlanned CommandRefused;
-    Turn: NodeSelected NodeSkipped
+    Node: NodeSelected NodeSkipped
         PriorityLoweringRequested PriorityLowered ResignationRequested LeadershipTransferred
         InstanceStopRequested InstanceStopped TypeModificationRequested TypeModified
         InstanceStartRequested InstanceStarted InstanceStartFailed InstanceRebootRequested InstanceRebooted

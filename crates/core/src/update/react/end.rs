@@ -6,7 +6,7 @@ use super::super::event::*;
 use super::super::limits::FENCE_UNSEEN_MAX;
 use super::super::observed::Observed;
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
-use super::person::parked;
+use super::parking::parked;
 use super::{Next, Situation, record};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;

@@ -3,28 +3,29 @@
 //!
 //! `steps.rs` gives an overview of a node update, and of the files in this module.
 
-mod between;
-mod call;
-mod checks;
+mod backoff;
+mod between_nodes;
+mod catch_up;
 mod commands;
+mod context;
 mod end;
-mod fence;
-mod foreign;
-mod hand;
-mod lead;
-mod obstacles;
+mod external_changes;
+mod fencing_tag;
+mod in_service;
+mod intent;
+mod leadership;
 mod outcome;
-mod person;
-mod rejoin;
+mod parking;
+mod pre_stop_checks;
+mod preflight;
 mod request;
 mod select;
-mod service;
-mod silent;
 mod start;
+mod steps;
 mod stop;
 mod task;
 mod tls;
-mod turn;
+mod unresponsive;
 
 use std::fmt;
 
@@ -36,23 +37,23 @@ use super::safety::Scene;
 use super::state::{End, State, UNANSWERED_MAX, round_ms};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
+use context::{Hand, Situation};
 use end::{broken, described_before_the_end};
-use hand::{Hand, Situation};
-use person::held_for_long;
+use parking::held_for_long;
 use request::before_plan;
 
-pub(crate) use checks::held_by_checks_for;
-pub use checks::{held_by_checks, left_to_do, touches_a_node};
+pub use backoff::next_start_after;
 pub(crate) use commands::answer;
 pub use commands::answer_command;
 pub(crate) use end::unwanted_end;
-pub use foreign::change_in_words;
+pub use external_changes::change_in_words;
+pub(crate) use preflight::held_by_checks_for;
+pub use preflight::{held_by_checks, left_to_do, touches_a_node};
 pub use request::{cancelled_before_plan, not_wanted};
 pub use select::types_to_start;
-pub(crate) use silent::NODE_SILENT;
-pub use silent::serves_unheard;
-pub use start::next_start_after;
 pub use task::is_put_off;
+pub(crate) use unresponsive::NODE_SILENT;
+pub use unresponsive::serves_unheard;
 
 /// The next step. Every state has one.
 #[derive(Clone, Debug, PartialEq)]

@@ -7,7 +7,7 @@ use super::super::state::{
     ROLLED_BACK, SERVER_UPGRADED, SERVER_VERSION, Step,
 };
 use super::super::strategy::Strategy;
-use super::foreign::change_in_words;
+use super::external_changes::change_in_words;
 use super::{Hand, Next};
 use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;

@@ -1,46 +1,25 @@
 //! Changes the type of a stopped instance and starts it, with fallback types. Also performs the recovery start
 //! ([`Warrant::ReturnTicket`]) when the event store is unavailable.
 
-use std::time::Duration;
-
 use super::super::action::{Action, Call, Warrant};
 use super::super::event::*;
 use super::super::limits::{
-    ACT_WINDOW, CALL_RETRY_AFTER, CALL_TRIES_MAX, CAPACITY_RETRY_AFTER, CAPACITY_TRIES_MAX, EC2_CALL_TIMEOUT,
-    FENCE_FRESH, HELD_MAX, NODE_CALL_TIMEOUT, PERSON_AFTER, SETTLE_AFTER, START_REFUSALS_MAX, START_RETRY_MAX,
-    START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER, TICKET_AFTER_APPENDS_FAIL, spread,
+    ACT_WINDOW, CALL_TRIES_MAX, CAPACITY_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_FRESH, HELD_MAX, NODE_CALL_TIMEOUT,
+    PERSON_AFTER, SETTLE_AFTER, START_REFUSALS_MAX, START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER,
+    TICKET_AFTER_APPENDS_FAIL,
 };
 use super::super::observed::InstanceSeen;
-use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, InHand, Step};
-use super::call::{IntentStatus, UNANSWERED};
-use super::foreign::cloud_trail_shows;
-use super::person::park;
+use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, Step};
+use super::backoff::next_start_after;
+use super::external_changes::cloud_trail_shows;
+use super::intent::{IntentStatus, UNANSWERED};
+use super::parking::park;
 use super::stop::STUCK_HOST;
 use super::{Hand, Next, number, record};
 use crate::domain::ec2::{CallClass, classify, lacks_capacity, may_pass, repair_of_start, stopped_by, why_no_start};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::{HOLD_TAG, InstanceState};
 use crate::domain::time::{Moment, lasting};
-
-/// The backoff between a failed start and the next start with the same type. It grows with each attempt for transient
-/// errors, and for all errors once no other type is left.
-pub fn next_start_after(hand: &InHand) -> Option<Duration> {
-    let last = hand.failed_starts.last()?;
-    let tries = hand.failed_starts.iter().filter(|f| f.instance_type == last.instance_type).count();
-    let tries = u32::try_from(tries).unwrap_or(u32::MAX);
-    let is_last = hand.return_types.last() == Some(&last.instance_type);
-    let rest = match classify(&last.code) {
-        CallClass::Retry | CallClass::Unknown | CallClass::Wait => CALL_RETRY_AFTER.saturating_mul(tries),
-        CallClass::Terminal if last.again => CALL_RETRY_AFTER.saturating_mul(tries),
-        CallClass::Capacity | CallClass::Terminal | CallClass::Denied | CallClass::Unauthenticated if is_last => {
-            CAPACITY_RETRY_AFTER.saturating_mul(tries)
-        }
-        CallClass::Capacity | CallClass::Terminal | CallClass::Denied | CallClass::Unauthenticated => {
-            CAPACITY_RETRY_AFTER
-        }
-    };
-    Some(spread(rest.min(START_RETRY_MAX), &hand.instance, tries))
-}
 
 impl Hand<'_> {
     /// The type for the next start.

@@ -6,8 +6,8 @@ use super::super::limits::{ACT_WINDOW, EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT, SETT
 use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
 use super::super::state::{INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, STOP_NOT_DONE, TURNED_BACK};
-use super::call::{CALLED_OFF, IntentStatus, STORE_SLOW, UNANSWERED, refusal};
-use super::obstacles::{Obstacle, shut_window};
+use super::intent::{CALLED_OFF, IntentStatus, STORE_SLOW, UNANSWERED, refusal};
+use super::pre_stop_checks::{Obstacle, shut_window};
 use super::{Hand, Next, number, record};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;

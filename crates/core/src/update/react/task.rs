@@ -2,7 +2,7 @@
 
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};
-use super::obstacles::shut_window;
+use super::pre_stop_checks::shut_window;
 use super::{Hand, Next, number};
 use crate::domain::instance::InstanceState;
 

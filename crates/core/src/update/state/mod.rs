@@ -2,13 +2,13 @@
 
 mod codes;
 mod commands;
+mod current_node;
 mod evolve;
 mod facts;
-mod in_hand;
+mod node;
 mod queries;
 mod recorded;
 mod step;
-mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::domain::ids::{Incarnation, InstanceType, NodeName, Revision, WorkerNa
 use crate::domain::time::Moment;
 
 pub use codes::*;
-pub use in_hand::*;
+pub use current_node::*;
 pub use recorded::*;
 pub use step::Step;
 

@@ -2,7 +2,7 @@
 
 mod instance_restart;
 mod instance_type;
-mod wanted;
+mod target_types;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::event::{Reason, UpdateRequested};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::Instance;
 
-pub use wanted::{wanted_text, wanted_types};
+pub use target_types::{wanted_text, wanted_types};
 
 /// The operation to perform on each node, by its stored name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! Facts about the update as a whole.
 
 mod ends;
+mod node;
 mod plan;
-mod turn;
 
 use std::fmt;
 
@@ -13,8 +13,8 @@ use crate::domain::words::counted;
 use crate::domain::writes::{ProbedWrites, at_most};
 
 pub use ends::*;
+pub use node::*;
 pub use plan::*;
-pub use turn::*;
 
 stored! {
     /// A worker acquired the update's lease.

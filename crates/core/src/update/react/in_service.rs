@@ -8,7 +8,7 @@ use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
 use super::super::state::{CANCELLED, INSTANCE_TERMINATED, ROLLED_BACK, Step, WINDOW_CLOSED};
 use super::end::{cancelled, failure_end};
-use super::obstacles::Obstacle;
+use super::pre_stop_checks::Obstacle;
 use super::select::change;
 use super::stop::REPLACE_NODE;
 use super::{Hand, Next, record};

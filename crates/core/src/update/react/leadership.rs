@@ -7,7 +7,7 @@ use super::super::limits::{PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIONS_MAX};
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{Lowered, Step};
-use super::call::IntentStatus;
+use super::intent::IntentStatus;
 use super::{Hand, Next, number, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;

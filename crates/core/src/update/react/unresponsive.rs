@@ -12,7 +12,7 @@ use super::super::safety;
 use super::super::state::{
     INSTANCE_NOT_THE_NODES, NODE_ANSWERS, NODE_NOT_REACHED, NOT_RUNNING, OUTCOME_UNKNOWN, State, Step, TURNED_BACK,
 };
-use super::call::IntentStatus;
+use super::intent::IntentStatus;
 use super::{Hand, Next, number, record};
 use crate::domain::catch_up::level;
 use crate::domain::cluster::NodeState;

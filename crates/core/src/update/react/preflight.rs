@@ -8,7 +8,7 @@ use super::super::limits::{LASTING, SURVEY_TIMEOUT};
 use super::super::observed::Observed;
 use super::super::plan::{self, ResolvedSpec};
 use super::super::state::{State, Step};
-use super::person::parked;
+use super::parking::parked;
 use super::{Next, delayed, wait};
 use crate::domain::time::Moment;
 

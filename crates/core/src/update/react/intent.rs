@@ -5,12 +5,11 @@ use std::time::Duration;
 use super::super::action::{Action, Again, Call, CallOutcome, Warrant};
 use super::super::event::StepDelayed;
 use super::super::limits::{
-    ACT_WINDOW, CALL_RETRY_AFTER, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, LASTING, PERSON_AFTER, SETTLE_AFTER,
-    START_RETRY_MAX, UNSEEN_AFTER, spread,
+    ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, LASTING, PERSON_AFTER, SETTLE_AFTER, UNSEEN_AFTER,
 };
 use super::super::observed::IntentInHand;
 use super::super::state::Step;
-use super::turn::Announced;
+use super::steps::Announced;
 use super::{Hand, Next, number};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::Revision;
@@ -182,11 +181,6 @@ impl Hand<'_> {
             return Some(self.parked("credentialsRefused", found, remedy));
         }
         Some(self.delayed("credentialsRefused", found, vec![number("try", f64::from(tries))]))
-    }
-
-    /// The backoff before the next attempt of a call: linear, capped, and with jitter.
-    pub(super) fn rest_after(&self, tries: u32) -> Duration {
-        spread(CALL_RETRY_AFTER.saturating_mul(tries).min(START_RETRY_MAX), &self.hand.instance, tries)
     }
 
     fn act(&self, call: Call) -> Next {

@@ -7,7 +7,7 @@ use super::super::limits::{CATCH_UP_STALL, LASTING, SUPERVISED_STARTS};
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
-use super::silent::{BOOTING, NODE_SILENT};
+use super::unresponsive::{BOOTING, NODE_SILENT};
 use super::{Hand, Next, number, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, judge_data, level};

@@ -8,7 +8,7 @@ use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::{self, Blocker};
 use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED, WINDOW_CLOSED};
 use super::super::window;
-use super::person::park;
+use super::parking::park;
 use super::{Next, Situation, Waiting, number};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;

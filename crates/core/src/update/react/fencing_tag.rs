@@ -12,7 +12,7 @@ use super::super::event::*;
 use super::super::limits::{ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_APART, FENCE_FRESH, FENCE_PATIENCE};
 use super::super::observed::InstanceSeen;
 use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, round_ms};
-use super::call::{CALLED_OFF, STORE_SLOW, UNANSWERED, refusal};
+use super::intent::{CALLED_OFF, STORE_SLOW, UNANSWERED, refusal};
 use super::{Hand, Next, number, record};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};

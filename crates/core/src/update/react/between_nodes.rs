@@ -6,7 +6,7 @@ use super::super::state::{
     DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
 };
 use super::end::{HELD, end, not_running};
-use super::obstacles::UNEXPECTED_MEMBER;
+use super::pre_stop_checks::UNEXPECTED_MEMBER;
 use super::{Next, Situation, number, record};
 
 impl Situation<'_> {

@@ -8,7 +8,7 @@ use super::super::limits::{PERSON_AFTER, UNSEEN_AFTER};
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::Scene;
 use super::super::state::{InHand, State, Step, round_ms};
-use super::person::parked;
+use super::parking::parked;
 use super::{Next, Waiting, number, waiting};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::in_its_words;

@@ -1,9 +1,9 @@
 //! Applies the facts about the current node. Each submodule covers one phase of the node update.
 
-mod ends;
 mod instance;
-mod order;
+mod outcome;
 mod prepare;
+mod transitions;
 
 use super::super::event::*;
 use super::{FENCE_NOT_WRITTEN, Recorded, STOP_NOT_DONE, State, Step, node_of};
