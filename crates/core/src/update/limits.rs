@@ -193,14 +193,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rests_are_spread_around_what_is_asked_for_and_are_the_same_each_time() {
+    fn jitter_is_uniform_around_the_backoff_and_deterministic() {
         let after = Duration::from_secs(20);
-        let rests: Vec<Duration> =
+        let delays: Vec<Duration> =
             (1..=200).map(|n| spread(after, &InstanceId(format!("i-{n:017x}")), 1 + n % CALL_TRIES_MAX)).collect();
-        assert!(rests.iter().all(|r| (15.0..=25.0).contains(&r.as_secs_f64())), "{rests:?}");
-        let mean = rests.iter().map(Duration::as_secs_f64).sum::<f64>() / 200.0;
+        assert!(delays.iter().all(|r| (15.0..=25.0).contains(&r.as_secs_f64())), "{delays:?}");
+        let mean = delays.iter().map(Duration::as_secs_f64).sum::<f64>() / 200.0;
         assert!((19.0..21.0).contains(&mean), "{mean}");
-        let early = rests.iter().filter(|r| r.as_secs_f64() < 17.5).count();
+        let early = delays.iter().filter(|r| r.as_secs_f64() < 17.5).count();
         assert!(
             (30..70).contains(&early),
             "about a quarter of the values fall in the first quarter of the range: {early}"

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_with_every_strategy_and_an_older_worker_refuses_each() {
+    fn the_probe_combines_with_every_strategy_and_older_workers_reject_it() {
         for strategy in ["Ec2InstanceTypeUpdate", "Ec2InstanceRestart", "Ec2InstanceReboot", "Scavenge", "Command"] {
             let mut plain = json!({ "cluster": "p", "strategy": strategy });
             if strategy == "Command" {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_may_have_the_field_alone_and_mistakes_are_named() {
+    fn the_probe_field_works_alone_and_errors_name_the_problem() {
         let mut document = json!({ "cluster": "p", "probe": {} });
         assert_eq!(Task::take(&mut document), Ok(Some(Task::Probed(Probing::default()))));
         assert_eq!(document, json!({ "cluster": "p" }));

@@ -149,7 +149,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Whether a node reports itself as the leader.
-    fn says_that_it_leads(&self, node: &NodeName) -> bool {
+    fn reports_itself_leader(&self, node: &NodeName) -> bool {
         let own = self.watch.node(node).and_then(|t| t.own(self.now));
         own.is_some_and(|own| own.state == NodeState::Leader)
     }
@@ -190,27 +190,27 @@ impl<'a> Scene<'a> {
     }
 
     /// Whether this update has stopped and started the node, and has not finished it yet.
-    fn is_out(&self, node: &NodeName) -> bool {
+    fn is_recovering(&self, node: &NodeName) -> bool {
         self.state.in_hand.as_ref().is_some_and(|h| &h.node == node && h.started_type.is_some())
     }
 
     /// Whether the node is excluded from the agreement on the leader: it is down, is still replicating, or has not
     /// recovered from its stop.
-    fn has_no_say(&self, node: &NodeName) -> bool {
-        self.is_down(node) || self.watch.node(node).is_some_and(|t| t.fetches(self.now)) || self.is_out(node)
+    fn is_excluded_from_agreement(&self, node: &NodeName) -> bool {
+        self.is_down(node) || self.watch.node(node).is_some_and(|t| t.fetches(self.now)) || self.is_recovering(node)
     }
 
     /// Whether the node is one of two voters and has not recovered. The cluster then has no leader, so stopping the
     /// node again costs nothing.
-    fn is_half_of_the_cluster(&self, node: &NodeName) -> bool {
-        self.is_out(node) && self.is_down(node) && self.plan.voters.0 == 2
+    fn is_down_voter_of_two(&self, node: &NodeName) -> bool {
+        self.is_recovering(node) && self.is_down(node) && self.plan.voters.0 == 2
     }
 
     /// The unready voters that block a stop of `node`. None block the stop of a read-only replica, which is not part of
     /// the quorum.
-    fn voters_not_ready_beside(&self, node: &NodeName) -> Vec<(NodeName, NotCaughtUp)> {
+    fn blocking_voters(&self, node: &NodeName) -> Vec<(NodeName, NotCaughtUp)> {
         let mut found = if self.is_voter(node) { self.voters_not_ready(node) } else { Vec::new() };
-        found.retain(|(_, why)| !self.is_half_of_the_cluster(node) || *why == NotCaughtUp::Silent);
+        found.retain(|(_, why)| !self.is_down_voter_of_two(node) || *why == NotCaughtUp::Silent);
         found
     }
 
@@ -237,56 +237,56 @@ type SafetyRule = fn(&Scene<'_>, &NodeName) -> Vec<Blocker>;
 
 /// The pre-stop checks, in the order in which their blockers are reported.
 pub const BEFORE_A_STOP: [SafetyRule; 6] = [
-    nobody_else_is_out_of_service,
-    the_members_are_those_of_the_plan,
-    the_cluster_can_spare_it,
+    no_other_node_is_out_of_service,
+    membership_matches_plan,
+    has_enough_voters,
     another_node_leads,
-    nobody_takes_it_for_the_leader,
+    is_not_reported_as_leader,
     every_other_voter_is_ready,
 ];
 
 /// The reasons why `node` must not be stopped now. Empty if the stop is safe.
-pub fn stop_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    if scene.state.member(node).is_none() {
+pub fn stop_blockers(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    if cluster.state.member(node).is_none() {
         return vec![Blocker::NotPlanned];
     }
-    BEFORE_A_STOP.iter().flat_map(|rule| rule(scene, node)).collect()
+    BEFORE_A_STOP.iter().flat_map(|rule| rule(cluster, node)).collect()
 }
 
 /// S1: only one node is out of service at a time.
-fn nobody_else_is_out_of_service(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let hand = scene.state.in_hand.as_ref().filter(|h| &h.node != node && h.step.out_of_service());
-    hand.map(|hand| Blocker::OutOfService(hand.node.clone())).into_iter().collect()
+fn no_other_node_is_out_of_service(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    let current = cluster.state.in_hand.as_ref().filter(|h| &h.node != node && h.step.out_of_service());
+    current.map(|current| Blocker::OutOfService(current.node.clone())).into_iter().collect()
 }
 
 /// S5: the membership matches the plan. A member that joined since may vote or hold data.
-fn the_members_are_those_of_the_plan(scene: &Scene<'_>, _: &NodeName) -> Vec<Blocker> {
-    scene.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect()
+fn membership_matches_plan(cluster: &Scene<'_>, _: &NodeName) -> Vec<Blocker> {
+    cluster.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect()
 }
 
 /// S3: a voter is stopped only if there are at least three, or the request accepts downtime.
-fn the_cluster_can_spare_it(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let spares_one = scene.plan.voters.0 >= 3 || scene.accepts_downtime() || !scene.is_voter(node);
-    if spares_one { vec![] } else { vec![Blocker::TooFewVoters(scene.plan.voters)] }
+fn has_enough_voters(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    let spares_one = cluster.plan.voters.0 >= 3 || cluster.accepts_downtime() || !cluster.is_voter(node);
+    if spares_one { vec![] } else { vec![Blocker::TooFewVoters(cluster.plan.voters)] }
 }
 
 /// S2: another node reports that it is the leader, and all others report that they follow it.
-fn another_node_leads(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let is_sole = scene.plan.voters.0 == 1;
-    match scene.agreement(scene.has_no_say(node).then_some(node)) {
-        Agreement::Yes { node: leader, .. } if &leader == node && !(is_sole && scene.accepts_downtime()) => {
+fn another_node_leads(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    let is_sole = cluster.plan.voters.0 == 1;
+    match cluster.agreement(cluster.is_excluded_from_agreement(node).then_some(node)) {
+        Agreement::Yes { node: leader, .. } if &leader == node && !(is_sole && cluster.accepts_downtime()) => {
             vec![Blocker::Leads]
         }
         Agreement::Yes { .. } => vec![],
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
             // If the only voter is down, no agreement is possible.
-            let is_nobody_left = (is_sole || scene.is_half_of_the_cluster(node))
-                && scene.is_voter(node)
-                && scene.is_down(node)
-                && scene.accepts_downtime();
-            if !is_nobody_left && !told_by(&scene.voters_not_ready_beside(node), &doubts) {
+            let is_nobody_left = (is_sole || cluster.is_down_voter_of_two(node))
+                && cluster.is_voter(node)
+                && cluster.is_down(node)
+                && cluster.accepts_downtime();
+            if !is_nobody_left && !explained_by(&cluster.blocking_voters(node), &doubts) {
                 vec![Blocker::NoAgreement(doubts)]
-            } else if scene.says_that_it_leads(node) {
+            } else if cluster.reports_itself_leader(node) {
                 vec![Blocker::Leads]
             } else {
                 vec![]
@@ -296,11 +296,11 @@ fn another_node_leads(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
 }
 
 /// S2: most voters have learned the result of the last election.
-fn nobody_takes_it_for_the_leader(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let process = scene.watch.node(node).and_then(|t| t.last_own()).map(|own| own.process);
-    let is_called = process.is_some_and(|process| scene.watch.called_leader().contains(&process));
-    let is_known_to_lead = || another_node_leads(scene, node).contains(&Blocker::Leads);
-    if is_called && scene.plan.voters.0 > 1 && !scene.is_down(node) && !is_known_to_lead() {
+fn is_not_reported_as_leader(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    let process = cluster.watch.node(node).and_then(|t| t.last_own()).map(|own| own.process);
+    let is_called = process.is_some_and(|process| cluster.watch.called_leader().contains(&process));
+    let is_known_to_lead = || another_node_leads(cluster, node).contains(&Blocker::Leads);
+    if is_called && cluster.plan.voters.0 > 1 && !cluster.is_down(node) && !is_known_to_lead() {
         vec![Blocker::CalledLeader]
     } else {
         vec![]
@@ -308,23 +308,23 @@ fn nobody_takes_it_for_the_leader(scene: &Scene<'_>, node: &NodeName) -> Vec<Blo
 }
 
 /// S3: all other voters are up and have caught up, so that they form a majority without this node.
-fn every_other_voter_is_ready(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let not_ready = scene.voters_not_ready_beside(node).into_iter();
+fn every_other_voter_is_ready(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    let not_ready = cluster.blocking_voters(node).into_iter();
     not_ready.map(|(voter, why)| Blocker::VoterNotReady(voter, why)).collect()
 }
 
 /// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although it is up and has
 /// caught up. Nothing blocks if `node` is already down, or if stopping it loses the quorum anyway.
-pub fn restarted_beside(scene: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
-    if scene.plan.voters.0 < 3 || !scene.is_voter(node) || scene.is_down(node) {
+pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
+    if cluster.plan.voters.0 < 3 || !cluster.is_voter(node) || cluster.is_down(node) {
         return None;
     }
-    scene.other_voters(node).filter_map(|n| scene.restarted(n)).min_by_key(|found| found.runs_for)
+    cluster.other_voters(node).filter_map(|n| cluster.restarted(n)).min_by_key(|found| found.runs_for)
 }
 
 /// Whether unready voters explain every doubt about the leader. Their own blockers are then more informative.
-fn told_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
-    let told = |doubt: &Doubt| match doubt {
+fn explained_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
+    let is_explained = |doubt: &Doubt| match doubt {
         Doubt::NamesNobody(n) | Doubt::NamesAnother(n) => not_ready.iter().any(|(voter, _)| voter == n),
         Doubt::Silent(_)
         | Doubt::NoOwnEntry(_)
@@ -333,19 +333,19 @@ fn told_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
         | Doubt::LeaderNotExpected(_)
         | Doubt::LeaderDenies(_) => false,
     };
-    !doubts.is_empty() && doubts.iter().all(told)
+    !doubts.is_empty() && doubts.iter().all(is_explained)
 }
 
 /// The reasons why the leader must not resign now. Empty if the resignation is safe.
-pub fn resign_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let mut blockers: Vec<Blocker> = scene.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect();
-    let not_ready = scene.voters_not_ready(node);
-    match scene.agreement(None) {
+pub fn resign_blockers(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    let mut blockers: Vec<Blocker> = cluster.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect();
+    let not_ready = cluster.voters_not_ready(node);
+    match cluster.agreement(None) {
         Agreement::Yes { node: leader, .. } if &leader == node => {}
-        Agreement::No(doubts) | Agreement::Unknown(doubts) if !told_by(&not_ready, &doubts) => {
+        Agreement::No(doubts) | Agreement::Unknown(doubts) if !explained_by(&not_ready, &doubts) => {
             blockers.push(Blocker::NoAgreement(doubts));
         }
-        Agreement::No(_) | Agreement::Unknown(_) if scene.says_that_it_leads(node) => {}
+        Agreement::No(_) | Agreement::Unknown(_) if cluster.reports_itself_leader(node) => {}
         Agreement::Yes { .. } | Agreement::No(_) | Agreement::Unknown(_) => {
             blockers.push(Blocker::NoAgreement(vec![Doubt::LeaderDenies(node.clone())]));
         }
@@ -356,17 +356,17 @@ pub fn resign_blockers(scene: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
 }
 
 /// The gossip entries behind a decision, to store in the resulting event.
-pub fn evidence(scene: &Scene<'_>) -> Vec<Evidence> {
-    scene
+pub fn evidence(cluster: &Scene<'_>) -> Vec<Evidence> {
+    cluster
         .watch
         .nodes()
         .filter_map(|(name, track)| {
             let (at, _) = track.last_view.as_ref()?;
-            let own = track.own(scene.now)?;
+            let own = track.own(cluster.now)?;
             Some(Evidence {
                 what: format!("{} epoch {} writer {} priority {}", own.state, own.epoch, own.writer, own.priority),
                 by: name.to_string(),
-                age_seconds: super::state::round_ms(scene.now.since(*at).as_secs_f64()),
+                age_seconds: super::state::round_ms(cluster.now.since(*at).as_secs_f64()),
             })
         })
         .collect()

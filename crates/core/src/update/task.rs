@@ -120,7 +120,7 @@ impl Task {
     /// Returns a message that names the invalid field.
     pub fn take(data: &mut Value) -> Result<Option<Task>, String> {
         let probing = Probing::take(data)?;
-        let task = Self::take_done(data)?;
+        let task = Self::take_operation(data)?;
         Ok(match probing {
             Some(probing) => Some(Task::Probed(probing.with(task))),
             None => task,
@@ -128,7 +128,7 @@ impl Task {
     }
 
     /// Like [`Self::take`], without the write probe.
-    fn take_done(data: &mut Value) -> Result<Option<Task>, String> {
+    fn take_operation(data: &mut Value) -> Result<Option<Task>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
         let strategy = fields.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
         let with_capacity = |name: &&&str| strategy.eq_ignore_ascii_case(&format!("{name}{}", Self::WITH_CAPACITY));
@@ -180,10 +180,10 @@ impl Task {
 
 /// The id of a task's run on the current node. It stays the same when the task is repeated after a crash, and changes
 /// when the node is selected again.
-pub fn run_id(update: UpdateId, hand: &InHand) -> Uuid {
+pub fn run_id(update: UpdateId, current: &InHand) -> Uuid {
     // Truncated to milliseconds, because the writer of the event has a more precise timestamp than its readers.
-    let taken = hand.marks.get(&Step::Selected).map_or(0, |at| at.as_millisecond());
-    Uuid::new_v5(&RUNS, format!("{update}\n{}\n{taken}", hand.node).as_bytes())
+    let taken = current.marks.get(&Step::Selected).map_or(0, |at| at.as_millisecond());
+    Uuid::new_v5(&RUNS, format!("{update}\n{}\n{taken}", current.node).as_bytes())
 }
 
 #[cfg(test)]
@@ -195,7 +195,7 @@ mod tests {
     use crate::update::state::{Body, Recorded};
 
     #[test]
-    fn whoever_reads_when_a_node_was_taken_finds_the_same_run_as_whoever_wrote_it() {
+    fn run_id_is_the_same_for_the_writer_and_readers_of_the_selection() {
         let member = json!({
             "node": "a", "address": { "host": "h", "port": 1 }, "role": "Follower", "instance": "i-1", "oldType": "t",
             "newType": "t", "priority": 0,
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_taken_out_of_its_request_and_put_back() {
+    fn a_task_round_trips_through_a_request() {
         let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
         for (asked, name) in [
             (json!({ "cluster": "p", "strategy": "Ec2InstanceReboot" }), "reboot"),

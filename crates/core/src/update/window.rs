@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn table() {
+    fn a_window_follows_local_time_across_daylight_saving_changes() {
         let nights = window("0 2 * * SAT,SUN", 180, "Europe/Madrid");
         let rows = [
             // Madrid is UTC+2 in summer.
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn each_invalid_field_is_reported() {
         assert_eq!(check(&window("0 2 * * SAT", 60, "Europe/Madrid")), []);
         let found: Vec<String> = check(&window("0 2 * *", 0, "Mars/Olympus"))
             .into_iter()
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_never_opens_is_refused_and_one_that_rarely_does_is_not() {
+    fn a_window_that_never_opens_is_refused_but_a_rare_one_is_not() {
         for (cron, refused) in
             [("0 2 30 2 *", true), ("0 2 31 4,6 *", true), ("0 2 29 2 *", false), ("0 2 31 * *", false)]
         {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_opening_is_told_as_a_moment() {
+    fn the_next_opening_is_formatted_with_its_relative_time() {
         let now: Timestamp = "2026-12-21T00:45:00Z".parse().unwrap();
         let rows = [
             ("0 2 * * SAT", "Europe/Madrid", "Sat 26 Dec 02:00 (Europe/Madrid), in 5 days"),
@@ -188,9 +188,9 @@ mod tests {
             // Daylight saving time skips 02:00 on this day.
             ("0 2 28 3 *", "Europe/Madrid", "Sun 28 Mar 2027 03:00 (Europe/Madrid), in 97 days"),
         ];
-        for (cron, time_zone, told) in rows {
+        for (cron, time_zone, expected) in rows {
             let at = next_opening(&window(cron, 60, time_zone), now).unwrap();
-            assert_eq!(in_words(&at, now), told);
+            assert_eq!(in_words(&at, now), expected);
             assert!(is_open(&window(cron, 60, time_zone), at.timestamp()), "{cron} in {time_zone}");
         }
     }

@@ -44,11 +44,11 @@ fn tag(update: UpdateId, revision: u64) -> String {
 }
 
 /// Mutates a scenario.
-type Spoil = Box<dyn Fn(&mut Scene)>;
+type Mutation = Box<dyn Fn(&mut Scenario)>;
 
 /// All inputs of a decision or an audit.
 #[derive(Clone)]
-struct Scene {
+struct Scenario {
     events: Vec<(&'static str, Value)>,
     /// The state, epoch and writer position of each node. The replica is last.
     nodes: Vec<(NodeState, i32, i64)>,
@@ -61,20 +61,20 @@ struct Scene {
     /// Whether other nodes still report the unresponsive nodes as alive.
     gossiping: bool,
     /// Incorrect gossip entries: the reporting node, the node reported on, and the reported state.
-    says: Vec<(usize, usize, NodeState)>,
+    wrong_entries: Vec<(usize, usize, NodeState)>,
     replicas: std::ops::Range<usize>,
     /// A node whose index is far behind its log.
     unindexed: Option<usize>,
     /// Whether `/health/live` fails on every node.
     unhealthy: bool,
     /// The state of a live member that is in every view but not in the plan.
-    stranger: Option<NodeState>,
+    unexpected_member: Option<NodeState>,
     /// A node that restarted three polls ago.
     restarted: Option<usize>,
     /// Each node's reported uptime in seconds, and whether the update started its process.
     ages: Vec<(u64, bool)>,
     /// The number of polls, one per second, ending at [`NOW`].
-    looks: u64,
+    polls: u64,
     /// The last poll in which the gossip entries were refreshed.
     refreshed: u64,
     instance_state: InstanceState,
@@ -123,7 +123,7 @@ fn stop(n: usize) -> Call {
     Call::StopInstance { instance: id(n) }
 }
 
-fn sound() -> Scene {
+fn valid() -> Scenario {
     let member = |n: usize, role: &str| {
         json!({ "node": name(n), "address": { "host": "10.0.0.1", "port": n }, "role": role, "instance": id(n), "oldType": "a.old",
                 "newType": "a.new", "priority": 0 })
@@ -142,7 +142,7 @@ fn sound() -> Scene {
         ),
     ];
     let voter = |state| (state, 1, 500);
-    Scene {
+    Scenario {
         events,
         nodes: vec![
             voter(NodeState::Follower),
@@ -154,14 +154,14 @@ fn sound() -> Scene {
         others_priority: 0,
         silent: vec![],
         gossiping: false,
-        says: vec![],
+        wrong_entries: vec![],
         replicas: 3..9,
         unindexed: None,
         unhealthy: false,
-        stranger: None,
+        unexpected_member: None,
         restarted: None,
         ages: vec![],
-        looks: 5,
+        polls: 5,
         refreshed: u64::MAX,
         instance_state: InstanceState::Running,
         pending_seen: false,
@@ -185,7 +185,7 @@ fn sound() -> Scene {
     }
 }
 
-impl Scene {
+impl Scenario {
     fn history(&self) -> Vec<Recorded> {
         self.events
             .iter()
@@ -198,20 +198,20 @@ impl Scene {
     }
 
     /// The index of the current node.
-    fn in_hand(&self) -> usize {
+    fn current_node(&self) -> usize {
         usize::from(self.action.node == name(1))
     }
 
     /// The observations of the responding nodes: one poll at `before`, if given, then one per second.
-    fn heard(&self, before: Option<Moment>) -> ClusterWatch {
+    fn observations(&self, before: Option<Moment>) -> ClusterWatch {
         let mut watch = ClusterWatch::new((0..self.nodes.len()).map(name));
-        let looks = (1..=self.looks).map(|look| (look, ago(self.looks - look)));
-        for (look, at) in before.map(|at| (0, at)).into_iter().chain(looks) {
+        let polls = (1..=self.polls).map(|poll| (poll, ago(self.polls - poll)));
+        for (poll, at) in before.map(|at| (0, at)).into_iter().chain(polls) {
             // Poll the leader first, so that the others' lag is measured against its latest position.
             let leader_first = [1, 0].into_iter().chain(2..self.nodes.len());
             for n in leader_first.filter(|n| *n < self.nodes.len()) {
                 if !self.silent.contains(&n) {
-                    watch.absorb(&name(n), at, Answer::View { view: self.view(n, look), live: Some(!self.unhealthy) });
+                    watch.absorb(&name(n), at, Answer::View { view: self.view(n, poll), live: Some(!self.unhealthy) });
                 }
             }
         }
@@ -223,21 +223,21 @@ impl Scene {
     }
 
     /// Adds the unresponsive nodes to the observations.
-    fn watch(&self, heard: &ClusterWatch, silent_since: Moment) -> ClusterWatch {
-        let mut watch = heard.clone();
+    fn watch(&self, observations: &ClusterWatch, silent_since: Moment) -> ClusterWatch {
+        let mut watch = observations.clone();
         for n in &self.silent {
             watch.absorb(&name(*n), silent_since, Answer::Silent { why: "refused".into() });
         }
         watch
     }
 
-    fn view(&self, of: usize, look: u64) -> View {
+    fn view(&self, of: usize, poll: u64) -> View {
         let entry = |n: usize, (state, epoch, writer): (NodeState, i32, i64), is_alive: bool| MemberEntry {
             process: ProcessId(Uuid::from_u128(match self.restarted {
-                Some(restarted) if restarted == n && look + 3 < self.looks => 50,
+                Some(restarted) if restarted == n && poll + 3 < self.polls => 50,
                 Some(_) | None => n as u128 + 1,
             })),
-            time_stamp: look.min(self.refreshed).to_string(),
+            time_stamp: poll.min(self.refreshed).to_string(),
             state,
             is_alive,
             address: address(n as u16),
@@ -254,17 +254,21 @@ impl Scene {
         };
         let members = (0..self.nodes.len()).map(|n| {
             let (state, epoch, writer) = self.nodes[n];
-            let state = self.says.iter().find(|(by, who, _)| (*by, *who) == (of, n)).map_or(state, |(.., said)| *said);
+            let state = self
+                .wrong_entries
+                .iter()
+                .find(|(by, who, _)| (*by, *who) == (of, n))
+                .map_or(state, |(.., reported)| *reported);
             entry(n, (state, epoch, writer), self.gossiping || !self.silent.contains(&n))
         });
-        let stranger = self.stranger.map(|state| entry(9, (state, 1, 500), true));
-        let members = members.chain(stranger).collect();
+        let unexpected_member = self.unexpected_member.map(|state| entry(9, (state, 1, 500), true));
+        let members = members.chain(unexpected_member).collect();
         View { server: address(of as u16), members }
     }
 
     /// The audit rules that the action violates.
-    fn objections(&self) -> Vec<&'static str> {
-        self.look(|state, observed| match audit(&self.action, state, observed, NOW) {
+    fn violations(&self) -> Vec<&'static str> {
+        self.evaluate(|state, observed| match audit(&self.action, state, observed, NOW) {
             Ok(()) => vec![],
             Err(found) => found.into_iter().map(|v| v.rule).collect(),
         })
@@ -272,11 +276,11 @@ impl Scene {
 
     /// The pre-stop blockers of the first node.
     fn blockers(&self) -> Vec<Blocker> {
-        self.judge(|scene| safety::stop_blockers(scene, &name(0)))
+        self.judge(|scenario| safety::stop_blockers(scenario, &name(0)))
     }
 
     fn judge<T>(&self, judge: impl FnOnce(&safety::Scene<'_>) -> T) -> T {
-        self.look(|state, observed| {
+        self.evaluate(|state, observed| {
             let max_delay = observed.policy.max_replication_delay;
             let plan = state.plan.as_ref().unwrap();
             judge(&safety::Scene { state, plan, watch: observed.watch, max_delay, now: NOW })
@@ -285,7 +289,7 @@ impl Scene {
 
     /// The next step.
     fn next(&self) -> Next {
-        self.look(|state, observed| react(state, observed, NOW))
+        self.evaluate(|state, observed| react(state, observed, NOW))
     }
 
     /// The next step with these observations, if every event was seen `seconds` ago.
@@ -294,16 +298,21 @@ impl Scene {
         history.iter_mut().for_each(|recorded| recorded.seen = ago(seconds));
         let state = fold(&history);
         assert_eq!(state.broken, None);
-        self.look_at(&state, watch, |state, observed| react(state, observed, NOW))
+        self.evaluate_with(&state, watch, |state, observed| react(state, observed, NOW))
     }
 
-    fn look<T>(&self, look: impl FnOnce(&State, &Observed<'_>) -> T) -> T {
-        let (state, watch) = (fold(&self.history()), self.watch(&self.heard(None), ago(self.looks - 1)));
+    fn evaluate<T>(&self, evaluate: impl FnOnce(&State, &Observed<'_>) -> T) -> T {
+        let (state, watch) = (fold(&self.history()), self.watch(&self.observations(None), ago(self.polls - 1)));
         assert_eq!(state.broken, None);
-        self.look_at(&state, &watch, look)
+        self.evaluate_with(&state, &watch, evaluate)
     }
 
-    fn look_at<T>(&self, state: &State, watch: &ClusterWatch, look: impl FnOnce(&State, &Observed<'_>) -> T) -> T {
+    fn evaluate_with<T>(
+        &self,
+        state: &State,
+        watch: &ClusterWatch,
+        evaluate: impl FnOnce(&State, &Observed<'_>) -> T,
+    ) -> T {
         let described = |n: usize, tag: &Option<String>| {
             let tags = tag.iter().map(|t| (FENCE_TAG.to_owned(), t.clone())).collect();
             let details = InstanceDetails { tags, ..InstanceDetails::default() };
@@ -337,15 +346,15 @@ impl Scene {
             ticket_in_vain: false,
             wall: jiff::Timestamp::UNIX_EPOCH,
         };
-        look(state, &observed)
+        evaluate(state, &observed)
     }
 }
 
 /// The pause or cancellation arrives between the stop intent and its call.
 #[test]
-fn a_stop_is_not_called_once_the_update_is_not_to_go_on() {
-    let stops = |s: &Scene| matches!(s.next(), Next::Act(a) if a.call == stop(0));
-    let unfenced = || Scene { fence: false, ..sound() };
+fn a_pause_or_cancellation_aborts_a_pending_stop() {
+    let stops = |s: &Scenario| matches!(s.next(), Next::Act(a) if a.call == stop(0));
+    let unfenced = || Scenario { fence: false, ..valid() };
     let mut s = unfenced();
     assert!(stops(&s), "{:?}", s.next());
     s.events.push(("PauseRequested", json!({})));
@@ -359,8 +368,8 @@ fn a_stop_is_not_called_once_the_update_is_not_to_go_on() {
 
 /// The node was unresponsive before and the call was never made, so no operator is needed.
 #[test]
-fn a_stop_that_was_never_called_is_given_up_or_asked_for_anew_though_its_node_is_silent() {
-    let mut s = Scene { silent: vec![0], looks: 11, fence: false, ..sound() };
+fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive() {
+    let mut s = Scenario { silent: vec![0], polls: 11, fence: false, ..valid() };
     let intent = |at| IntentInHand { revision: Revision(5), first_sent: at, acknowledged: Some(at), called: None };
     s.intent = Some(intent(ago(6)));
     let asks_anew = |next| matches!(next, Next::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
@@ -378,7 +387,7 @@ fn a_stop_that_was_never_called_is_given_up_or_asked_for_anew_though_its_node_is
 /// The failure of a previous start does not apply to a start whose intent is not acknowledged yet.
 #[test]
 fn a_start_that_was_not_called_has_not_failed() {
-    let mut s = sound();
+    let mut s = valid();
     let of = |more| {
         let mut data = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "observed": [] });
         data.as_object_mut().unwrap().extend(more);
@@ -400,9 +409,9 @@ fn a_start_that_was_not_called_has_not_failed() {
 }
 
 #[test]
-fn nothing_is_planned_before_the_time_that_a_request_names() {
+fn planning_waits_for_not_before() {
     for (second, code) in [(1, "notBefore"), (0, "surveying")] {
-        let mut s = sound();
+        let mut s = valid();
         s.events.truncate(2);
         s.events[0].1["notBefore"] = json!(jiff::Timestamp::from_second(second).unwrap());
         let Next::Wait(waiting) = s.next() else { panic!("{:?}", s.next()) };
@@ -412,8 +421,8 @@ fn nothing_is_planned_before_the_time_that_a_request_names() {
 
 /// Acknowledgements are appends, which can fail for as long as the node is down.
 #[test]
-fn what_brings_a_node_back_comes_before_the_answer_to_a_command() {
-    let mut s = sound();
+fn node_recovery_comes_before_acknowledging_commands() {
+    let mut s = valid();
     let stopped = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "ec2": { "state": "stopped" }, "observed": [] });
     s.events.push(("InstanceStopped", stopped));
     s.events.push(("PauseRequested", json!({})));
@@ -442,9 +451,9 @@ fn what_brings_a_node_back_comes_before_the_answer_to_a_command() {
 const SAFETY: &str = "safety";
 
 #[test]
-fn each_way_to_spoil_a_stop_is_objected_to_by_its_rule() {
-    assert_eq!(sound().objections(), Vec::<&str>::new(), "the valid scenario");
-    let table: [(&str, &str, Spoil); 31] = [
+fn each_unsafe_stop_violates_its_rule() {
+    assert_eq!(valid().violations(), Vec::<&str>::new(), "the valid scenario");
+    let table: [(&str, &str, Mutation); 31] = [
         ("S9", "this worker runs on it", Box::new(|s| s.own_instance = Some(id(0)))),
         ("S4", "another worker holds the lease", Box::new(|s| s.me = Incarnation(Uuid::from_u128(8)))),
         ("S4", "the intent is another worker's", Box::new(|s| s.intent = None)),
@@ -469,12 +478,16 @@ fn each_way_to_spoil_a_stop_is_objected_to_by_its_rule() {
         ),
         ("S9", "the description is stale", Box::new(|s| s.described = 6)),
         ("S2", "it is the leader", Box::new(|s| s.nodes.swap(0, 1))),
-        ("S2", "it also reports that it is the leader", Box::new(|s| s.says = vec![(0, 0, NodeState::Leader)])),
-        ("S2", "it is about to become the leader", Box::new(|s| s.says = vec![(0, 0, NodeState::PreLeader)])),
+        (
+            "S2",
+            "it also reports that it is the leader",
+            Box::new(|s| s.wrong_entries = vec![(0, 0, NodeState::Leader)]),
+        ),
+        ("S2", "it is about to become the leader", Box::new(|s| s.wrong_entries = vec![(0, 0, NodeState::PreLeader)])),
         (
             "S2",
             "another node also reports that it is the leader",
-            Box::new(|s| s.says = vec![(2, 2, NodeState::Leader)]),
+            Box::new(|s| s.wrong_entries = vec![(2, 2, NodeState::Leader)]),
         ),
         (SAFETY, "most voters report it as the leader", Box::new(|s| *s = taken_for_leader())),
         ("S2", "another voter is in an older epoch", Box::new(|s| s.nodes[2].1 = 0)),
@@ -484,11 +497,11 @@ fn each_way_to_spoil_a_stop_is_objected_to_by_its_rule() {
         ("S3", "another voter is catching up", Box::new(|s| s.nodes[2].0 = NodeState::CatchingUp)),
         ("S3", "another voter is far behind", Box::new(|s| s.nodes[2].2 = 100)),
         ("S3", "another voter's index is far behind", Box::new(|s| s.unindexed = Some(2))),
-        (SAFETY, "an unexpected live member", Box::new(|s| s.stranger = Some(NodeState::Follower))),
+        (SAFETY, "an unexpected live member", Box::new(|s| s.unexpected_member = Some(NodeState::Follower))),
         (
             "S2",
             "an unexpected member is the leader",
-            Box::new(|s| (s.nodes[1].0, s.stranger) = (NodeState::Follower, Some(NodeState::Leader))),
+            Box::new(|s| (s.nodes[1].0, s.unexpected_member) = (NodeState::Follower, Some(NodeState::Leader))),
         ),
         ("S3", "more voters are configured", Box::new(|s| s.events[3].1["voters"] = json!(5))),
         (
@@ -497,95 +510,95 @@ fn each_way_to_spoil_a_stop_is_objected_to_by_its_rule() {
             Box::new(|s| s.events[5].1["returnTypes"] = json!(["a.old", "a.new"])),
         ),
     ];
-    assert_eq!(sound().blockers(), []);
+    assert_eq!(valid().blockers(), []);
     // For a node that has never responded, the plan determines whether it is a voter.
-    let unheard = Scene { silent: vec![2, 3], ..sound() };
+    let unheard = Scenario { silent: vec![2, 3], ..valid() };
     let not_ready = |b: Blocker| if let Blocker::VoterNotReady(n, _) = b { Some(n) } else { None };
     let waits_for: Vec<NodeName> = unheard.blockers().into_iter().filter_map(not_ready).collect();
     assert_eq!(waits_for, [name(2)]);
     // One lost response does not mean that a node is down. A node that is down need not agree on the leader.
-    let silent = |looks| Scene { silent: vec![0], looks, ..sound() }.blockers();
-    assert!(matches!(silent(sound().looks)[..], [Blocker::NoAgreement(_)]), "{:?}", silent(sound().looks));
+    let silent = |polls| Scenario { silent: vec![0], polls, ..valid() }.blockers();
+    assert!(matches!(silent(valid().polls)[..], [Blocker::NoAgreement(_)]), "{:?}", silent(valid().polls));
     assert_eq!(silent(11), []);
-    for (rule, what, spoil) in table {
+    for (rule, what, mutate) in table {
         // Accepting downtime makes no difference with three voters.
         for accepts in [false, true] {
-            let mut scene = sound();
-            scene.events[0].1["acceptDowntime"] = json!(accepts);
-            spoil(&mut scene);
-            let found = scene.objections();
+            let mut scenario = valid();
+            scenario.events[0].1["acceptDowntime"] = json!(accepts);
+            mutate(&mut scenario);
+            let found = scenario.violations();
             assert!(rule == SAFETY || found.contains(&rule), "{what}: expected {rule}, found {found:?}");
             // The pre-stop checks also block it, independently of the audit.
             let waits =
-                !scene.blockers().is_empty() || scene.judge(|s| safety::restarted_beside(s, &name(0))).is_some();
+                !scenario.blockers().is_empty() || scenario.judge(|s| safety::restarted_beside(s, &name(0))).is_some();
             assert!(!matches!(rule, "S2" | "S3" | SAFETY) || waits, "{what}: nothing blocks the stop");
         }
     }
 }
 
 #[test]
-fn a_cluster_without_a_fence_needs_no_tag() {
-    let mut scene = sound();
-    scene.fence = false;
-    scene.tags = [None, None];
-    assert_eq!(scene.objections(), Vec::<&str>::new());
+fn no_tag_is_needed_with_fencing_disabled() {
+    let mut scenario = valid();
+    scenario.fence = false;
+    scenario.tags = [None, None];
+    assert_eq!(scenario.violations(), Vec::<&str>::new());
 }
 
 /// A scenario whose sixth event is the intent to write the tag.
-fn tagging() -> Scene {
-    let mut scene = sound();
-    scene.events[5] = (
+fn tagging() -> Scenario {
+    let mut scenario = valid();
+    scenario.events[5] = (
         "TagRequested",
         json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "value": tag(UPDATE, 5) }),
     );
-    scene.tags[0] = None;
-    scene.action.call = Call::Tag { instance: id(0), value: tag(UPDATE, 5) };
-    scene
+    scenario.tags[0] = None;
+    scenario.action.call = Call::Tag { instance: id(0), value: tag(UPDATE, 5) };
+    scenario
 }
 
 /// A scenario in which the first node responds again, but has not caught up.
-fn catching_up() -> Scene {
-    let mut scene = calling(stop(0), 0, &folding::done_upto("NodeRejoined"));
-    scene.nodes[0].0 = NodeState::CatchingUp;
-    scene
+fn catching_up() -> Scenario {
+    let mut scenario = calling(stop(0), 0, &folding::done_upto("NodeRejoined"));
+    scenario.nodes[0].0 = NodeState::CatchingUp;
+    scenario
 }
 
 /// The time for which a node was down does not count as a stalled catch-up.
 #[test]
 fn a_node_that_was_down_for_long_is_given_time_to_catch_up() {
-    let scene = catching_up();
-    let watch = scene.heard(Some(ago(700)));
+    let scenario = catching_up();
+    let watch = scenario.observations(Some(ago(700)));
     for (rejoined, stands_still) in [(1, false), (700, true)] {
-        let next = scene.next_after(rejoined, &watch);
+        let next = scenario.next_after(rejoined, &watch);
         assert_eq!(matches!(next, Next::Record(_)), stands_still, "{rejoined} s after it rejoined: {next:?}");
     }
 }
 
 #[test]
-fn a_node_that_comes_further_is_for_a_person_once_its_time_is_up() {
-    for (rejoined, limit, is_called) in [(700, 800, false), (700, 300, true), (400, 300, false)] {
-        let mut scene = catching_up();
-        scene.events[0].1["nodeTimeoutSeconds"] = json!(limit);
-        let next = scene.next_after(rejoined, &scene.heard(None));
-        assert_eq!(matches!(next, Next::Record(_)), is_called, "{rejoined} s of {limit}: {next:?}");
+fn a_slow_catch_up_parks_after_the_node_timeout() {
+    for (rejoined, limit, parks) in [(700, 800, false), (700, 300, true), (400, 300, false)] {
+        let mut scenario = catching_up();
+        scenario.events[0].1["nodeTimeoutSeconds"] = json!(limit);
+        let next = scenario.next_after(rejoined, &scenario.observations(None));
+        assert_eq!(matches!(next, Next::Record(_)), parks, "{rejoined} s of {limit}: {next:?}");
     }
 }
 
 /// Otherwise it would block the stop of the other replica.
 #[test]
-fn of_replicas_the_one_that_is_down_comes_first() {
-    let mut scene = sound();
-    scene.events.truncate(4);
-    let (_, plan) = &mut scene.events[3];
+fn a_replica_that_is_down_is_selected_first() {
+    let mut scenario = valid();
+    scenario.events.truncate(4);
+    let (_, plan) = &mut scenario.events[3];
     let mut another = plan["members"][3].clone();
     (another["node"], another["instance"], another["address"]["port"]) = (json!(name(4)), json!(id(4)), json!(4));
     plan["members"].as_array_mut().unwrap().push(another);
     plan["order"] = json!([name(3), name(4)]);
-    scene.nodes.push((NodeState::ReadOnlyReplica, 1, 500));
-    scene.looks = DOWN;
+    scenario.nodes.push((NodeState::ReadOnlyReplica, 1, 500));
+    scenario.polls = DOWN;
     for down in [3, 4] {
-        scene.silent = vec![down];
-        let next = scene.look(|state, observed| {
+        scenario.silent = vec![down];
+        let next = scenario.evaluate(|state, observed| {
             let mut instances = observed.instances.clone();
             instances.extend([3, 4].map(|n| (id(n), instances[&id(0)].clone())));
             react(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
@@ -597,23 +610,23 @@ fn of_replicas_the_one_that_is_down_comes_first() {
 
 /// A supervisor restarts the process once after a truncation, so only repeated restarts park the update.
 #[test]
-fn a_node_that_keeps_ending_is_for_a_person() {
-    let scene = catching_up();
-    for (starts, is_called) in [(3, false), (4, true)] {
-        let mut watch = scene.heard(None);
+fn a_crash_looping_node_parks_the_update() {
+    let scenario = catching_up();
+    for (starts, parks) in [(3, false), (4, true)] {
+        let mut watch = scenario.observations(None);
         for start in 1..=starts {
-            let mut view = scene.view(0, scene.looks + start);
+            let mut view = scenario.view(0, scenario.polls + start);
             view.members[0].process = ProcessId(Uuid::from_u128(100 + u128::from(start)));
             watch.absorb(&name(0), NOW, Answer::View { view, live: Some(true) });
         }
-        let next = scene.next_after(1, &watch);
-        assert_eq!(matches!(next, Next::Record(_)), is_called, "{starts} starts: {next:?}");
+        let next = scenario.next_after(1, &watch);
+        assert_eq!(matches!(next, Next::Record(_)), parks, "{starts} starts: {next:?}");
     }
 }
 
 /// A node reports the priority that it had when it last refreshed its gossip entry.
 #[test]
-fn a_priority_is_given_back_once_the_entry_that_says_so_was_refreshed() {
+fn a_restored_priority_needs_a_refreshed_gossip_entry() {
     let lowered = json!({ "original": 3, "priority": -1 });
     let facts = [
         ("PriorityLoweringRequested", lowered.clone()),
@@ -622,18 +635,18 @@ fn a_priority_is_given_back_once_the_entry_that_says_so_was_refreshed() {
     ];
     for (refreshed, is_given_back) in [(5, true), (4, false)] {
         let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, 1, &facts);
-        let mut scene = Scene { refreshed, priority: 3, ..restoring };
-        scene.intent.as_mut().unwrap().called = Some((ago(1), None));
-        assert_eq!(matches!(scene.next(), Next::Record(_)), is_given_back, "{:?}", scene.next());
+        let mut scenario = Scenario { refreshed, priority: 3, ..restoring };
+        scenario.intent.as_mut().unwrap().called = Some((ago(1), None));
+        assert_eq!(matches!(scenario.next(), Next::Record(_)), is_given_back, "{:?}", scenario.next());
     }
 }
 
 #[test]
-fn a_tag_stands_once_ec2_has_named_it_twice_and_just_now() {
-    let mut scene = tagging();
-    scene.tags[0] = Some(tag(UPDATE, 5));
+fn a_tag_is_confirmed_by_two_recent_descriptions() {
+    let mut scenario = tagging();
+    scenario.tags[0] = Some(tag(UPDATE, 5));
     for (times, apart, age, stands) in [(2, 1, 3, true), (1, 1, 3, false), (2, 0, 3, false), (2, 1, 4, false)] {
-        let next = scene.look(|state, observed| {
+        let next = scenario.evaluate(|state, observed| {
             let mut instances = observed.instances.clone();
             let seen = instances.get_mut(&id(0)).unwrap();
             (seen.at, seen.fence_since, seen.fence_times) = (ago(age), ago(age + apart), times);
@@ -644,28 +657,28 @@ fn a_tag_stands_once_ec2_has_named_it_twice_and_just_now() {
 }
 
 /// A scenario in which the tag was written and its removal is requested.
-fn untagging() -> Scene {
-    let mut scene = tagging();
+fn untagging() -> Scenario {
+    let mut scenario = tagging();
     let data = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "value": tag(UPDATE, 5), "remove": true });
-    scene.events.push(("TagRequested", data));
-    scene.tags[0] = Some(tag(UPDATE, 5));
-    scene.action = Action {
+    scenario.events.push(("TagRequested", data));
+    scenario.tags[0] = Some(tag(UPDATE, 5));
+    scenario.action = Action {
         node: name(0),
         call: Call::Untag { instance: id(0), value: tag(UPDATE, 5) },
         warrant: Warrant::Intent(Revision(6)),
     };
-    scene.intent = scene.intent.map(|i| IntentInHand { revision: Revision(6), ..i });
-    scene
+    scenario.intent = scenario.intent.map(|i| IntentInHand { revision: Revision(6), ..i });
+    scenario
 }
 
 #[test]
-fn each_way_to_spoil_a_call_about_a_tag_is_objected_to_by_its_rule() {
-    let stale = |s: &mut Scene| {
+fn each_unsafe_tag_call_violates_its_rule() {
+    let stale = |s: &mut Scenario| {
         s.tags[0] = Some(tag(OTHER, 4));
         s.events[3].1["members"][0]["staleFence"] = json!(tag(OTHER, 4));
     };
     let call = |value: String| Call::Tag { instance: id(0), value };
-    let table: [(Option<&str>, &str, Spoil); 15] = [
+    let table: [(Option<&str>, &str, Mutation); 15] = [
         (None, "none", Box::new(|_| ())),
         (None, "the instance has this update's tag", Box::new(|s| s.tags[0] = Some(tag(UPDATE, 3)))),
         (None, "another update's tag that was declared stale", Box::new(stale)),
@@ -686,27 +699,27 @@ fn each_way_to_spoil_a_call_about_a_tag_is_objected_to_by_its_rule() {
         (Some("S4"), "the value is another update's", Box::new(move |s| s.action.call = call(tag(OTHER, 5)))),
         (Some("S4"), "the intent is another worker's", Box::new(|s| s.intent = None)),
         (Some("S4"), "the takeover was too recent", Box::new(|s| s.took_over_at = Some(ago(9)))),
-        (Some("S4"), "the intent is a stop intent", Box::new(|s| s.events[5] = sound().events.remove(5))),
+        (Some("S4"), "the intent is a stop intent", Box::new(|s| s.events[5] = valid().events.remove(5))),
         (
             Some("S5"),
             "another node's instance",
             Box::new(|s| s.action.call = Call::Tag { instance: id(2), value: tag(UPDATE, 5) }),
         ),
     ];
-    let judge = |scene: Scene, rule: Option<&str>, what: &str| {
-        let found = scene.objections();
+    let judge = |scenario: Scenario, rule: Option<&str>, what: &str| {
+        let found = scenario.violations();
         match rule {
             None => assert_eq!(found, Vec::<&str>::new(), "{what}"),
             Some(rule) => assert!(found.contains(&rule), "{what}: expected {rule}, found {found:?}"),
         }
     };
-    for (rule, what, spoil) in table {
-        let mut scene = tagging();
-        spoil(&mut scene);
-        judge(scene, rule, what);
+    for (rule, what, mutate) in table {
+        let mut scenario = tagging();
+        mutate(&mut scenario);
+        judge(scenario, rule, what);
     }
     let untag = |n: usize, value: String| Call::Untag { instance: id(n), value };
-    let table: [(Option<&str>, &str, Spoil); 6] = [
+    let table: [(Option<&str>, &str, Mutation); 6] = [
         (None, "none", Box::new(|_| ())),
         (None, "fencing has been disabled since", Box::new(|s| s.fence = false)),
         (Some("S4"), "another update's tag", Box::new(move |s| s.action.call = untag(0, tag(OTHER, 5)))),
@@ -714,41 +727,41 @@ fn each_way_to_spoil_a_call_about_a_tag_is_objected_to_by_its_rule() {
         (Some("S4"), "its call was made", Box::new(|s| s.intent.iter_mut().for_each(|i| i.called = Some((NOW, None))))),
         (Some("S5"), "another node's instance", Box::new(move |s| s.action.call = untag(2, tag(UPDATE, 5)))),
     ];
-    for (rule, what, spoil) in table {
-        let mut scene = untagging();
-        spoil(&mut scene);
-        judge(scene, rule, what);
+    for (rule, what, mutate) in table {
+        let mut scenario = untagging();
+        mutate(&mut scenario);
+        judge(scenario, rule, what);
     }
 }
 
 #[test]
-fn a_return_ticket_brings_back_and_does_nothing_else() {
+fn a_recovery_start_authorizes_only_the_start() {
     let away = |seconds: u64, leader: Option<bool>| StoreSeen {
         away_since: Some(ago(seconds)),
         leader_reported: leader,
         voters: 3,
         folded_from_majority: false,
     };
-    let ticket = |call: Call, store: StoreSeen, state: InstanceState| Scene {
+    let ticket = |call: Call, store: StoreSeen, state: InstanceState| Scenario {
         action: Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(5)) },
         instance_state: state,
         silent: vec![0, 1, 2],
         intent: None,
         store,
-        ..sound()
+        ..valid()
     };
     let start = || Call::StartInstance { instance: id(0) };
     let modify = |to: &str| Call::ModifyType { instance: id(0), to: InstanceType::from(to) };
     let stopped = InstanceState::Stopped;
     let open = || ticket(start(), away(10, Some(false)), stopped);
-    let leads = |seconds| Scene { appends_fail: Some(seconds), ..ticket(start(), StoreSeen::default(), stopped) };
+    let leads = |seconds| Scenario { appends_fail: Some(seconds), ..ticket(start(), StoreSeen::default(), stopped) };
     let table = [
         (open(), None),
-        (Scene { ticket_spent: true, ..open() }, Some("S4")),
-        (Scene { described: 6, ..open() }, Some("S6")),
-        (Scene { tags: [Some(tag(OTHER, 4)), None], ..open() }, Some("S9")),
-        (Scene { tags: [Some(tag(OTHER, 4)), None], fence: false, ..open() }, None),
-        (Scene { tags: [None, None], ..open() }, None),
+        (Scenario { ticket_spent: true, ..open() }, Some("S4")),
+        (Scenario { described: 6, ..open() }, Some("S6")),
+        (Scenario { tags: [Some(tag(OTHER, 4)), None], ..open() }, Some("S9")),
+        (Scenario { tags: [Some(tag(OTHER, 4)), None], fence: false, ..open() }, None),
+        (Scenario { tags: [None, None], ..open() }, None),
         (ticket(start(), away(9, Some(false)), stopped), Some("S4")),
         (ticket(start(), away(10, Some(true)), stopped), Some("S4")),
         (ticket(start(), away(10, None), stopped), Some("S4")),
@@ -761,8 +774,8 @@ fn a_return_ticket_brings_back_and_does_nothing_else() {
         (ticket(stop(0), away(10, Some(false)), InstanceState::Running), Some("S4")),
         (ticket(Call::StartInstance { instance: id(2) }, away(10, Some(false)), stopped), Some("S5")),
     ];
-    for (i, (scene, rule)) in table.into_iter().enumerate() {
-        let found = scene.objections();
+    for (i, (scenario, rule)) in table.into_iter().enumerate() {
+        let found = scenario.violations();
         match rule {
             None => assert_eq!(found, Vec::<&str>::new(), "line {i}"),
             Some(rule) => assert!(found.contains(&rule), "line {i}: expected {rule}, found {found:?}"),
@@ -771,27 +784,31 @@ fn a_return_ticket_brings_back_and_does_nothing_else() {
 }
 
 #[test]
-fn a_replacement_waits_longer_and_starts_the_instance_as_it_is() {
-    let state = fold(&sound().history());
+fn a_worker_without_the_lease_waits_longer_and_starts_the_instance_unchanged() {
+    let state = fold(&valid().history());
     let judge = |call: Call, revision: u64, away: u64, times: u32| {
         let action = Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(revision)) };
-        let scene = Stranded {
+        let scenario = Stranded {
             away_for: Duration::from_secs(away),
             stopped_times: times,
             stopped_for: Duration::from_secs(5),
             leads: false,
             anothers: false,
         };
-        let led = |stopped| Stranded { leads: true, stopped_for: Duration::from_secs(stopped), ..scene };
+        let led = |stopped| Stranded { leads: true, stopped_for: Duration::from_secs(stopped), ..scenario };
         assert!(
             audit_rescue(&action, &state, &led(59)).is_err(),
             "the event store has a leader, so the lease holder may be active"
         );
         let long = audit_rescue(&action, &state, &led(60)).is_ok();
-        assert_eq!(long, audit_rescue(&action, &state, &scene).is_ok(), "the lease holder has not acted for a minute");
-        let anothers = Stranded { anothers: true, ..scene };
+        assert_eq!(
+            long,
+            audit_rescue(&action, &state, &scenario).is_ok(),
+            "the lease holder has not acted for a minute"
+        );
+        let anothers = Stranded { anothers: true, ..scenario };
         assert!(audit_rescue(&action, &state, &anothers).is_err(), "the instance has another update's tag");
-        audit_rescue(&action, &state, &scene).is_ok()
+        audit_rescue(&action, &state, &scenario).is_ok()
     };
     let start = |n: usize| Call::StartInstance { instance: id(n) };
     assert!(judge(start(0), 5, 60, 2));
@@ -804,8 +821,8 @@ fn a_replacement_waits_longer_and_starts_the_instance_as_it_is() {
 }
 
 /// A valid scenario for `call` on node `of`, whose history ends with `facts`.
-fn calling(call: Call, of: usize, facts: &[(&'static str, Value)]) -> Scene {
-    let mut s = sound();
+fn calling(call: Call, of: usize, facts: &[(&'static str, Value)]) -> Scenario {
+    let mut s = valid();
     s.events.truncate(5);
     s.events[4].1["node"] = json!(name(of));
     for (event_type, data) in facts {
@@ -826,12 +843,12 @@ fn address(n: u16) -> Address {
     Address::new("10.0.0.1", n)
 }
 
-fn lowering(priority: i32) -> Scene {
+fn lowering(priority: i32) -> Scenario {
     let facts = [("PriorityLoweringRequested", json!({ "original": 3, "priority": -1 }))];
     calling(Call::SetPriority { address: address(1), priority }, 1, &facts)
 }
 
-fn resigning() -> Scene {
+fn resigning() -> Scenario {
     let lowered = json!({ "original": 0, "priority": -1 });
     let facts = [
         ("PriorityLoweringRequested", lowered.clone()),
@@ -842,17 +859,17 @@ fn resigning() -> Scene {
 }
 
 /// A scenario in which the node is stopped, and `intent` is the latest intent.
-fn stopped(intent: &'static str, call: Call) -> Scene {
+fn stopped(intent: &'static str, call: Call) -> Scenario {
     let stop = json!({ "returnTypes": ["a.new", "a.old"], "baseline": null, "process": null });
     let facts = [("InstanceStopRequested", stop), ("InstanceStopped", json!({})), (intent, json!({}))];
-    Scene { instance_state: InstanceState::Stopped, silent: vec![0], ..calling(call, 0, &facts) }
+    Scenario { instance_state: InstanceState::Stopped, silent: vec![0], ..calling(call, 0, &facts) }
 }
 
-fn modifying(to: &str) -> Scene {
+fn modifying(to: &str) -> Scenario {
     stopped("TypeModificationRequested", Call::ModifyType { instance: id(0), to: to.into() })
 }
 
-fn rebooting() -> Scene {
+fn rebooting() -> Scenario {
     let stop = json!({ "returnTypes": ["a.new", "a.old"], "baseline": null, "process": null });
     let facts = [
         ("InstanceStopRequested", stop),
@@ -863,12 +880,12 @@ fn rebooting() -> Scene {
     ];
     let mut s = calling(Call::RebootInstance { instance: id(0) }, 0, &facts);
     s.events[0].1["onSilentNode"] = json!("reboot");
-    Scene { silent: vec![0], looks: 10, ..s }
+    Scenario { silent: vec![0], polls: 10, ..s }
 }
 
 /// A stop in a cluster with this many voters, where the request accepts downtime.
-fn few(voters: usize) -> Scene {
-    let mut s = sound();
+fn few(voters: usize) -> Scenario {
+    let mut s = valid();
     s.events[0].1["acceptDowntime"] = json!(true);
     s.events[3].1["voters"] = json!(voters);
     s.events[3].1["members"].as_array_mut().unwrap().truncate(voters);
@@ -880,12 +897,12 @@ fn few(voters: usize) -> Scene {
 }
 
 /// Five voters. One reports itself as the leader, but three still report the first node as the leader.
-fn taken_for_leader() -> Scene {
-    let mut s = sound();
+fn taken_for_leader() -> Scenario {
+    let mut s = valid();
     s.replicas = 9..9;
     s.nodes = vec![(NodeState::Follower, 1, 500); 5];
     s.nodes[1].0 = NodeState::Leader;
-    s.says = (2..5).flat_map(|n| [(n, 0, NodeState::Leader), (n, 1, NodeState::Follower)]).collect();
+    s.wrong_entries = (2..5).flat_map(|n| [(n, 0, NodeState::Leader), (n, 1, NodeState::Follower)]).collect();
     s.events[3].1["voters"] = json!(5);
     let members = s.events[3].1["members"].as_array_mut().unwrap();
     members[3]["role"] = json!("Follower");
@@ -896,28 +913,28 @@ fn taken_for_leader() -> Scene {
 }
 
 #[test]
-fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
-    let late = |s: &mut Scene, ms: u64| {
+fn each_other_unsafe_call_violates_its_rule() {
+    let late = |s: &mut Scenario, ms: u64| {
         let intent = s.intent.as_mut().unwrap();
         intent.first_sent = Moment(NOW.0 - Duration::from_millis(ms));
     };
-    let another = |call: Call| move |s: &mut Scene| s.action.call = call.clone();
-    let quiet = |s: &mut Scene| s.took_over_at = Some(ago(9));
-    let rows: Vec<(&str, Scene, Spoil, Option<&str>)> = vec![
-        ("the window's last moment", sound(), Box::new(move |s| late(s, 5_000)), None),
+    let another = |call: Call| move |s: &mut Scenario| s.action.call = call.clone();
+    let quiet = |s: &mut Scenario| s.took_over_at = Some(ago(9));
+    let rows: Vec<(&str, Scenario, Mutation, Option<&str>)> = vec![
+        ("the window's last moment", valid(), Box::new(move |s| late(s, 5_000)), None),
         (
             "the quiet period after a takeover is over",
-            sound(),
+            valid(),
             Box::new(|s| s.took_over_at = Some(Moment(NOW.0 - TAKE_OVER_QUIET))),
             None,
         ),
-        ("past the window", sound(), Box::new(move |s| late(s, 5_001)), Some("S4")),
+        ("past the window", valid(), Box::new(move |s| late(s, 5_001)), Some("S4")),
         (
             "stops a node that is already down",
-            sound(),
+            valid(),
             Box::new(|s| {
                 s.silent = vec![0];
-                s.looks = 11;
+                s.polls = 11;
             }),
             None,
         ),
@@ -972,7 +989,7 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
             Some("S6"),
         ),
         ("reboots a responsive node", rebooting(), Box::new(|s| s.silent = vec![]), Some("S6")),
-        ("reboots before the timeout", rebooting(), Box::new(|s| s.looks = 8), Some("S6")),
+        ("reboots before the timeout", rebooting(), Box::new(|s| s.polls = 8), Some("S6")),
         ("reboots a node that others report alive", rebooting(), Box::new(|s| s.gossiping = true), Some("S6")),
         ("reboots while no node is reachable", rebooting(), Box::new(|s| s.silent = vec![0, 1, 2, 3]), Some("S6")),
         (
@@ -991,9 +1008,9 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
         ("stops the leader of two", few(2), Box::new(|s| s.nodes.swap(0, 1)), Some("S2")),
         ("the other of two is unresponsive", few(2), Box::new(|s| s.silent = vec![1]), Some("S3")),
     ];
-    for (what, mut scene, spoil, rule) in rows {
-        spoil(&mut scene);
-        let found = scene.objections();
+    for (what, mut scenario, mutate, rule) in rows {
+        mutate(&mut scenario);
+        let found = scenario.violations();
         match rule {
             None => assert_eq!(found, Vec::<&str>::new(), "{what}"),
             Some(rule) => assert!(found.contains(&rule), "{what}: {rule} is wanted, found {found:?}"),
@@ -1002,29 +1019,32 @@ fn each_way_to_spoil_another_call_is_objected_to_by_its_rule() {
 }
 
 #[test]
-fn a_stop_needs_a_free_place_for_each_type_where_capacity_is_held() {
-    let place_in = |zone: Option<&str>, t: &str, is_free| {
+fn a_stop_needs_a_free_reservation_for_each_type() {
+    let reservation_in = |zone: Option<&str>, t: &str, is_free| {
         Reservation::new("cr-1".into(), t.into(), zone.map(str::to_owned), is_free, tag(UPDATE, 4))
     };
-    let place = |t: &str, is_free| place_in(None, t, is_free);
-    let both = vec![place("a.old", false), place("a.old", true), place("a.new", true)];
-    let taken = vec![place("a.old", false), place("a.new", true)];
-    let elsewhere = vec![place("a.old", true), place_in(Some("b"), "a.new", true)];
-    let scene = sound();
-    let objections = |said: Option<(u64, &[Reservation])>, scene: &Scene| {
-        let said = said.map(|(age, there)| (ago(age), there));
-        scene.look(|state, _| audit_capacity(&scene.action, state, said, NOW)).err().map_or(0, |found| found.len())
+    let reservation = |t: &str, is_free| reservation_in(None, t, is_free);
+    let both = vec![reservation("a.old", false), reservation("a.old", true), reservation("a.new", true)];
+    let taken = vec![reservation("a.old", false), reservation("a.new", true)];
+    let elsewhere = vec![reservation("a.old", true), reservation_in(Some("b"), "a.new", true)];
+    let scenario = valid();
+    let violations = |reported: Option<(u64, &[Reservation])>, scenario: &Scenario| {
+        let reported = reported.map(|(age, there)| (ago(age), there));
+        scenario
+            .evaluate(|state, _| audit_capacity(&scenario.action, state, reported, NOW))
+            .err()
+            .map_or(0, |found| found.len())
     };
-    for (said, expected) in [
+    for (reported, expected) in [
         (Some((2, &*both)), 0),
         (Some((9, &*both)), 2),
         (Some((2, &*taken)), 1),
         (Some((2, &*elsewhere)), 1),
         (None, 2),
     ] {
-        assert_eq!(objections(said, &scene), expected, "{said:?}");
+        assert_eq!(violations(reported, &scenario), expected, "{reported:?}");
     }
     let start = Call::StartInstance { instance: id(0) };
-    let starts = Scene { action: Action { call: start, ..scene.action.clone() }, ..scene };
-    assert_eq!(objections(None, &starts), 0, "recovering a node needs no reservation");
+    let starts = Scenario { action: Action { call: start, ..scenario.action.clone() }, ..scenario };
+    assert_eq!(violations(None, &starts), 0, "recovering a node needs no reservation");
 }

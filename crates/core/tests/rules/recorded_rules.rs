@@ -32,7 +32,7 @@ const PROMPT: Duration = Duration::from_secs(3);
 /// it lost its leader; its refreshes reveal its lag in the meantime.
 const NOTICED: Duration = Duration::from_millis(100);
 /// The poll interval of the replay, for recordings that contain only changes.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const RESTARTS: [&str; 10] = [
     "23.10.5/restart-follower-SIGKILL.jsonl",
@@ -142,7 +142,7 @@ struct Sample {
 }
 
 /// A sample, completed with the views that have not changed since earlier samples.
-struct Look {
+struct Poll {
     at: Moment,
     live: BTreeMap<Number, Option<bool>>,
     own: BTreeMap<Number, Option<Own>>,
@@ -155,7 +155,7 @@ struct Restart {
     start: Moment,
     /// When the recording tool considered the node caught up.
     summary: Moment,
-    looks: Vec<Look>,
+    polls: Vec<Poll>,
 }
 
 impl Restart {
@@ -166,7 +166,7 @@ impl Restart {
         let after_start = head["summary"]["after_start"]["caught up"].as_f64().unwrap();
         let mut started = None;
         let mut views = BTreeMap::new();
-        let mut looks = Vec::new();
+        let mut polls = Vec::new();
         for line in lines {
             let sample: Sample = serde_json::from_str(line).unwrap();
             if let Some(node) = sample.mark.as_ref().and_then(|m| m.strip_prefix("start n")) {
@@ -174,55 +174,55 @@ impl Restart {
             }
             views.extend(sample.views);
             let live = (1..).zip(&sample.health).map(|(n, h)| (n, h.map(|code| code == 204))).collect();
-            looks.push(Look { at: seconds(sample.t), live, own: sample.own, views: views.clone() });
+            polls.push(Poll { at: seconds(sample.t), live, own: sample.own, views: views.clone() });
         }
         let (node, t) = started.expect("a start");
-        Restart { node, start: seconds(t), summary: seconds(t + after_start), looks }
+        Restart { node, start: seconds(t), summary: seconds(t + after_start), polls }
     }
 
     fn before(&self) -> &str {
-        &self.looks[0].own[&self.node].as_ref().unwrap().inst
+        &self.polls[0].own[&self.node].as_ref().unwrap().inst
     }
 
     /// The restarted process's own entry, if it has its expected role and the leader's epoch.
-    fn serving<'a>(&self, look: &'a Look) -> Option<&'a Own> {
-        let own = look.own[&self.node].as_ref()?;
+    fn serving<'a>(&self, poll: &'a Poll) -> Option<&'a Own> {
+        let own = poll.own[&self.node].as_ref()?;
         let role = if self.node == 4 { "ReadOnlyReplica" } else { "Follower" };
-        let leader = look.own.values().flatten().find(|o| o.state == "Leader")?;
+        let leader = poll.own.values().flatten().find(|o| o.state == "Leader")?;
         (own.inst != self.before() && own.state == role && own.epoch == leader.epoch).then_some(own)
     }
 
     /// Whether the restarted process has written and indexed everything that the leader had [`MAX_DELAY`] earlier.
-    fn holds(&self, look: &Look) -> bool {
-        let Some(own) = look.own[&self.node].as_ref().filter(|own| own.inst != self.before()) else { return false };
-        let known = self.looks.iter().filter(|l| look.at.since(l.at) >= MAX_DELAY);
+    fn holds(&self, poll: &Poll) -> bool {
+        let Some(own) = poll.own[&self.node].as_ref().filter(|own| own.inst != self.before()) else { return false };
+        let known = self.polls.iter().filter(|l| poll.at.since(l.at) >= MAX_DELAY);
         let mut leaders = known.flat_map(|l| l.own.values().flatten()).filter(|o| o.state == "Leader");
         leaders.all(|leader| own.writer >= leader.writer && own.commit >= leader.commit)
     }
 
     /// The first time at which [`Self::holds`] is true.
     fn held(&self) -> Moment {
-        self.looks.iter().find(|look| self.holds(look)).expect("it comes back").at
+        self.polls.iter().find(|poll| self.holds(poll)).expect("it comes back").at
     }
 
     /// When the node really recovered, computed independently of the rule: it has its role and the required data.
     fn truth(&self) -> Moment {
-        let back = |look: &&Look| self.serving(look).is_some() && self.holds(look);
-        self.looks.iter().find(back).expect("it comes back").at
+        let back = |poll: &&Poll| self.serving(poll).is_some() && self.holds(poll);
+        self.polls.iter().find(back).expect("it comes back").at
     }
 
     /// The time from which all views are identical, with one leader and the node in its role.
     fn agreed(&self) -> Moment {
         let truth = self.truth();
-        let agree = |look: &Look| {
-            let first = look.views[&1].as_ref();
+        let agree = |poll: &Poll| {
+            let first = poll.views[&1].as_ref();
             let leaders = first.map_or(0, |v| v.values().filter(|(s, alive)| *alive && s == "Leader").count());
-            look.views.values().all(|v| v.is_some() && v.as_ref() == first)
+            poll.views.values().all(|v| v.is_some() && v.as_ref() == first)
                 && leaders == 1
-                && self.serving(look).is_some()
+                && self.serving(poll).is_some()
         };
-        let last_not = self.looks.iter().rposition(|l| l.at < truth || !agree(l)).unwrap();
-        self.looks.get(last_not + 1).expect("all views agree in the end").at
+        let last_not = self.polls.iter().rposition(|l| l.at < truth || !agree(l)).unwrap();
+        self.polls.get(last_not + 1).expect("all views agree in the end").at
     }
 }
 
@@ -265,8 +265,8 @@ impl Observer {
     }
 
     /// Feeds one poll. The entry of the node `also` counts as refreshed even if it is unchanged.
-    fn absorb(&mut self, look: &Look, at: Moment, also: Option<Number>) {
-        for (node, own) in &look.own {
+    fn absorb(&mut self, poll: &Poll, at: Moment, also: Option<Number>) {
+        for (node, own) in &poll.own {
             let Some(own) = own else { continue };
             if own.state == "Leader" {
                 self.epochs.entry(own.epoch).or_insert(own.writer);
@@ -274,18 +274,18 @@ impl Observer {
             let refreshes = self.last.get(node).map_or(0, |(before, n)| n + u64::from(before != own));
             self.last.insert(*node, (own.clone(), refreshes + u64::from(also == Some(*node))));
         }
-        let mut nodes: Vec<Number> = look.own.keys().copied().collect();
+        let mut nodes: Vec<Number> = poll.own.keys().copied().collect();
         if matches!(self.order, Order::Down) {
             nodes.reverse();
         }
         for node in nodes {
-            let answer = self.answer(look, node);
+            let answer = self.answer(poll, node);
             self.watch.absorb(&name(node), at, answer);
         }
     }
 
-    fn answer(&mut self, look: &Look, node: Number) -> Answer {
-        let (Some(own), Some(Some(seen))) = (&look.own[&node], look.views.get(&node)) else {
+    fn answer(&mut self, poll: &Poll, node: Number) -> Answer {
+        let (Some(own), Some(Some(seen))) = (&poll.own[&node], poll.views.get(&node)) else {
             return Answer::Silent { why: "recorded".into() };
         };
         let mut members = Vec::new();
@@ -308,7 +308,7 @@ impl Observer {
             last_commit: own.commit,
             ..entry(node, process, state(&own.state), true)
         });
-        Answer::View { view: View { server: address(node), members }, live: look.live[&node] }
+        Answer::View { view: View { server: address(node), members }, live: poll.live[&node] }
     }
 
     /// The catch-up rule as the worker applies it: a new process, no lag, leader agreement, and a passing health check.
@@ -343,40 +343,40 @@ fn replay(restart: &Restart, order: Order) -> Fired {
     let mut observer = Observer::new(restart, order);
     let mut fired = None;
     let mut refreshed = (0, Moment::default());
-    for look in &restart.looks {
-        observer.absorb(look, look.at, None);
+    for poll in &restart.polls {
+        observer.absorb(poll, poll.at, None);
         if let Some((_, refreshes)) = observer.last.get(&restart.node)
             && *refreshes != refreshed.0
         {
-            refreshed = (*refreshes, look.at);
+            refreshed = (*refreshes, poll.at);
         }
-        let caught_up = observer.caught_up(look.at);
-        let held = look.at.since(restart.held());
-        match observer.level(look.at) {
+        let caught_up = observer.caught_up(poll.at);
+        let held = poll.at.since(restart.held());
+        match observer.level(poll.at) {
             // Before the start, the rule applies to the old process.
-            _ if look.at <= restart.start => {}
+            _ if poll.at <= restart.start => {}
             Err(NotCaughtUp::Confirming { refreshes, span }) => {
                 assert!(
-                    refreshes == 0 || look.at >= restart.truth(),
+                    refreshes == 0 || poll.at >= restart.truth(),
                     "{}: counts a refresh before the node has recovered",
-                    look.at
+                    poll.at
                 );
-                assert!(span <= held, "{}: counts refreshes from before the node had the data", look.at);
+                assert!(span <= held, "{}: counts refreshes from before the node had the data", poll.at);
             }
             Ok(()) => {
-                assert!(held >= SPAN_NEEDED, "{}: caught up after having the data for only {held:?}", look.at)
+                assert!(held >= SPAN_NEEDED, "{}: caught up after having the data for only {held:?}", poll.at)
             }
             Err(_) => {}
         }
         if fired.is_none() && caught_up {
-            fired = Some(look.at);
+            fired = Some(poll.at);
         }
-        assert!(fired.is_none() || caught_up, "{}: caught up at {fired:?}, and then not any more", look.at);
+        assert!(fired.is_none() || caught_up, "{}: caught up at {fired:?}, and then not any more", poll.at);
     }
     if let Some(at) = fired {
         return Fired { at, continued: false };
     }
-    let last = restart.looks.last().unwrap();
+    let last = restart.polls.last().unwrap();
     assert!(observer.agreed(last.at), "the recording ends without agreement");
     match observer.level(last.at) {
         Err(NotCaughtUp::Confirming { refreshes, .. }) => {
@@ -387,7 +387,7 @@ fn replay(restart: &Restart, order: Order) -> Fired {
     let round = refreshed.1.after(GOSSIP_ROUND);
     let mut now = last.at;
     while now < round {
-        now = now.after(LOOK);
+        now = now.after(POLL_INTERVAL);
         let also = (now >= round).then_some(restart.node);
         observer.absorb(last, now, also);
         let caught_up = observer.caught_up(now);
@@ -433,7 +433,7 @@ fn caught_up_is_never_true_before_the_node_is_back_and_soon_after_it_is() {
 /// A connected node that kept its data never shows a large lag in seconds, whatever its lag in bytes. A node that is
 /// replicating a backlog does.
 #[test]
-fn a_delay_in_seconds_tells_a_healthy_node_from_one_that_fetches() {
+fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
     let healthy = Duration::from_millis(2100);
     for file in RESTARTS {
         let restart = Restart::read(file);
@@ -442,13 +442,13 @@ fn a_delay_in_seconds_tells_a_healthy_node_from_one_that_fetches() {
         let mut measured = 0;
         let mut fetching = Vec::new();
         // Measure the other nodes only if the leader does not change, because an election disturbs healthy nodes too.
-        let led = restart.looks.iter().all(|l| l.own.values().flatten().any(|o| o.state == "Leader"));
-        for look in &restart.looks {
-            observer.absorb(look, look.at, None);
+        let led = restart.polls.iter().all(|l| l.own.values().flatten().any(|o| o.state == "Leader"));
+        for poll in &restart.polls {
+            observer.absorb(poll, poll.at, None);
             for node in 1..=4 {
                 let newest = observer.watch.node(&name(node)).and_then(|t| t.refreshes.back());
                 let Some((refresh, delay)) =
-                    newest.and_then(|r| r.delay.map(|d| (r, d))).filter(|(r, _)| r.at == look.at)
+                    newest.and_then(|r| r.delay.map(|d| (r, d))).filter(|(r, _)| r.at == poll.at)
                 else {
                     continue;
                 };
@@ -481,14 +481,14 @@ fn a_delay_in_seconds_tells_a_healthy_node_from_one_that_fetches() {
 /// index position shows that it has caught up. Without that, every resignation would be followed by a wait of several
 /// seconds.
 #[test]
-fn a_change_of_leader_puts_nobodys_index_behind() {
+fn a_leader_change_causes_no_index_lag() {
     for file in RESTARTS.into_iter().filter(|file| file.contains("leader")) {
         for order in [Order::Up, Order::Down] {
             let restart = Restart::read(file);
             let mut observer = Observer::new(&restart, order);
             let (mut first, mut measured) = (None, 0);
-            for look in &restart.looks {
-                observer.absorb(look, look.at, None);
+            for poll in &restart.polls {
+                observer.absorb(poll, poll.at, None);
                 let epoch = observer.watch.samples().leader().map(|(_, epoch)| epoch);
                 // Skip the initial epoch, because its history before the first poll is unknown.
                 if epoch == *first.get_or_insert(epoch) {
@@ -497,10 +497,10 @@ fn a_change_of_leader_puts_nobodys_index_behind() {
                 for node in (1..=3).filter(|node| *node != restart.node) {
                     let newest = observer.watch.node(&name(node)).and_then(|t| t.refreshes.back());
                     let follows = newest.filter(|r| {
-                        r.at == look.at && r.own.state == NodeState::Follower && Some(r.own.epoch) == epoch
+                        r.at == poll.at && r.own.state == NodeState::Follower && Some(r.own.epoch) == epoch
                     });
                     let Some(delay) = follows.and_then(|r| r.delay) else { continue };
-                    assert!(delay.index.within(MAX_DELAY), "{file} {order:?} at {}: n{node} {delay}", look.at);
+                    assert!(delay.index.within(MAX_DELAY), "{file} {order:?} at {}: n{node} {delay}", poll.at);
                     measured += 1;
                 }
             }
@@ -511,13 +511,13 @@ fn a_change_of_leader_puts_nobodys_index_behind() {
 
 /// Shows why the rule is needed: this node's state and `/health/live` look fine long before it has caught up.
 #[test]
-fn state_and_health_alone_are_early() {
+fn state_and_health_alone_report_catch_up_too_early() {
     let restart = Restart::read("26.1.0/restart-replica-SIGTERM.jsonl");
-    let look =
-        restart.looks.iter().find(|l| restart.serving(l).is_some() && l.live[&restart.node] == Some(true)).unwrap();
-    let own = restart.serving(look).unwrap();
-    let leader = look.own.values().flatten().find(|o| o.state == "Leader").unwrap();
-    assert!(look.at < restart.truth());
+    let poll =
+        restart.polls.iter().find(|l| restart.serving(l).is_some() && l.live[&restart.node] == Some(true)).unwrap();
+    let own = restart.serving(poll).unwrap();
+    let leader = poll.own.values().flatten().find(|o| o.state == "Leader").unwrap();
+    assert!(poll.at < restart.truth());
     assert!(own.writer < leader.writer / 3, "{} of {} bytes", own.writer, leader.writer);
 }
 
@@ -599,7 +599,7 @@ fn led_by(view: &View) -> Vec<ProcessId> {
 
 /// The result of replaying a timeline.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Told {
+struct TimelineResult {
     /// The number of polls at which the rule reported agreement.
     yes: usize,
     /// The number of polls at which a view showed two live leaders.
@@ -607,17 +607,17 @@ struct Told {
     /// Since when the rule has reported agreement, and in which epoch.
     since: Option<(Moment, i32)>,
     /// The times at which the rule withdrew an agreement without an action, an election or an unresponsive node.
-    taken_back: Vec<Moment>,
+    withdrawn: Vec<Moment>,
 }
 
-/// Replays a timeline with a poll every [`LOOK`], and checks the rule against the nodes' own entries at each poll.
-fn replay_timeline(file: &str) -> Told {
+/// Replays a timeline with a poll every [`POLL_INTERVAL`], and checks the rule against the nodes' own entries at each poll.
+fn replay_timeline(file: &str) -> TimelineResult {
     let (lines, done) = timeline(file);
     let expected: BTreeSet<NodeName> = (1..=4).map(name).collect();
     let mut watch = ClusterWatch::new(expected.iter().cloned());
     let mut standing: BTreeMap<Number, Option<View>> = (1..=4).map(|n| (n, None)).collect();
     let mut lives = BTreeMap::new();
-    let mut told = Told::default();
+    let mut result = TimelineResult::default();
     let mut lines = lines.iter().filter(|(_, node, _)| (1..=4).contains(node)).peekable();
     let mut now = lines.peek().unwrap_or_else(|| panic!("{file} has no gossip lines")).0;
     while lines.peek().is_some() {
@@ -650,33 +650,33 @@ fn replay_timeline(file: &str) -> Told {
         let one_epoch = voters.iter().all(|own| own.epoch == voters[0].epoch);
         let yes = matches!(judge(&watch, &expected, &BTreeSet::new(), now), Agreement::Yes { .. });
         assert_eq!(yes, !silent && (leading, following) == (1, 2) && one_epoch, "{file} {now}: {voters:?}");
-        told.yes += usize::from(yes);
-        told.contested += usize::from(standing.values().flatten().any(|view| led_by(view).len() > 1));
+        result.yes += usize::from(yes);
+        result.contested += usize::from(standing.values().flatten().any(|view| led_by(view).len() > 1));
         let epoch = voters.iter().map(|own| own.epoch).max().unwrap_or_default();
         if yes {
-            told.since.get_or_insert((now, epoch));
-        } else if let Some((since, before)) = told.since.take()
+            result.since.get_or_insert((now, epoch));
+        } else if let Some((since, before)) = result.since.take()
             && !silent
             && epoch == before
             && !done.iter().any(|at| at.after(NOTICED) >= since && *at <= now)
         {
-            told.taken_back.push(now);
+            result.withdrawn.push(now);
         }
-        now = now.after(LOOK);
+        now = now.after(POLL_INTERVAL);
     }
-    told
+    result
 }
 
 #[test]
-fn agreement_rests_on_what_each_voter_says_of_itself_and_is_never_taken_back() {
+fn agreement_uses_each_voters_own_entry_and_is_never_withdrawn() {
     let timelines = files("timeline-");
     assert_eq!(timelines.len(), 14, "{timelines:?}");
     let mut contested = Vec::new();
     for file in &timelines {
-        let told = replay_timeline(file);
-        assert_eq!(told.taken_back, [], "{file}: agreement was reported too early");
-        println!("{file:<48} {told:?}");
-        if told.contested > 0 {
+        let result = replay_timeline(file);
+        assert_eq!(result.withdrawn, [], "{file}: agreement was reported too early");
+        println!("{file:<48} {result:?}");
+        if result.contested > 0 {
             contested.push(file.as_str());
         }
     }
@@ -706,8 +706,8 @@ fn a_new_leader_is_agreed_on_within_two_seconds_of_its_election() {
         let expected: BTreeSet<NodeName> = trial.changes.keys().copied().map(name).collect();
         let mut watch = ClusterWatch::new(expected.iter().cloned());
         let (mut led, mut agreed) = (None, None);
-        for look in 0..120 {
-            let t = f64::from(look) / 10.0;
+        for poll in 0..120 {
+            let t = f64::from(poll) / 10.0;
             for (node, changes) in &trial.changes {
                 let Some(served) = changes.iter().rfind(|c| c.t <= t) else { continue };
                 let others = served.leaders.iter().filter(|l| *l != node);
@@ -756,19 +756,19 @@ fn with_positions(entry: MemberEntry, epoch: i32, writer: i64, last_commit: i64)
 fn data_that_was_kept_is_judged_kept() {
     for file in RESTARTS {
         let restart = Restart::read(file);
-        let own_of = |look: &Look| look.own[&restart.node].clone();
-        let before = restart.looks.iter().filter(|l| l.at <= restart.start).filter_map(own_of).next_back().unwrap();
-        let after: Vec<_> = restart.looks.iter().filter(|l| l.at > restart.start).collect();
+        let own_of = |poll: &Poll| poll.own[&restart.node].clone();
+        let before = restart.polls.iter().filter(|l| l.at <= restart.start).filter_map(own_of).next_back().unwrap();
+        let after: Vec<_> = restart.polls.iter().filter(|l| l.at > restart.start).collect();
         let last = after.last().unwrap().own.values().flatten().find(|own| own.state == "Leader").unwrap();
-        let own = after.iter().filter_map(|look| own_of(look).map(|own| (look.at.0.as_secs_f64(), own)));
+        let own = after.iter().filter_map(|poll| own_of(poll).map(|own| (poll.at.0.as_secs_f64(), own)));
         let own: Vec<_> = own
             .map(|(t, own)| {
                 let entry = entry(restart.node, process(restart.node, 1), state(&own.state), true);
                 (t, with_positions(entry, own.epoch, own.writer, own.commit))
             })
             .collect();
-        let told = judged((before.writer, before.commit), &own, (last.writer, last.commit), None);
-        assert_eq!(told.kept, DataKept::Yes, "{file}: {}", told.how);
+        let result = judged((before.writer, before.commit), &own, (last.writer, last.commit), None);
+        assert_eq!(result.kept, DataKept::Yes, "{file}: {}", result.how);
     }
 
     // With 630 MB not yet in an index table, the commit position starts 350 MB lower than before the stop.
@@ -809,8 +809,8 @@ fn data_that_was_kept_is_judged_kept() {
         assert!(own[0].1.last_commit < case.before.last_commit_position / 2, "{}: as it was recorded", case.case);
         let before = (case.before.writer_checkpoint, case.before.last_commit_position);
         let leader = (case.leader_after.writer_checkpoint, case.leader_after.last_commit_position);
-        let told = judged(before, &own, leader, None);
-        assert_eq!(told.kept, DataKept::Yes, "{}: {}", case.case, told.how);
+        let result = judged(before, &own, leader, None);
+        assert_eq!(result.kept, DataKept::Yes, "{}: {}", case.case, result.how);
     }
 }
 
@@ -841,12 +841,12 @@ fn data_that_was_lost_is_judged_lost() {
         let lost = case.case.ends_with("empty");
         let wanted = if lost { DataKept::No } else { DataKept::Yes };
         for sent in [Some(sent.clone()), None] {
-            let told = judged(before, &[(t, with_positions(entry.clone(), epoch, writer, writer))], leader, sent);
-            assert_eq!(told.kept, wanted, "{}: {}", case.case, told.how);
+            let result = judged(before, &[(t, with_positions(entry.clone(), epoch, writer, writer))], leader, sent);
+            assert_eq!(result.kept, wanted, "{}: {}", case.case, result.how);
         }
         let late = with_positions(entry, 1, case.leader_now, case.leader_now);
-        let told = judged(before, &[(t + 20.0, late)], leader, Some(sent));
-        assert_eq!(told.kept, wanted, "{}, first observed late: {}", case.case, told.how);
+        let result = judged(before, &[(t + 20.0, late)], leader, Some(sent));
+        assert_eq!(result.kept, wanted, "{}, first observed late: {}", case.case, result.how);
         *found.entry(lost).or_insert(0) += 1;
     }
     assert_eq!(found, BTreeMap::from([(false, 3), (true, 2)]));

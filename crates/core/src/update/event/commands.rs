@@ -4,7 +4,7 @@ use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId
 use crate::domain::stored::stored;
 use crate::update::strategy::Strategy;
 
-asked! {
+with_requester! {
     /// Requests an update. This is the first event of the update's stream.
     struct UpdateRequested {
         /// The cluster's name in the worker's configuration.
@@ -70,7 +70,7 @@ asked! {
 }
 
 macro_rules! answers {
-    ($( $(#[$about:meta])* struct $name:ident; )*) => { asked! { $(
+    ($( $(#[$about:meta])* struct $name:ident; )*) => { with_requester! { $(
         $(#[$about])*
         struct $name {
             /// The revision of the event that this command responds to.

@@ -5,7 +5,7 @@
 //! frozen JSON of each type.
 
 /// Declares commands and the events that acknowledge them, adding the `by` and `why` fields.
-macro_rules! asked {
+macro_rules! with_requester {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
         $(#[$about])*
         struct $name {

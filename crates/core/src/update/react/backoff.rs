@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use super::super::limits::{CALL_RETRY_AFTER, CAPACITY_RETRY_AFTER, START_RETRY_MAX, spread};
 use super::super::state::InHand;
-use super::Hand;
+use super::NodeContext;
 use crate::domain::ec2::{CallClass, classify};
 
 /// The backoff between a failed start and the next start with the same type. It grows with each attempt for transient
 /// errors, and for all errors once no other type is left.
-pub fn next_start_after(hand: &InHand) -> Option<Duration> {
-    let last = hand.failed_starts.last()?;
-    let tries = hand.failed_starts.iter().filter(|f| f.instance_type == last.instance_type).count();
+pub fn next_start_after(current: &InHand) -> Option<Duration> {
+    let last = current.failed_starts.last()?;
+    let tries = current.failed_starts.iter().filter(|f| f.instance_type == last.instance_type).count();
     let tries = u32::try_from(tries).unwrap_or(u32::MAX);
-    let is_last = hand.return_types.last() == Some(&last.instance_type);
-    let rest = match classify(&last.code) {
+    let is_last = current.return_types.last() == Some(&last.instance_type);
+    let backoff = match classify(&last.code) {
         CallClass::Retry | CallClass::Unknown | CallClass::Wait => CALL_RETRY_AFTER.saturating_mul(tries),
         CallClass::Terminal if last.again => CALL_RETRY_AFTER.saturating_mul(tries),
         CallClass::Capacity | CallClass::Terminal | CallClass::Denied | CallClass::Unauthenticated if is_last => {
@@ -24,12 +24,12 @@ pub fn next_start_after(hand: &InHand) -> Option<Duration> {
             CAPACITY_RETRY_AFTER
         }
     };
-    Some(spread(rest.min(START_RETRY_MAX), &hand.instance, tries))
+    Some(spread(backoff.min(START_RETRY_MAX), &current.instance, tries))
 }
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// The backoff before the next attempt of a call: linear, capped, and with jitter.
-    pub(super) fn rest_after(&self, tries: u32) -> Duration {
-        spread(CALL_RETRY_AFTER.saturating_mul(tries).min(START_RETRY_MAX), &self.hand.instance, tries)
+    pub(super) fn backoff(&self, tries: u32) -> Duration {
+        spread(CALL_RETRY_AFTER.saturating_mul(tries).min(START_RETRY_MAX), &self.current.instance, tries)
     }
 }

@@ -5,27 +5,27 @@ use super::super::event::*;
 use super::super::state::{
     DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
 };
-use super::end::{HELD, end, not_running};
+use super::end::{HELD_AFTER_FAILURE, end, not_running};
 use super::pre_stop_checks::UNEXPECTED_MEMBER;
-use super::{Next, Situation, number, record};
+use super::{Next, UpdateContext, number, record};
 
-impl Situation<'_> {
+impl UpdateContext<'_> {
     pub(super) fn between_nodes(&self) -> Next {
         let (state, observed) = (self.state, self.observed);
         if let Some(end) = end(state, observed, self.now) {
             return record(end);
         }
         if let Some(failure) = state.failure.as_ref().filter(|_| state.held()) {
-            let found = format!("{}; the update is on hold, and {}", failure.code, self.how_nodes_are());
-            return self.parked(HELD, found, &self.ways_on(&failure.code));
+            let found = format!("{}; the update is on hold, and {}", failure.code, self.describe_down_nodes());
+            return self.parked(HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
         }
         if let Some(paused) = &state.paused {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
             let detail = format!("paused{by}; to continue: esdb-rollout resume {}", observed.update);
             // Even while paused, record that a node was stopped externally, and that it is running again.
-            return match (self.stopped_by_others(None), &state.delayed) {
-                (Some((member, found)), _) => self.for_the_sake_of(&member.node, OTHER_OFF, found, vec![]),
-                (None, Some(told)) if told.reason == OTHER_OFF => self.delayed("paused", detail, vec![]),
+            return match (self.externally_stopped_node(None), &state.delayed) {
+                (Some((member, found)), _) => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
+                (None, Some(recorded)) if recorded.reason == OTHER_OFF => self.delayed("paused", detail, vec![]),
                 (None, _) => self.wait("paused", detail, vec![]),
             };
         }
@@ -35,13 +35,13 @@ impl Situation<'_> {
         if let Some(change) = &state.foreign {
             return record(UpdatePaused { by: None, why: Some(self.why_paused(change)) });
         }
-        let waits = self.approval_awaited().or_else(|| self.quiet()).or_else(|| self.window_closed());
-        waits.or_else(|| self.dwelling()).unwrap_or_else(|| self.select())
+        let waits = self.approval_awaited().or_else(|| self.takeover_quiet_period()).or_else(|| self.window_closed());
+        waits.or_else(|| self.delay_between_nodes()).unwrap_or_else(|| self.select())
     }
 
     /// Waits for the requested delay between nodes. The delay follows every node update, including one whose result was
     /// cleared so that the node is selected again.
-    fn dwelling(&self) -> Option<Next> {
+    fn delay_between_nodes(&self) -> Option<Next> {
         let dwell = self.state.request.as_ref().filter(|_| !self.state.goes_back())?.dwell_seconds?;
         // Measured on the monotonic clock, because the wall clock can be set back by hours.
         let rested = self.now.since(self.state.turn_ended?).as_secs_f64();
@@ -50,10 +50,10 @@ impl Situation<'_> {
     }
 
     /// Lists the nodes that are down, or reports that every node is running.
-    fn how_nodes_are(&self) -> String {
+    fn describe_down_nodes(&self) -> String {
         let off = not_running(self.state, self.observed, self.now);
         let silent =
-            self.scene.plan.members.iter().map(|m| &m.node).filter(|n| self.scene.is_down(n) && !off.contains(n));
+            self.cluster.plan.members.iter().map(|m| &m.node).filter(|n| self.cluster.is_down(n) && !off.contains(n));
         let off = off.iter().map(|n| format!("{n} is not running"));
         let down: Vec<String> = off.chain(silent.map(|n| format!("{n} is not responding"))).collect();
         if down.is_empty() { "every node is running".to_owned() } else { down.join(", ") }
@@ -61,7 +61,7 @@ impl Situation<'_> {
 
     /// The remedy for an update that is on hold after `failure`. If the plan no longer matches the cluster, the only
     /// option is a new update.
-    fn ways_on(&self, failure: &str) -> String {
+    fn hold_remedy(&self, failure: &str) -> String {
         let id = self.observed.update;
         let is_gone = [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&failure);
         let first = if is_gone || self.terminated_members().next().is_some() {

@@ -8,7 +8,7 @@ use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
 use super::unresponsive::{BOOTING, NODE_SILENT};
-use super::{Hand, Next, number, record};
+use super::{Next, NodeContext, number, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, judge_data, level};
 use crate::domain::cluster::NodeState;
@@ -19,15 +19,15 @@ use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 
 /// How long to wait for a node to report its disk, if it did so before the stop. A node that kept its data reports it
 /// at once. A node that lost a small database can catch up within seconds, but at first cannot authenticate any user.
-const DISK_TOLD_WITHIN: Duration = Duration::from_secs(20);
+const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// Detects that the instance was stopped or terminated externally after its start.
-    pub(super) fn taken_away(&self, seen: &InstanceSeen) -> Option<Next> {
+    pub(super) fn external_stop_or_termination(&self, seen: &InstanceSeen) -> Option<Next> {
         match seen.instance.state {
             InstanceState::Stopped | InstanceState::Stopping if seen.times >= 2 => {
                 let (found, observed) = (attributed(&seen.instance), self.ec2_evidence(seen));
-                Some(record(self.differs(FOREIGN_STOP, found, "running, as started", observed)))
+                Some(record(self.unexpected_state(FOREIGN_STOP, found, "running, as started", observed)))
             }
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
             InstanceState::Stopped
@@ -40,30 +40,30 @@ impl Hand<'_> {
 
     /// The node's first gossip entry after the stop: the worse of the observed entry and the recorded one.
     pub(super) fn first_seen(&self) -> Option<FirstSeen> {
-        let track = self.observed.watch.node(&self.hand.node);
+        let track = self.observed.watch.node(&self.current.node);
         // Ignore the entry of a process that started without its volume, if the volume has been mounted since.
         let mounted = |r: &&NodeRejoined| {
             track.is_none_or(|t| self.volume_missing().is_some() || !t.missed_its_volume(r.instance_id_of_process))
         };
-        let recorded = self.hand.rejoined.as_ref().filter(mounted).map(|r| FirstSeen {
+        let recorded = self.current.rejoined.as_ref().filter(mounted).map(|r| FirstSeen {
             process: r.instance_id_of_process,
-            at: self.hand.step_seen,
+            at: self.current.step_seen,
             state: r.state,
             epoch: r.epoch,
             writer: r.writer,
             commit: r.commit,
             epoch_missing_seen: r.epoch < 0 && r.state != NodeState::Initializing,
         });
-        let after = self.hand.stop_seen.unwrap_or_default();
-        let seen = track.and_then(|t| t.first_after(after, self.hand.process_before));
+        let after = self.current.stop_seen.unwrap_or_default();
+        let seen = track.and_then(|t| t.first_after(after, self.current.process_before));
         seen.into_iter().chain(recorded).reduce(FirstSeen::or_worse)
     }
 
     /// A message if the database is on a different disk than before the stop, which means that its volume is missing.
     pub(super) fn volume_missing(&self) -> Option<String> {
-        let track = self.observed.watch.node(&self.hand.node)?;
+        let track = self.observed.watch.node(&self.current.node)?;
         let (before, now) = track.disk_before().zip(track.last_disk())?;
-        let node = &self.hand.node;
+        let node = &self.current.node;
         before
             .is_missing_from(now)
             .then(|| format!("{node}'s database is now on {now}, but was on {before}: is the volume mounted?"))
@@ -71,42 +71,42 @@ impl Hand<'_> {
 
     /// Waits until the node has caught up, all members agree on the leader, and the node reports that it is ready.
     pub(super) fn rejoined(&self) -> Next {
-        let Some(seen) = self.seen() else { return self.no_description() };
-        if let Some(next) = self.taken_away(seen) {
+        let Some(seen) = self.description() else { return self.no_description() };
+        if let Some(next) = self.external_stop_or_termination(seen) {
             return next;
         }
-        let Some(track) = self.observed.watch.node(&self.hand.node) else {
+        let Some(track) = self.observed.watch.node(&self.current.node) else {
             return self.wait(NODE_SILENT, "the node has not been polled yet", vec![]);
         };
-        let since = self.now.since(self.hand.step_seen);
-        if let Err(why) = level(track, self.observed.watch.samples(), self.scene.max_delay, self.now) {
-            return match self.never_catches_up(track, &why, since) {
-                None => self.catches_up(seen, track, &why, since),
-                Some(_) if self.is_to_be_brought_back(seen) => self.stop_to_bring_back(seen),
+        let since = self.now.since(self.current.step_seen);
+        if let Err(why) = level(track, self.observed.watch.samples(), self.cluster.max_delay, self.now) {
+            return match self.catch_up_problem(track, &why, since) {
+                None => self.await_catch_up(seen, track, &why, since),
+                Some(_) if self.needs_rollback_restart(seen) => self.stop_for_rollback(seen),
                 Some((code, found, remedy)) => {
-                    let or_back = self.way_back(seen).map(|back| format!("; or {back}")).unwrap_or_default();
+                    let or_back = self.rollback_hint(seen).map(|back| format!("; or {back}")).unwrap_or_default();
                     self.parked(code, found, &format!("{remedy}{or_back}"))
                 }
             };
         }
         // Do not wait for terminated members: the current node is finished without them.
         let gone = self.terminated_members().map(|m| m.node.clone()).collect();
-        let agreement = self.scene.agreement_without(&gone);
+        let agreement = self.cluster.agreement_without(&gone);
         let Agreement::Yes { epoch, .. } = agreement else { return self.agreement_awaited(&agreement, since) };
         let numbers = vec![number("seconds", since.as_secs_f64())];
         if track.live.map(|(_, live)| live) != Some(true) {
             let detail = "the node has caught up, but does not report ready yet (/health/live)";
-            return self.told_if_it_lasts("healthAwaited", detail.to_owned(), since);
+            return self.wait_then_record("healthAwaited", detail.to_owned(), since);
         }
-        let Some(own) = self.own() else { return self.wait(NODE_SILENT, "the node is not responding", vec![]) };
-        if track.disk_before().is_some() && track.disk().is_none() && since < DISK_TOLD_WITHIN {
+        let Some(own) = self.own_entry() else { return self.wait(NODE_SILENT, "the node is not responding", vec![]) };
+        if track.disk_before().is_some() && track.disk().is_none() && since < DISK_REPORT_TIMEOUT {
             return self.wait("diskAwaited", "waiting for the node to report which disk holds its database", numbers);
         }
         let samples = self.samples_of(track);
         let newest = samples.first();
         record(CaughtUp {
             node: self.node(),
-            attempt: self.hand.attempt,
+            attempt: self.current.attempt,
             instance_id_of_process: own.process,
             state: own.state,
             epoch,
@@ -114,32 +114,32 @@ impl Hand<'_> {
             index_delay_seconds: newest.map_or(0.0, |s| s.index_delay_seconds),
             data_kept: self.judge_data(track),
             samples,
-            observed: safety::evidence(&self.scene),
+            observed: safety::evidence(&self.cluster),
         })
     }
 
     /// Waits, and records a delay after [`LASTING`]. Gossip normally settles within seconds of a change.
-    fn told_if_it_lasts(&self, code: &'static str, detail: String, since: Duration) -> Next {
+    fn wait_then_record(&self, code: &'static str, detail: String, since: Duration) -> Next {
         Next::Wait(self.waiting(code, detail, vec![number("seconds", since.as_secs_f64())], since > LASTING))
     }
 
     fn agreement_awaited(&self, agreement: &Agreement, since: Duration) -> Next {
         // Agreement may be impossible because a member was stopped externally.
-        let off = self.stopped_by_others(Some(&self.hand.node));
+        let off = self.externally_stopped_node(Some(&self.current.node));
         if let Some((member, found)) = off.filter(|_| since > LASTING) {
-            return self.call_to_start(member, found);
+            return self.park_until_started(member, found);
         }
-        self.told_if_it_lasts("agreementAwaited", in_words(agreement.doubts()), since)
+        self.wait_then_record("agreementAwaited", in_words(agreement.doubts()), since)
     }
 
     /// The code, finding and remedy if the node appears unable to catch up.
-    fn never_catches_up(
+    fn catch_up_problem(
         &self,
         track: &NodeTrack,
         why: &NotCaughtUp,
         since: Duration,
     ) -> Option<(&'static str, String, &'static str)> {
-        let (node, starts) = (&self.hand.node, track.starts_after(self.hand.step_seen));
+        let (node, starts) = (&self.current.node, track.starts_after(self.current.step_seen));
         if let Some(found) = self.volume_missing().filter(|_| since > LASTING) {
             // The node is replicating the whole database, onto a disk that may be too small.
             let remedy = "mount it (findmnt, /etc/fstab) and restart the node's process; the update continues once the \
@@ -157,7 +157,7 @@ impl Hand<'_> {
         } else if self.stalled(why) {
             let found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
             Some(("catchUpStalled", found, remedy))
-        } else if self.over_time() && since > CATCH_UP_STALL {
+        } else if self.is_timed_out() && since > CATCH_UP_STALL {
             // The node is making progress, but may never catch up if it replicates no faster than clients write.
             let found = format!("{node} {why}, and has exceeded the node timeout; it rejoined {} ago", lasting(since));
             Some(("catchUpTakesLong", found, remedy))
@@ -167,24 +167,24 @@ impl Hand<'_> {
     }
 
     /// Waits for a node that has not caught up yet.
-    fn catches_up(&self, seen: &InstanceSeen, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Next {
+    fn await_catch_up(&self, seen: &InstanceSeen, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Next {
         if *why == NotCaughtUp::Silent {
             let silent = track.silent_since.map_or(Duration::ZERO, |at| self.now.since(at));
             let is_long = silent > self.observed.policy.first_answer_timeout;
-            return self.unheard().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
-                true => self.silent(seen, silent),
+            return self.unreachable().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
+                true => self.handle_unresponsive(seen, silent),
                 false => self.wait(NODE_SILENT, BOOTING, vec![number("seconds", silent.as_secs_f64())]),
             });
         }
         let behind = if let NotCaughtUp::Behind(d) = why { d.replication.duration() } else { Duration::ZERO };
         let leader = self.observed.watch.samples().writer();
-        let bytes = leader.zip(self.own()).map_or(0, |(leader, own)| (leader - own.writer).max(0));
+        let bytes = leader.zip(self.own_entry()).map_or(0, |(leader, own)| (leader - own.writer).max(0));
         let numbers = vec![
             number("seconds", since.as_secs_f64()),
             number("seconds behind", behind.as_secs_f64()),
             number("bytes behind", bytes as f64),
         ];
-        self.wait("catchingUp", format!("{} {why}", self.hand.node), numbers)
+        self.wait("catchingUp", format!("{} {why}", self.current.node), numbers)
     }
 
     /// The latest lag measurements, as evidence that the node has caught up.
@@ -201,24 +201,24 @@ impl Hand<'_> {
 
     fn judge_data(&self, track: &NodeTrack) -> DataJudgement {
         let (first, samples) = (self.first_seen(), self.observed.watch.samples());
-        if self.hand.ran_on() && self.own().map(|own| own.process) == self.hand.process_before {
+        if self.current.ran_on() && self.own_entry().map(|own| own.process) == self.current.process_before {
             return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
         match self.volume_missing() {
             Some(how) => DataJudgement { kept: DataKept::No, how },
-            None => judge_data(self.hand.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), samples.writer()),
+            None => judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), samples.writer()),
         }
     }
 
     /// Whether the node has made no progress for [`CATCH_UP_STALL`]: in its log or, if the log has caught up, in its
     /// index.
     fn stalled(&self, why: &NotCaughtUp) -> bool {
-        if self.now.since(self.hand.step_seen) < CATCH_UP_STALL {
+        if self.now.since(self.current.step_seen) < CATCH_UP_STALL {
             return false;
         }
-        let Some(track) = self.observed.watch.node(&self.hand.node) else { return false };
+        let Some(track) = self.observed.watch.node(&self.current.node) else { return false };
         let lacks_index = match why {
-            NotCaughtUp::Behind(d) => d.replication.within(self.scene.max_delay),
+            NotCaughtUp::Behind(d) => d.replication.within(self.cluster.max_delay),
             NotCaughtUp::State(_)
             | NotCaughtUp::Epoch { .. }
             | NotCaughtUp::NoLeader

@@ -13,12 +13,12 @@ pub fn answer_command(state: &State) -> Option<Event> {
 
 /// Like [`answer_command`], with the update's `id` in the suggested commands.
 pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
-    state.unanswered.iter().find_map(|command| answer_to(command, state, id))
+    state.unanswered.iter().find_map(|command| acknowledge(command, state, id))
 }
 
 /// Returns `None` if a later event of the update acknowledges the command implicitly.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only commands are pending")]
-fn answer_to(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) -> Option<Event> {
+fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) -> Option<Event> {
     let command = || CommandRef { type_name: unanswered.type_name.clone(), revision: unanswered.revision };
     let refuse = |code: &str, found: &str, wanted: &str, remedy: &str| -> Option<Event> {
         let reasons = vec![Reason::new(code, found, wanted, remedy)];

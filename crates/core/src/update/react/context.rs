@@ -18,14 +18,14 @@ use crate::domain::time::{Moment, lasting};
 
 /// The inputs to a decision about an update that has a plan.
 #[derive(Clone, Copy)]
-pub(super) struct Situation<'a> {
+pub(super) struct UpdateContext<'a> {
     pub state: &'a State,
     pub observed: &'a Observed<'a>,
-    pub scene: Scene<'a>,
+    pub cluster: Scene<'a>,
     pub now: Moment,
 }
 
-impl Situation<'_> {
+impl UpdateContext<'_> {
     pub(super) fn waiting(&self, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
         waiting(self.state, code, detail, numbers, delay)
     }
@@ -39,7 +39,7 @@ impl Situation<'_> {
     }
 
     /// Like [`Self::delayed`], but the delay is attributed to `node` instead of the current node.
-    pub(super) fn for_the_sake_of(
+    pub(super) fn delayed_by_node(
         &self,
         node: &NodeName,
         code: &'static str,
@@ -65,50 +65,52 @@ impl Situation<'_> {
 }
 
 /// The current node, together with the context of its update.
-pub(super) struct Hand<'a> {
-    pub hand: &'a InHand,
-    pub situation: Situation<'a>,
+pub(super) struct NodeContext<'a> {
+    pub current: &'a InHand,
+    pub update: UpdateContext<'a>,
 }
 
-impl<'a> Deref for Hand<'a> {
-    type Target = Situation<'a>;
+impl<'a> Deref for NodeContext<'a> {
+    type Target = UpdateContext<'a>;
 
-    fn deref(&self) -> &Situation<'a> {
-        &self.situation
+    fn deref(&self) -> &UpdateContext<'a> {
+        &self.update
     }
 }
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     pub(super) fn react(&self) -> Next {
-        let step = self.hand.step;
+        let step = self.current.step;
         if !step.out_of_service()
             && step != Step::CaughtUp
-            && let Some(next) = self.quiet()
+            && let Some(next) = self.takeover_quiet_period()
         {
             return next;
         }
-        let next = self.at_its_step();
+        let next = self.decide_step();
         match next {
-            Next::Wait(waiting) if step.out_of_service() && step < Step::Started => self.unseen(waiting),
+            Next::Wait(waiting) if step.out_of_service() && step < Step::Started => {
+                self.escalate_if_undescribed(waiting)
+            }
             Next::Wait(_) | Next::Act(_) | Next::Record(_) | Next::Done(_) => next,
         }
     }
 
     /// Escalates a wait while the node is down and EC2 is not describing its instance: records the delay, offers the
     /// update to a worker that can reach EC2, and parks if the problem persists.
-    fn unseen(&self, untold: Waiting) -> Next {
+    fn escalate_if_undescribed(&self, original: Waiting) -> Next {
         let trouble = self.observed.fleet_trouble;
         let why = trouble.map_or("EC2 no longer describes its instance", |t| &t.why);
         // Count from the takeover at the earliest, because this worker was not polling before it.
-        let held = self.state.holder.as_ref().map_or(self.hand.step_seen, |holder| holder.seen);
-        let since = self.seen().map_or(held, |seen| seen.at).max(held).max(self.hand.step_seen);
+        let held = self.state.holder.as_ref().map_or(self.current.step_seen, |holder| holder.seen);
+        let since = self.description().map_or(held, |seen| seen.at).max(held).max(self.current.step_seen);
         let age = self.now.since(since);
         if age <= UNSEEN_AFTER {
-            return Next::Wait(untold);
+            return Next::Wait(original);
         }
         let called = self.state.parked.is_some();
         if age > PERSON_AFTER && !called {
-            let (node, id) = (&self.hand.node, &self.hand.instance);
+            let (node, id) = (&self.current.node, &self.current.instance);
             let found =
                 format!("{node} is out of service, and EC2 has not described its instance for {}: {why}", lasting(age));
             let remedy = format!(
@@ -118,39 +120,40 @@ impl Hand<'_> {
             return self.parked("instanceUnseen", found, &remedy);
         }
         let numbers = vec![number("seconds", age.as_secs_f64())];
-        let told = if called { untold } else { self.waiting("describingInstances", why.to_owned(), numbers, true) };
-        Next::Wait(Waiting { for_another: trouble.is_some(), ..told })
+        let recorded =
+            if called { original } else { self.waiting("describingInstances", why.to_owned(), numbers, true) };
+        Next::Wait(Waiting { for_another: trouble.is_some(), ..recorded })
     }
 
     /// Whether this update has taken the instance down: the stop is recorded as complete, or EC2 reports it.
     pub(super) fn is_down(&self) -> bool {
-        let stopped = self.seen().is_some_and(|seen| seen.instance.state == InstanceState::Stopped);
-        self.hand.step.out_of_service() && (self.hand.step > Step::Stopping || stopped)
+        let stopped = self.description().is_some_and(|seen| seen.instance.state == InstanceState::Stopped);
+        self.current.step.out_of_service() && (self.current.step > Step::Stopping || stopped)
     }
 
     /// Builds a `ForeignChangeSeen` event: the node is not in the state that this update set or requested.
-    pub(super) fn differs(&self, what: &str, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
-        let (node, attempt, expected) = (self.node(), self.hand.attempt, expected.to_owned());
+    pub(super) fn unexpected_state(&self, what: &str, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
+        let (node, attempt, expected) = (self.node(), self.current.attempt, expected.to_owned());
         ForeignChangeSeen { node, attempt, what: what.to_owned(), found, expected, observed }.into()
     }
 
     pub(super) fn node(&self) -> NodeName {
-        self.hand.node.clone()
+        self.current.node.clone()
     }
 
     /// The leading fields of every instance event: node, attempt and instance id.
-    pub(super) fn about(&self) -> (NodeName, u32, InstanceId) {
-        (self.node(), self.hand.attempt, self.hand.instance.clone())
+    pub(super) fn event_fields(&self) -> (NodeName, u32, InstanceId) {
+        (self.node(), self.current.attempt, self.current.instance.clone())
     }
 
     /// The node's own gossip entry, if it is recent.
-    pub(super) fn own(&self) -> Option<&MemberEntry> {
-        self.observed.watch.node(&self.hand.node).and_then(|t| t.own(self.now))
+    pub(super) fn own_entry(&self) -> Option<&MemberEntry> {
+        self.observed.watch.node(&self.current.node).and_then(|t| t.own(self.now))
     }
 
     /// EC2's last description of the node's instance.
-    pub(super) fn seen(&self) -> Option<&InstanceSeen> {
-        self.observed.instances.get(&self.hand.instance)
+    pub(super) fn description(&self) -> Option<&InstanceSeen> {
+        self.observed.instances.get(&self.current.instance)
     }
 
     pub(super) fn ec2(&self, seen: &InstanceSeen) -> Ec2Word {

@@ -7,13 +7,13 @@ use super::super::limits::FENCE_UNSEEN_MAX;
 use super::super::observed::Observed;
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
 use super::parking::parked;
-use super::{Next, Situation, record};
+use super::{Next, UpdateContext, record};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 
 /// Park code: a node failed, and the update is on hold until an operator decides.
-pub(super) const HELD: &str = "heldAfterFailure";
+pub(super) const HELD_AFTER_FAILURE: &str = "heldAfterFailure";
 
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
@@ -28,7 +28,7 @@ fn outcomes(state: &State) -> Vec<NodeOutcome> {
 
 /// The fields common to all final events: seconds since acceptance, each node's outcome, the number of elections, and
 /// the nodes that are not running.
-fn account(state: &State, observed: &Observed<'_>, now: Moment) -> (f64, Vec<NodeOutcome>, u32, Vec<NodeName>) {
+fn summary(state: &State, observed: &Observed<'_>, now: Moment) -> (f64, Vec<NodeOutcome>, u32, Vec<NodeName>) {
     let took = state.accepted_at.map_or(0.0, |at| observed.wall.duration_since(at).as_secs_f64().max(0.0));
     (round_ms(took), outcomes(state), state.elections, not_running(state, observed, now))
 }
@@ -49,7 +49,7 @@ pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -
 
 /// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
 pub(super) fn cancelled(state: &State, observed: &Observed<'_>, cancel: &CancelRequested, now: Moment) -> Event {
-    let (seconds, nodes, elections, not_running) = account(state, observed, now);
+    let (seconds, nodes, elections, not_running) = summary(state, observed, now);
     match cancel.superseded_by {
         Some(superseded_by) => UpdateSuperseded { superseded_by, seconds, nodes, elections, not_running }.into(),
         None => {
@@ -91,19 +91,21 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     if state.failure.is_some() || state.remaining().next().is_some() || left {
         return None;
     }
-    let (seconds, nodes, elections, not_running) = account(state, observed, now);
+    let (seconds, nodes, elections, not_running) = summary(state, observed, now);
     Some(UpdateCompleted { seconds, nodes, elections, not_running }.into())
 }
 
 /// Delays a final event, or the park after a failure, until EC2 has described every instance, because both report which
 /// nodes are running. The wait is limited: EC2 stops describing an instance an hour after its termination.
-pub(super) fn described_before_the_end(next: Next, at: &Situation<'_>) -> Next {
-    let says_it = |f: &Event| f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == HELD);
+pub(super) fn await_descriptions_before_end(next: Next, at: &UpdateContext<'_>) -> Next {
+    let reports_node_states = |f: &Event| {
+        f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == HELD_AFTER_FAILURE)
+    };
     let waited = at.state.last_seen.map_or(Duration::ZERO, |last| at.now.since(last));
-    if !matches!(&next, Next::Record(facts) if facts.iter().any(says_it)) || waited > FENCE_UNSEEN_MAX {
+    if !matches!(&next, Next::Record(facts) if facts.iter().any(reports_node_states)) || waited > FENCE_UNSEEN_MAX {
         return next;
     }
-    let mut known = at.scene.plan.members.iter().filter(|m| m.instance.is_known());
+    let mut known = at.cluster.plan.members.iter().filter(|m| m.instance.is_known());
     let described = known.all(|m| at.observed.instances.contains_key(&m.instance));
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
     match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
@@ -114,6 +116,6 @@ pub(super) fn described_before_the_end(next: Next, at: &Situation<'_>) -> Next {
 
 pub(super) fn failure_end(state: &State, observed: &Observed<'_>, code: &str, remedy: &str, now: Moment) -> Event {
     let (code, remedy) = (code.to_owned(), remedy.to_owned());
-    let (seconds, nodes, elections, not_running) = account(state, observed, now);
+    let (seconds, nodes, elections, not_running) = summary(state, observed, now);
     UpdateFailed { code, remedy, seconds, nodes, elections, not_running }.into()
 }

@@ -8,14 +8,14 @@ use super::super::state::{
     FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange,
     INSTANCE_NOT_THE_NODES, OTHER_OFF, SERVER_VERSION, STOP_NOT_DONE, State, TURNED_BACK,
 };
-use super::{Next, Situation};
+use super::{Next, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 
 /// Describes the `ForeignChangeSeen` event that has this `what` and `found`.
 pub fn change_in_words(what: &str, found: &str) -> String {
-    let after = |code: &str| found.strip_prefix(code).map(|rest| rest.trim_start_matches(": "));
+    let after = |code: &str| found.strip_prefix(code).map(|backoff| backoff.trim_start_matches(": "));
     match what {
         // `found` includes who stopped the instance, if EC2 reports that.
         FOREIGN_STOP => format!("the instance was found {found}"),
@@ -46,17 +46,17 @@ pub(super) fn is_off(state: InstanceState) -> bool {
 /// Whether an external stop of this instance has not been recorded yet. Only an instance that was running at planning
 /// time, or after its update, counts. A terminated instance does not count, because it fails the update instead of
 /// pausing it.
-pub(super) fn is_stopped_untold(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
+pub(super) fn is_unrecorded_external_stop(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
     let ran = state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running);
     ran && is_off(seen.instance.state) && !seen.is_gone() && !state.foreign_nodes.contains(&member.node)
 }
 
 /// Evidence that points to CloudTrail, because EC2 does not report who made a change.
-pub(super) fn cloud_trail_shows(what: &str) -> Evidence {
+pub(super) fn cloudtrail_hint(what: &str) -> Evidence {
     Evidence { what: format!("CloudTrail shows who {what}"), by: "ec2".into(), age_seconds: 0.0 }
 }
 
-impl<'a> Situation<'a> {
+impl<'a> UpdateContext<'a> {
     /// Explains to the operator why the update is paused after an external change.
     pub(super) fn why_paused(&self, change: &ForeignChange) -> String {
         let ForeignChange { node, what, found } = change;
@@ -85,7 +85,7 @@ impl<'a> Situation<'a> {
 
     /// Evidence for an external change of the instance type.
     pub(super) fn type_evidence(&self, seen: &InstanceSeen) -> Vec<Evidence> {
-        let unnamed = cloud_trail_shows("changed the type: look for ModifyInstanceAttribute");
+        let unnamed = cloudtrail_hint("changed the type: look for ModifyInstanceAttribute");
         self.ec2_evidence(seen).into_iter().chain([unnamed]).collect()
     }
 
@@ -93,7 +93,7 @@ impl<'a> Situation<'a> {
     /// because EC2 can still return the state from before this update's last change.
     pub(super) fn changed_between_nodes(&self) -> Option<Event> {
         let (state, request) = (self.state, self.state.request.as_ref()?);
-        self.scene.plan.members.iter().find_map(|m| {
+        self.cluster.plan.members.iter().find_map(|m| {
             let seen = self.observed.instances.get(&m.instance)?;
             let settled = state.last_seen.is_some_and(|last| seen.at.since(last) >= SETTLE_AFTER)
                 && seen.at.since(seen.state_since) >= SETTLE_AFTER;
@@ -102,7 +102,7 @@ impl<'a> Situation<'a> {
             let mut ours = [&m.old_type, &m.new_type].into_iter().chain(tried);
             let (what, found, expected, observed) = if found != had && (settled || !ours.any(|t| t == found)) {
                 (FOREIGN_TYPE, found.to_string(), had.to_string(), self.type_evidence(seen))
-            } else if settled && is_stopped_untold(state, m, seen) {
+            } else if settled && is_unrecorded_external_stop(state, m, seen) {
                 (FOREIGN_STOP, attributed(&seen.instance), "running".into(), self.ec2_evidence(seen))
             } else {
                 return None;
@@ -113,8 +113,8 @@ impl<'a> Situation<'a> {
     }
 
     /// A node other than `next` whose instance was stopped externally, with a description of its state.
-    pub(super) fn stopped_by_others(&self, next: Option<&NodeName>) -> Option<(&'a PlannedMember, String)> {
-        let mut others = self.scene.plan.members.iter().filter(|m| Some(&m.node) != next);
+    pub(super) fn externally_stopped_node(&self, next: Option<&NodeName>) -> Option<(&'a PlannedMember, String)> {
+        let mut others = self.cluster.plan.members.iter().filter(|m| Some(&m.node) != next);
         others.find_map(|m| {
             let seen = self.observed.instances.get(&m.instance).filter(|seen| seen.times >= 2)?;
             let off = matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped);
@@ -123,7 +123,7 @@ impl<'a> Situation<'a> {
     }
 
     /// Parks the update until an operator starts an instance that was stopped externally. The update never starts it.
-    pub(super) fn call_to_start(&self, member: &PlannedMember, found: String) -> Next {
+    pub(super) fn park_until_started(&self, member: &PlannedMember, found: String) -> Next {
         let start = format!("start it: aws ec2 start-instances --instance-ids {}", member.instance);
         self.parked(OTHER_OFF, found, &format!("{start}; the update then continues automatically"))
     }

@@ -13,20 +13,20 @@ use super::super::limits::{ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_A
 use super::super::observed::InstanceSeen;
 use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, round_ms};
 use super::intent::{CALLED_OFF, STORE_SLOW, UNANSWERED, refusal};
-use super::{Hand, Next, number, record};
+use super::{Next, NodeContext, number, record};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 
 /// The owner of the fencing tag on an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TagOf<'a> {
+enum TagOwner<'a> {
     /// There is no tag, or an operator declared it stale.
     Nobody,
     /// This update wrote the tag, under any of its intents.
     Ours(&'a str),
     /// Another update wrote the tag.
-    Anothers(&'a str),
+    OtherUpdate(&'a str),
 }
 
 /// Prefix of the reason recorded when the tag disappears after every write. It is stored in events and matched when
@@ -36,12 +36,12 @@ const TAG_REMOVED: &str = "something removes the tag";
 /// EC2 usually shows an accepted change within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(10);
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// The failure code and remedy for a node whose instance could not be tagged.
     pub(super) fn why_not_tagged(&self, found: &str) -> (&'static str, String) {
         let again = self.try_again();
-        if let Some(of_another) = found.strip_prefix(FENCED_BY_ANOTHER) {
-            let tagged = of_another.trim_start_matches(": ");
+        if let Some(rest) = found.strip_prefix(FENCED_BY_ANOTHER) {
+            let tagged = rest.trim_start_matches(": ");
             // The text starts with the instance id.
             let instance = tagged.split(' ').next().unwrap_or_default();
             let remedy = format!(
@@ -73,23 +73,23 @@ impl Hand<'_> {
     }
 
     /// Whether fencing is enabled and the instance has another update's tag.
-    pub(super) fn carries_anothers_tag(&self, seen: &InstanceSeen) -> bool {
-        self.observed.policy.fence && matches!(self.fence_seen(seen), TagOf::Anothers(_))
+    pub(super) fn has_other_updates_tag(&self, seen: &InstanceSeen) -> bool {
+        self.observed.policy.fence && matches!(self.current_tag_owner(seen), TagOwner::OtherUpdate(_))
     }
 
-    fn fence_on<'a>(&self, member: &PlannedMember, seen: &'a InstanceSeen) -> TagOf<'a> {
+    fn tag_owner<'a>(&self, member: &PlannedMember, seen: &'a InstanceSeen) -> TagOwner<'a> {
         match seen.instance.fence() {
-            None => TagOf::Nobody,
-            Some(value) if is_fence_of(value, self.observed.update) => TagOf::Ours(value),
-            Some(value) if member.stale_fence.as_deref() == Some(value) => TagOf::Nobody,
-            Some(value) => TagOf::Anothers(value),
+            None => TagOwner::Nobody,
+            Some(value) if is_fence_of(value, self.observed.update) => TagOwner::Ours(value),
+            Some(value) if member.stale_fence.as_deref() == Some(value) => TagOwner::Nobody,
+            Some(value) => TagOwner::OtherUpdate(value),
         }
     }
 
     /// The owner of the tag on the current node's instance.
-    fn fence_seen<'a>(&self, seen: &'a InstanceSeen) -> TagOf<'a> {
-        let member = self.state.member(&self.hand.node);
-        member.map_or(TagOf::Anothers("no planned instance"), |member| self.fence_on(member, seen))
+    fn current_tag_owner<'a>(&self, seen: &'a InstanceSeen) -> TagOwner<'a> {
+        let member = self.state.member(&self.current.node);
+        member.map_or(TagOwner::OtherUpdate("no planned instance"), |member| self.tag_owner(member, seen))
     }
 
     fn fresh(&self, seen: &InstanceSeen) -> bool {
@@ -97,7 +97,7 @@ impl Hand<'_> {
     }
 
     /// Whether two descriptions, far enough apart, agree on the tag, and the second is recent.
-    fn said_twice(&self, seen: &InstanceSeen) -> bool {
+    fn is_tag_confirmed(&self, seen: &InstanceSeen) -> bool {
         self.fresh(seen) && seen.fence_times >= 2 && seen.at.since(seen.fence_since) >= FENCE_APART
     }
 
@@ -107,9 +107,9 @@ impl Hand<'_> {
         if !self.observed.policy.fence {
             return None;
         }
-        let (member, seen, value) = self.scene.plan.members.iter().find_map(|m| {
+        let (member, seen, value) = self.cluster.plan.members.iter().find_map(|m| {
             let seen = self.observed.instances.get(&m.instance)?;
-            if let TagOf::Anothers(value) = self.fence_on(m, seen) { Some((m, seen, value)) } else { None }
+            if let TagOwner::OtherUpdate(value) = self.tag_owner(m, seen) { Some((m, seen, value)) } else { None }
         })?;
         let found = format!("{} of {} is tagged {FENCE_TAG} = {value}", seen.instance.id, member.node);
         let since = self.now.since(seen.fence_since);
@@ -120,28 +120,30 @@ impl Hand<'_> {
     }
 
     /// Tags the instance before the stop. Returns `None` once the tag is confirmed.
-    pub(super) fn fence_first(&self, seen: &InstanceSeen) -> Option<Next> {
-        match self.fence_holds(seen) {
+    pub(super) fn ensure_tagged(&self, seen: &InstanceSeen) -> Option<Next> {
+        match self.is_tag_in_place(seen) {
             Some(true) => None,
             Some(false) => Some(self.request_tag(seen)),
-            None => Some(self.fence_unseen()),
+            None => Some(self.await_tag_confirmation()),
         }
     }
 
     /// Whether the tag is in place, so that the instance may be stopped. `None` if that cannot be determined yet.
-    pub(super) fn fence_holds(&self, seen: &InstanceSeen) -> Option<bool> {
+    pub(super) fn is_tag_in_place(&self, seen: &InstanceSeen) -> Option<bool> {
         if !self.observed.policy.fence {
             return Some(true);
         }
-        let stands = self.hand.fence.as_ref().is_some_and(|f| f.stands);
-        match self.fence_seen(seen) {
+        let stands = self.current.fence.as_ref().is_some_and(|f| f.stands);
+        match self.current_tag_owner(seen) {
             _ if !self.fresh(seen) => None,
-            TagOf::Ours(_) if stands => Some(true),
-            TagOf::Nobody | TagOf::Ours(_) | TagOf::Anothers(_) => self.said_twice(seen).then_some(false),
+            TagOwner::Ours(_) if stands => Some(true),
+            TagOwner::Nobody | TagOwner::Ours(_) | TagOwner::OtherUpdate(_) => {
+                self.is_tag_confirmed(seen).then_some(false)
+            }
         }
     }
 
-    pub(super) fn fence_unseen(&self) -> Next {
+    pub(super) fn await_tag_confirmation(&self) -> Next {
         match self.observed.fleet_trouble {
             Some(trouble) => self.delayed("describingInstances", &trouble.why, vec![]),
             None => self.wait("fenceUnseen", "waiting for a second EC2 response to confirm the instance's tag", vec![]),
@@ -149,10 +151,10 @@ impl Hand<'_> {
     }
 
     fn request_tag(&self, seen: &InstanceSeen) -> Next {
-        if let TagOf::Anothers(value) = self.fence_seen(seen) {
+        if let TagOwner::OtherUpdate(value) = self.current_tag_owner(seen) {
             return self.wait(FENCED_BY_ANOTHER, value, vec![]);
         }
-        let attempt = self.hand.tags + 1;
+        let attempt = self.current.tags + 1;
         if attempt > CALL_TRIES_MAX {
             return self.tag_refused(UNANSWERED, "");
         }
@@ -165,16 +167,16 @@ impl Hand<'_> {
 
     /// Whether EC2 has shown this update's tag on the instance before.
     fn was_tagged(&self) -> bool {
-        self.hand.marks.contains_key(&Step::Tagged)
+        self.current.marks.contains_key(&Step::Tagged)
     }
 
     /// Waits for EC2 to show a tag that it accepted. Once the tag has disappeared twice, reports that something removes
     /// it.
     pub(super) fn tag_awaited(&self) -> Next {
-        let tries = self.hand.tags;
+        let tries = self.current.tags;
         let gone_twice = if self.was_tagged() { tries > 2 } else { tries > 1 && self.intent_age() > SHOWN_WITHIN };
         if gone_twice {
-            let detail = format!("{TAG_REMOVED} {FENCE_TAG} from {} after every write", self.hand.instance);
+            let detail = format!("{TAG_REMOVED} {FENCE_TAG} from {} after every write", self.current.instance);
             return self.delayed("tagRemoved", detail, vec![number("try", f64::from(tries))]);
         }
         self.wait("tagAwaited", "EC2 does not show the instance's new tag yet", vec![])
@@ -186,15 +188,15 @@ impl Hand<'_> {
     }
 
     fn tag_requested(&self, attempt: u32, value: String, remove: bool) -> Event {
-        let ((node, _, instance), (instance_type, observed)) = (self.about(), self.tag_evidence());
+        let ((node, _, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
         TagRequested { node, attempt, instance, instance_type, value, remove, observed }.into()
     }
 
     /// The last known instance type, and EC2's description of the tag as evidence.
     fn tag_evidence(&self) -> (InstanceType, Vec<Evidence>) {
-        let known = || self.state.types.get(&self.hand.node).unwrap_or(&self.hand.old_type).clone();
-        let (has, what, age) = match self.seen() {
-            None => (known(), format!("{} is not described", self.hand.instance), Duration::ZERO),
+        let known = || self.state.types.get(&self.current.node).unwrap_or(&self.current.old_type).clone();
+        let (has, what, age) = match self.description() {
+            None => (known(), format!("{} is not described", self.current.instance), Duration::ZERO),
             Some(seen) => {
                 let tag = seen.instance.fence().map_or_else(|| "no tag".to_owned(), |value| format!("the tag {value}"));
                 let what = format!("{} is {} with {tag}", seen.instance.id, seen.instance.state);
@@ -208,22 +210,22 @@ impl Hand<'_> {
     fn not_tagged(&self, code: &str, message: &str) -> Next {
         let (_, observed) = self.tag_evidence();
         let expected = "an instance that carries this update's tag";
-        record(self.differs(FENCE_NOT_WRITTEN, refusal(code, message), expected, observed))
+        record(self.unexpected_state(FENCE_NOT_WRITTEN, refusal(code, message), expected, observed))
     }
 
     /// Records `Tagged` once EC2 confirms the tag. If something blocks or aborts the step, returns to the in-service
     /// decision, which handles it.
     pub(super) fn tag_seen(&self) -> Option<Next> {
-        let Some(seen) = self.seen() else { return Some(self.in_service()) };
-        match self.fence_seen(seen) {
-            TagOf::Ours(value) if self.said_twice(seen) => {
-                let ((node, attempt, instance), (instance_type, observed)) = (self.about(), self.tag_evidence());
+        let Some(seen) = self.description() else { return Some(self.in_service()) };
+        match self.current_tag_owner(seen) {
+            TagOwner::Ours(value) if self.is_tag_confirmed(seen) => {
+                let ((node, attempt, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
                 let (value, ec2) = (value.to_owned(), self.ec2(seen));
                 Some(record(Tagged { node, attempt, instance, instance_type, value, ec2, observed }))
             }
             // Another update tagged the instance first, or overwrote our tag.
-            TagOf::Anothers(_) => Some(self.in_service()),
-            TagOf::Nobody | TagOf::Ours(_) => self.given_up().then(|| self.in_service()),
+            TagOwner::OtherUpdate(_) => Some(self.in_service()),
+            TagOwner::Nobody | TagOwner::Ours(_) => self.is_abandoned().then(|| self.in_service()),
         }
     }
 
@@ -233,26 +235,26 @@ impl Hand<'_> {
         if let Some(next) = self.fenced_by_another() {
             return Err(next);
         }
-        let value = self.hand.fence.as_ref().map(|f| f.value.clone()).unwrap_or_default();
-        match self.seen() {
-            Some(seen) if self.observed.policy.fence && self.said_twice(seen) => {
-                Ok(Call::Tag { instance: self.hand.instance.clone(), value })
+        let value = self.current.fence.as_ref().map(|f| f.value.clone()).unwrap_or_default();
+        match self.description() {
+            Some(seen) if self.observed.policy.fence && self.is_tag_confirmed(seen) => {
+                Ok(Call::Tag { instance: self.current.instance.clone(), value })
             }
-            Some(_) | None => Err(self.fence_unseen()),
+            Some(_) | None => Err(self.await_tag_confirmation()),
         }
     }
 
     /// Removes the tag before the node update ends. Returns `None` if no tag was requested. The events in `before` are
     /// recorded together with the intent.
-    pub(super) fn unfence(&self, before: Vec<Event>) -> Option<Next> {
-        let fence = self.hand.fence.as_ref()?;
-        if let Some(next) = self.quiet() {
+    pub(super) fn remove_tag(&self, before: Vec<Event>) -> Option<Next> {
+        let fence = self.current.fence.as_ref()?;
+        if let Some(next) = self.takeover_quiet_period() {
             return Some(next);
         }
         // A tagging call still in flight could write the tag again after its removal. None can be in flight if there
         // was only one intent and EC2 already shows its value.
-        let shown = self.seen().and_then(|seen| seen.instance.fence());
-        let has_arrived = self.hand.tags == 1 && shown == Some(&fence.value);
+        let shown = self.description().and_then(|seen| seen.instance.fence());
+        let has_arrived = self.current.tags == 1 && shown == Some(&fence.value);
         if !has_arrived && self.tag_is_recent() {
             return Some(self.wait("tagUnresolved", "a call to tag the instance may still be in flight", vec![]));
         }
@@ -261,29 +263,32 @@ impl Hand<'_> {
 
     /// Whether the tag was requested so recently that the call may be in flight, or EC2 may not show it yet.
     fn tag_is_recent(&self) -> bool {
-        self.hand.fence.as_ref().is_some_and(|fence| self.now.since(fence.asked_seen) < ACT_WINDOW + EC2_CALL_TIMEOUT)
+        self.current
+            .fence
+            .as_ref()
+            .is_some_and(|fence| self.now.since(fence.asked_seen) < ACT_WINDOW + EC2_CALL_TIMEOUT)
     }
 
     /// Records the intent to remove the tag value that EC2 shows. EC2 may not show a tag that was just written, so the
     /// fallback is the last value requested.
     pub(super) fn request_untag(&self, mut before: Vec<Event>) -> Next {
-        let asked = self.hand.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
-        let value = match self.seen().map(|seen| self.fence_seen(seen)) {
-            Some(TagOf::Ours(shown)) => shown,
-            Some(TagOf::Nobody | TagOf::Anothers(_)) | None => asked,
+        let asked = self.current.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
+        let value = match self.description().map(|seen| self.current_tag_owner(seen)) {
+            Some(TagOwner::Ours(shown)) => shown,
+            Some(TagOwner::Nobody | TagOwner::OtherUpdate(_)) | None => asked,
         };
-        before.push(self.tag_requested(self.hand.next_attempt(Step::Untagging), value.to_owned(), true));
+        before.push(self.tag_requested(self.current.next_attempt(Step::Untagging), value.to_owned(), true));
         Next::Record(before)
     }
 
     /// Records `Untagged` once EC2 no longer shows our tag after accepting the removal. EC2 also accepts the removal of
     /// a tag that does not exist.
     pub(super) fn untag_seen(&self) -> Option<Next> {
-        let seen = self.seen().filter(|seen| !matches!(self.fence_seen(seen), TagOf::Ours(_)))?;
+        let seen = self.description().filter(|seen| !matches!(self.current_tag_owner(seen), TagOwner::Ours(_)))?;
         // The outcome of another worker's call is unknown, so it needs two descriptions.
         let is_gone = match self.accepted() {
             true => seen.fence_times > 0,
-            false => self.may_have_called() && self.said_twice(seen) && !self.tag_is_recent(),
+            false => self.may_have_called() && self.is_tag_confirmed(seen) && !self.tag_is_recent(),
         };
         is_gone.then(|| self.untagged(None))
     }
@@ -291,10 +296,10 @@ impl Hand<'_> {
     /// Records that the tag was removed or, with a `code`, that it could not be. A leftover tag does not affect the
     /// database, so an operator can remove it later.
     pub(super) fn untagged(&self, code: Option<&str>) -> Next {
-        let ((node, attempt, instance), (instance_type, observed)) = (self.about(), self.tag_evidence());
-        let value = self.hand.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
+        let ((node, attempt, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
+        let value = self.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
         let unseen = || Ec2Word { state: InstanceState::Unrecognized, reason: None, request_id: None };
-        let ec2 = self.seen().map_or_else(unseen, |seen| self.ec2(seen));
+        let ec2 = self.description().map_or_else(unseen, |seen| self.ec2(seen));
         let code = code.map(|code| if code == UNANSWERED { "tagNotRemoved" } else { code }.to_owned());
         record(Untagged { node, attempt, instance, instance_type, value, ec2, code, observed })
     }

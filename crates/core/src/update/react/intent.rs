@@ -9,8 +9,8 @@ use super::super::limits::{
 };
 use super::super::observed::IntentInHand;
 use super::super::state::Step;
-use super::steps::Announced;
-use super::{Hand, Next, number};
+use super::steps::CallStep;
+use super::{Next, NodeContext, number};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
@@ -41,75 +41,75 @@ pub(super) enum IntentStatus<'a> {
     Unresolved { settled: bool },
 }
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// Decides the next step after the intent for a call has been recorded.
-    pub(super) fn announced(&self, of: &Announced) -> Next {
-        if let Some(next) = (of.seen)(self) {
+    pub(super) fn follow_intent(&self, step: &CallStep) -> Next {
+        if let Some(next) = (step.effect)(self) {
             return next;
         }
         match self.intent() {
-            IntentStatus::MayCall => (of.call)(self).map_or_else(|waits| waits, |call| self.act(call)),
-            IntentStatus::Called if self.intent_age() < of.shows_within => (of.awaited)(self),
-            IntentStatus::Refused { code, message, again, at } => self.after_refusal(of, code, message, again, at),
+            IntentStatus::MayCall => (step.call)(self).map_or_else(|waits| waits, |call| self.act(call)),
+            IntentStatus::Called if self.intent_age() < step.visible_within => (step.awaited)(self),
+            IntentStatus::Refused { code, message, again, at } => self.after_refusal(step, code, message, again, at),
             IntentStatus::Unresolved { settled: false } if !self.may_have_called() => {
                 self.wait("storeAwaited", "waiting for the event store to acknowledge the next step", vec![])
             }
-            IntentStatus::Called | IntentStatus::Unresolved { .. } => self.after_silence(of),
+            IntentStatus::Called | IntentStatus::Unresolved { .. } => self.after_unknown_outcome(step),
         }
     }
 
     /// Retries a transient error after a backoff. Any other error fails the step.
-    fn after_refusal(&self, of: &Announced, code: &str, message: &str, again: Again, at: Moment) -> Next {
-        let tries = self.hand.attempt;
+    fn after_refusal(&self, step: &CallStep, code: &str, message: &str, again: Again, at: Moment) -> Next {
+        let tries = self.current.attempt;
         let may_pass =
             classify(code) == CallClass::Unauthenticated || matches!(again, Again::Soon | Again::WithCapacity);
-        if !may_pass || tries >= of.tries {
-            return (of.refused)(self, code, message);
+        if !may_pass || tries >= step.max_attempts {
+            return (step.refused)(self, code, message);
         }
-        if self.is_called_off() {
-            return (of.again)(self);
+        if self.is_aborted() {
+            return (step.retry)(self);
         }
         if let Some(waits) = self.unauthenticated(code, at, tries) {
             return waits;
         }
-        if self.now.since(at) < self.rest_after(tries) {
-            let reason = if self.asks_the_node() { "nodeRefused" } else { "ec2Refused" };
+        if self.now.since(at) < self.backoff(tries) {
+            let reason = if self.is_node_call() { "nodeRefused" } else { "ec2Refused" };
             return self.delayed(reason, format!("{code}: {message}"), vec![number("try", f64::from(tries))]);
         }
-        (of.again)(self)
+        (step.retry)(self)
     }
 
     /// Handles a call that has had no visible effect, and whose outcome is unknown.
-    fn after_silence(&self, of: &Announced) -> Next {
-        let (tries, never_called) = (self.hand.attempt, self.never_called());
-        if !never_called && let Some(waits) = (of.unknown)(self) {
+    fn after_unknown_outcome(&self, step: &CallStep) -> Next {
+        let (tries, never_called) = (self.current.attempt, self.never_called());
+        if !never_called && let Some(waits) = (step.outcome_unknown)(self) {
             return waits;
         }
-        let announced = self.own_intent().map_or(self.intent_age(), |intent| self.now.since(intent.first_sent));
-        if announced < self.rest_after(tries) && !self.is_called_off() {
+        let age = self.own_intent().map_or(self.intent_age(), |intent| self.now.since(intent.first_sent));
+        if age < self.backoff(tries) && !self.is_aborted() {
             return self.outcome_awaited();
         }
         // A call that was never made does not predict that the next one fails, so attempts are unlimited while the node
         // is down.
-        let is_down = self.hand.step > Step::Stopping && self.hand.step.out_of_service();
-        if tries < of.tries || never_called && is_down {
-            return self.and_tell_of_the_slow_store((of.again)(self));
+        let is_down = self.current.step > Step::Stopping && self.current.step.out_of_service();
+        if tries < step.max_attempts || never_called && is_down {
+            return self.with_slow_store_delay((step.retry)(self));
         }
         let code = match never_called {
-            true if self.came_too_late() => STORE_SLOW,
+            true if self.acknowledged_too_late() => STORE_SLOW,
             true => CALLED_OFF,
             false => UNANSWERED,
         };
-        (of.refused)(self, code, "")
+        (step.refused)(self, code, "")
     }
 
     /// Appends a `StepDelayed` event to `next` if the event store was too slow for the previous call, at most once a
     /// minute.
-    fn and_tell_of_the_slow_store(&self, next: Next) -> Next {
-        let is_told = self.state.delayed_seen.is_some_and(|at| self.now.since(at) <= LASTING);
+    fn with_slow_store_delay(&self, next: Next) -> Next {
+        let is_recorded = self.state.delayed_seen.is_some_and(|at| self.now.since(at) <= LASTING);
         match (next, self.outcome_awaited()) {
-            (Next::Record(mut facts), Next::Wait(told)) if self.came_too_late() && !is_told => {
-                facts.push(StepDelayed::from(told).into());
+            (Next::Record(mut facts), Next::Wait(recorded)) if self.acknowledged_too_late() && !is_recorded => {
+                facts.push(StepDelayed::from(recorded).into());
                 Next::Record(facts)
             }
             (next, _) => next,
@@ -117,9 +117,9 @@ impl Hand<'_> {
     }
 
     fn outcome_awaited(&self) -> Next {
-        let tries = self.hand.attempt;
+        let tries = self.current.attempt;
         let numbers = vec![number("try", f64::from(tries))];
-        if self.came_too_late() {
+        if self.acknowledged_too_late() {
             let seconds = ACT_WINDOW.as_secs();
             let detail = format!(
                 "the event store took more than {seconds} s to acknowledge the next step, so the step did not run; \
@@ -130,7 +130,7 @@ impl Hand<'_> {
         if self.never_called() {
             return self.wait(CALLED_OFF, "the call was not made in time; retrying", numbers);
         }
-        let (code, detail) = if self.asks_the_node() {
+        let (code, detail) = if self.is_node_call() {
             ("nodeUnanswered", "the node has not confirmed the request")
         } else {
             ("ec2Unanswered", "EC2 has not confirmed the request")
@@ -140,25 +140,25 @@ impl Hand<'_> {
 
     /// Waits until EC2 has described the instance after the call. While the node is in service, a long EC2 outage is
     /// reported by the pre-stop checks instead.
-    pub(super) fn unheard_since_call(&self) -> Option<Next> {
-        let seen = self.seen()?;
-        let is_heard = seen.times > 0 && seen.fence_times > 0;
-        let is_told_elsewhere = !self.hand.step.out_of_service() && self.now.since(seen.at) > UNSEEN_AFTER;
-        (!is_heard && !is_told_elsewhere).then(|| match self.observed.fleet_trouble {
+    pub(super) fn await_description_after_call(&self) -> Option<Next> {
+        let seen = self.description()?;
+        let is_described = seen.times > 0 && seen.fence_times > 0;
+        let is_reported_elsewhere = !self.current.step.out_of_service() && self.now.since(seen.at) > UNSEEN_AFTER;
+        (!is_described && !is_reported_elsewhere).then(|| match self.observed.fleet_trouble {
             Some(_) => self.no_description(),
             None => self.outcome_awaited(),
         })
     }
 
     /// Whether the open intent is for a call to the node rather than to EC2.
-    fn asks_the_node(&self) -> bool {
-        matches!(self.hand.step, Step::LoweringPriority | Step::Resigning | Step::RestoringPriority)
+    fn is_node_call(&self) -> bool {
+        matches!(self.current.step, Step::LoweringPriority | Step::Resigning | Step::RestoringPriority)
     }
 
     /// Whether the call is no longer wanted, for now or for good, while the node is still in service. No backoff
     /// applies in that case.
-    fn is_called_off(&self) -> bool {
-        self.hand.step <= Step::Stopping && !self.has_run() && self.turning_back()
+    fn is_aborted(&self) -> bool {
+        self.current.step <= Step::Stopping && !self.has_run() && self.must_not_stop()
     }
 
     /// Waits after a call was refused because of invalid credentials. No call can succeed until they are renewed, and
@@ -168,9 +168,10 @@ impl Hand<'_> {
         if classify(code) != CallClass::Unauthenticated {
             return None;
         }
-        let described = self.observed.fleet_trouble.is_none() && self.seen().is_some_and(|seen| seen.at > refused);
+        let described =
+            self.observed.fleet_trouble.is_none() && self.description().is_some_and(|seen| seen.at > refused);
         let waited = self.now.since(refused);
-        if described && waited >= self.rest_after(tries.min(CALL_TRIES_MAX)) {
+        if described && waited >= self.backoff(tries.min(CALL_TRIES_MAX)) {
             return None;
         }
         let found = format!("EC2 rejected the worker's credentials: {}", self.why_refused(code));
@@ -184,17 +185,17 @@ impl Hand<'_> {
     }
 
     fn act(&self, call: Call) -> Next {
-        let revision = self.hand.intent.as_ref().map_or(Revision(0), |i| i.revision);
+        let revision = self.current.intent.as_ref().map_or(Revision(0), |i| i.revision);
         Next::Act(Action { node: self.node(), call, warrant: Warrant::Intent(revision) })
     }
 
     pub(super) fn intent_age(&self) -> Duration {
-        self.hand.intent.as_ref().map_or(Duration::ZERO, |i| self.now.since(i.seen))
+        self.current.intent.as_ref().map_or(Duration::ZERO, |i| self.now.since(i.seen))
     }
 
     /// The open intent, if this worker appended it.
     fn own_intent(&self) -> Option<&IntentInHand> {
-        let open = self.hand.intent.as_ref()?.revision;
+        let open = self.current.intent.as_ref()?.revision;
         self.observed.intent.filter(|i| i.revision == open)
     }
 
@@ -216,13 +217,13 @@ impl Hand<'_> {
     }
 
     /// Whether the call was never made because the event store acknowledged the intent too late.
-    fn came_too_late(&self) -> bool {
+    fn acknowledged_too_late(&self) -> bool {
         let in_time = |i: &IntentInHand| i.acknowledged.is_some_and(|at| at.since(i.first_sent) <= ACT_WINDOW);
         self.never_called() && self.own_intent().is_some_and(|i| !in_time(i))
     }
 
     pub(super) fn intent(&self) -> IntentStatus<'_> {
-        let Some(open) = &self.hand.intent else { return IntentStatus::Unresolved { settled: true } };
+        let Some(open) = &self.current.intent else { return IntentStatus::Unresolved { settled: true } };
         match self.own_intent() {
             Some(i) => match &i.called {
                 None if self.never_called() => IntentStatus::Unresolved { settled: true },

@@ -8,7 +8,7 @@ use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{Lowered, Step};
 use super::intent::IntentStatus;
-use super::{Hand, Next, number, record};
+use super::{Next, NodeContext, number, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::instance::InstanceState;
@@ -22,67 +22,69 @@ const PRIORITY_NOT_LOWERED: &str = "priorityNotLowered";
 /// Failure code: the node is still the leader after the last resignation.
 const LEADER_DOES_NOT_RESIGN: &str = "leaderDoesNotResign";
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// Tags the leader, lowers its priority, and makes it resign. Tagging comes first, so that the stop can follow the
     /// election without delay.
-    pub(super) fn make_follow(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn transfer_leadership(&self, seen: &InstanceSeen) -> Next {
         // Checked before tagging, because a node that is being abandoned may already have had its tag removed.
-        if let Some((code, remedy)) = self.why_it_leads_on() {
+        if let Some((code, remedy)) = self.transfer_failure() {
             return self.fail_in_service(code, &remedy);
         }
-        let Some(own) = self.own() else { return self.wait("nodeSilent", "the leader is not responding", vec![]) };
+        let Some(own) = self.own_entry() else {
+            return self.wait("nodeSilent", "the leader is not responding", vec![]);
+        };
         // The node may have been elected after it was selected as a follower.
-        if let Some(gate) = self.leaders_gate() {
+        if let Some(gate) = self.leader_approval() {
             return gate;
         }
-        if let Some(first) = safety::resign_blockers(&self.scene, &self.hand.node).first() {
+        if let Some(first) = safety::resign_blockers(&self.cluster, &self.current.node).first() {
             return self.blocked(first, "waiting to transfer leadership");
         }
-        if let Some(next) = self.fence_first(seen) {
+        if let Some(next) = self.ensure_tagged(seen) {
             return next;
         }
         let wanted = self.lowest_other_priority().saturating_sub(1);
         // If a previous run left the priority lowered, this update must restore it.
         let before = self.resumed().and_then(|r| r.original_priority);
-        let left_lowered = self.hand.lowered.is_none() && before.is_some_and(|before| before != own.priority);
-        let (node, observed) = (self.node(), safety::evidence(&self.scene));
+        let left_lowered = self.current.lowered.is_none() && before.is_some_and(|before| before != own.priority);
+        let (node, observed) = (self.node(), safety::evidence(&self.cluster));
         if own.priority > wanted || left_lowered {
-            let (attempt, priority) = (self.hand.next_attempt(Step::LoweringPriority), wanted.min(own.priority));
-            let original = self.hand.lowered.map_or(before.unwrap_or(own.priority), |l| self.priority_to_restore(l));
+            let (attempt, priority) = (self.current.next_attempt(Step::LoweringPriority), wanted.min(own.priority));
+            let original = self.current.lowered.map_or(before.unwrap_or(own.priority), |l| self.priority_to_restore(l));
             return record(PriorityLoweringRequested { node, attempt, original, priority, observed });
         }
-        let (attempt, epoch) = (self.hand.resignations + 1, Some(own.epoch));
+        let (attempt, epoch) = (self.current.resignations + 1, Some(own.epoch));
         record(ResignationRequested { node, attempt, from: own.process, epoch, observed })
     }
 
     fn lowest_other_priority(&self) -> i32 {
-        let others = self.scene.other_voters(&self.hand.node);
+        let others = self.cluster.other_voters(&self.current.node);
         let priorities = others.filter_map(|n| Some(self.observed.watch.node(n)?.last_own()?.priority));
         priorities.min().unwrap_or(0)
     }
 
     /// Requests the `beforeLeader` approval, if the request has that gate and it is not approved yet.
-    fn leaders_gate(&self) -> Option<Next> {
-        let gates = self.state.request.as_ref().filter(|_| !self.hand.rolling_back)?.gates.as_ref()?;
+    fn leader_approval(&self) -> Option<Next> {
+        let gates = self.state.request.as_ref().filter(|_| !self.current.rolling_back)?.gates.as_ref()?;
         let (gate, node) = (Gate::BeforeLeader, Some(self.node()));
         if !gates.contains(&gate) || self.state.approved.contains(&(gate, node.clone())) {
             return None;
         }
-        let detail = format!("{} is next, and has become the leader", self.hand.node);
+        let detail = format!("{} is next, and has become the leader", self.current.node);
         Some(record(ApprovalAwaited { gate, node, detail }))
     }
 
     /// The failure code and remedy once all attempts to lower the leader's priority, or to make it resign, have failed.
-    pub(super) fn why_it_leads_on(&self) -> Option<(&'static str, String)> {
+    pub(super) fn transfer_failure(&self) -> Option<(&'static str, String)> {
         let again = self.try_again();
-        if self.hand.lowerings >= PRIORITY_TRIES_MAX && !self.hand.marks.contains_key(&Step::PriorityLowered) {
+        if self.current.lowerings >= PRIORITY_TRIES_MAX && !self.current.marks.contains_key(&Step::PriorityLowered) {
             let remedy = format!(
                 "the leader's priority could not be lowered; add the worker's user to $ops, check that the node serves \
                  /admin, then {again}"
             );
             return Some((PRIORITY_NOT_LOWERED, remedy));
         }
-        (self.hand.resignations >= RESIGNATIONS_MAX).then(|| {
+        (self.current.resignations >= RESIGNATIONS_MAX).then(|| {
             let remedy = format!(
                 "the node is still the leader after {RESIGNATIONS_MAX} resignations; check its log and that all voters \
                  can reach each other, then {again}"
@@ -92,93 +94,95 @@ impl Hand<'_> {
     }
 
     pub(super) fn priority_lowered(&self) -> Option<Next> {
-        let lowered = self.hand.lowered.filter(|lowered| self.own().is_some_and(|own| own.priority == lowered.to))?;
-        let ((node, attempt, _), observed) = (self.about(), safety::evidence(&self.scene));
+        let lowered =
+            self.current.lowered.filter(|lowered| self.own_entry().is_some_and(|own| own.priority == lowered.to))?;
+        let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
         Some(record(PriorityLowered { node, attempt, original: lowered.original, priority: lowered.to, observed }))
     }
 
     pub(super) fn lowering_call(&self) -> Result<Call, Next> {
-        let lowered = self.hand.lowered.map(|lowered| lowered.to);
+        let lowered = self.current.lowered.map(|lowered| lowered.to);
         self.set_priority(lowered)
     }
 
-    pub(super) fn give_priority_back(&self) -> Result<Call, Next> {
-        let original = self.hand.lowered.map(|lowered| lowered.original);
+    pub(super) fn restoration_call(&self) -> Result<Call, Next> {
+        let original = self.current.lowered.map(|lowered| lowered.original);
         self.set_priority(original)
     }
 
     fn set_priority(&self, priority: Option<i32>) -> Result<Call, Next> {
-        match self.own().zip(priority) {
+        match self.own_entry().zip(priority) {
             Some((own, priority)) => Ok(Call::SetPriority { address: own.address.clone(), priority }),
             None => Err(self.wait("nodeSilent", "the node is not responding", vec![])),
         }
     }
 
     pub(super) fn priority_awaited(&self) -> Next {
-        let found = self.own().map(|own| format!("the node's priority is still {}", own.priority));
+        let found = self.own_entry().map(|own| format!("the node's priority is still {}", own.priority));
         self.wait("priorityAwaited", found.unwrap_or_else(|| "the node is not responding".into()), vec![])
     }
 
     /// Records the transfer once another node reports that it is the leader and this node is a follower.
-    pub(super) fn handed_over(&self) -> Option<Next> {
-        let Agreement::Yes { node: leader, epoch, .. } = self.scene.agreement(None) else { return None };
-        let follows = self.own().is_some_and(|own| own.state == NodeState::Follower);
-        let ((node, attempt, _), observed) = (self.about(), safety::evidence(&self.scene));
-        (leader != self.hand.node && follows)
+    pub(super) fn leadership_transferred(&self) -> Option<Next> {
+        let Agreement::Yes { node: leader, epoch, .. } = self.cluster.agreement(None) else { return None };
+        let follows = self.own_entry().is_some_and(|own| own.state == NodeState::Follower);
+        let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
+        (leader != self.current.node && follows)
             .then(|| record(LeadershipTransferred { node, attempt, new_leader: leader, epoch, observed }))
     }
 
     pub(super) fn resignation_call(&self) -> Result<Call, Next> {
-        match self.own() {
+        match self.own_entry() {
             Some(own) => Ok(Call::Resign { address: own.address.clone() }),
             None => Err(self.wait("nodeSilent", "the leader is not responding", vec![])),
         }
     }
 
     pub(super) fn election_awaited(&self) -> Next {
-        let agreement = self.scene.agreement(None);
-        let leads_still = agreement.leader_node() == Some(&self.hand.node);
-        let detail = if leads_still { "the node is still the leader".to_owned() } else { in_words(agreement.doubts()) };
+        let agreement = self.cluster.agreement(None);
+        let is_still_leader = agreement.leader_node() == Some(&self.current.node);
+        let detail =
+            if is_still_leader { "the node is still the leader".to_owned() } else { in_words(agreement.doubts()) };
         self.wait("electionAwaited", detail, vec![number("seconds", self.intent_age().as_secs_f64())])
     }
 
     /// The original priority, unless an operator or a restart has changed the lowered one: that change is kept.
     fn priority_to_restore(&self, lowered: Lowered) -> i32 {
         // Until a single lowering is confirmed, a value between the two may be left from an earlier attempt.
-        let is_confirmed = self.hand.lowerings == 1 && self.hand.marks.contains_key(&Step::PriorityLowered);
+        let is_confirmed = self.current.lowerings == 1 && self.current.marks.contains_key(&Step::PriorityLowered);
         let may_be_ours = |p: &i32| *p == lowered.to || !is_confirmed && (lowered.to..lowered.original).contains(p);
-        self.own().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)
+        self.own_entry().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)
     }
 
     pub(super) fn restore(&self, lowered: Lowered, attempt: u32) -> Next {
-        let (priority, observed) = (self.priority_to_restore(lowered), safety::evidence(&self.scene));
+        let (priority, observed) = (self.priority_to_restore(lowered), safety::evidence(&self.cluster));
         record(PriorityRestorationRequested { node: self.node(), attempt, priority, observed })
     }
 
     pub(super) fn restore_again(&self) -> Next {
-        match self.hand.lowered {
-            Some(lowered) => self.restore(lowered, self.hand.attempt.saturating_add(1)),
+        match self.current.lowered {
+            Some(lowered) => self.restore(lowered, self.current.attempt.saturating_add(1)),
             None => self.in_service(),
         }
     }
 
     /// Records that the node reports its original priority again, or parks if the priority cannot be restored.
     pub(super) fn priority_restored(&self) -> Option<Next> {
-        let Some(lowered) = self.hand.lowered else { return Some(self.in_service()) };
-        if let Some(seen) = self.seen()
+        let Some(lowered) = self.current.lowered else { return Some(self.in_service()) };
+        if let Some(seen) = self.description()
             && matches!(seen.instance.state, InstanceState::Terminated | InstanceState::ShuttingDown)
         {
             return Some(self.terminated(seen));
         }
-        let Some(own) = self.own() else {
-            let since = self.now.since(self.hand.step_seen);
+        let Some(own) = self.own_entry() else {
+            let since = self.now.since(self.current.step_seen);
             if since <= PERSON_AFTER {
                 let numbers = vec![number("seconds", since.as_secs_f64())];
                 return Some(self.delayed("nodeSilent", "the node is not responding", numbers));
             }
             let found = format!(
                 "{} is not responding, so its priority cannot be restored to {}",
-                self.hand.node, lowered.original
+                self.current.node, lowered.original
             );
             let remedy = "check the node's log and start its process, which resets it to its configured priority; the \
                  update then continues automatically";
@@ -190,15 +194,15 @@ impl Hand<'_> {
             return None;
         }
         if own.priority == lowered.original && self.refreshed_since_intent() {
-            let ((node, attempt, _), priority) = (self.about(), lowered.original);
-            let (by, observed) = (RestoredBy::Call, safety::evidence(&self.scene));
+            let ((node, attempt, _), priority) = (self.event_fields(), lowered.original);
+            let (by, observed) = (RestoredBy::Call, safety::evidence(&self.cluster));
             let restored = PriorityRestored { node, attempt, priority, by, observed };
             // A node that completed its task without a restart continues normally. Any other node is being abandoned.
-            let failure = self.hand.caught_up.is_none().then(|| self.failure_after_restoring());
+            let failure = self.current.caught_up.is_none().then(|| self.failure_after_restoring());
             return Some(Next::Record([restored.into()].into_iter().chain(failure).collect()));
         }
-        let is_told = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
-        (self.hand.attempt > PRIORITY_TRIES_MAX && !is_told).then(|| {
+        let is_recorded = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
+        (self.current.attempt > PRIORITY_TRIES_MAX && !is_recorded).then(|| {
             let found =
                 format!("the node's priority is still {}, and must be restored to {}", own.priority, lowered.original);
             let remedy = format!(

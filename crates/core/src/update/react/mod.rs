@@ -37,9 +37,9 @@ use super::safety::Scene;
 use super::state::{End, State, UNANSWERED_MAX, round_ms};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
-use context::{Hand, Situation};
-use end::{broken, described_before_the_end};
-use parking::held_for_long;
+use context::{NodeContext, UpdateContext};
+use end::{await_descriptions_before_end, broken};
+use parking::park_if_delayed_too_long;
 use request::before_plan;
 
 pub use backoff::next_start_after;
@@ -121,14 +121,14 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     if holder.incarnation != observed.me {
         return Next::Done(Verdict::HeldByAnother);
     }
-    let situation = state.plan.as_ref().map(|plan| {
+    let update = state.plan.as_ref().map(|plan| {
         let (watch, max_delay) = (observed.watch, observed.policy.max_replication_delay);
-        Situation { state, observed, scene: Scene { state, plan, watch, max_delay, now }, now }
+        UpdateContext { state, observed, cluster: Scene { state, plan, watch, max_delay, now }, now }
     });
-    let hand = state.in_hand.as_ref().zip(situation).map(|(hand, situation)| Hand { hand, situation });
+    let current = state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update });
     // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
     // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
-    let next_of_hand = match hand.map(|hand| (hand.is_down(), hand.react())) {
+    let next_for_node = match current.map(|current| (current.is_down(), current.react())) {
         Some((true, next @ Next::Act(_))) => return next,
         Some((true, Next::Record(facts))) if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) => {
             return Next::Record(facts);
@@ -149,10 +149,10 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     {
         return broken(state, observed, why, now);
     }
-    match (next_of_hand, situation) {
-        (next, Some(situation)) => {
-            let next = next.unwrap_or_else(|| situation.between_nodes());
-            held_for_long(described_before_the_end(next, &situation), state, now)
+    match (next_for_node, update) {
+        (next, Some(update)) => {
+            let next = next.unwrap_or_else(|| update.between_nodes());
+            park_if_delayed_too_long(await_descriptions_before_end(next, &update), state, now)
         }
         (Some(next), None) => next,
         (None, None) => before_plan(state, spec, observed, now),

@@ -8,7 +8,7 @@ use super::super::state::{
 };
 use super::super::strategy::Strategy;
 use super::external_changes::change_in_words;
-use super::{Hand, Next};
+use super::{Next, NodeContext};
 use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::InstanceType;
@@ -24,26 +24,27 @@ fn is_same_release(one: Option<&str>, other: Option<&str>) -> bool {
     one.map(release) == other.map(release)
 }
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     pub(super) fn caught_up(&self) -> Next {
         // A restart resets the lowered priority, because the new process starts with its configured one.
-        let caught_up = self.hand.caught_up.as_ref();
-        let restarted = caught_up.map(|c| c.instance_id_of_process) != self.hand.process_before;
+        let caught_up = self.current.caught_up.as_ref();
+        let restarted = caught_up.map(|c| c.instance_id_of_process) != self.current.process_before;
         // After a task, a restart cannot be confirmed if the previous process is unknown.
-        let is_uncertain = self.hand.process_before.is_none() && self.hand.return_types.is_empty();
-        if let Some(lowered) = self.hand.lowered.filter(|_| self.hand.ran_on() || is_uncertain) {
+        let is_uncertain = self.current.process_before.is_none() && self.current.return_types.is_empty();
+        if let Some(lowered) = self.current.lowered.filter(|_| self.current.ran_on() || is_uncertain) {
             return self.restore(lowered, 1);
         }
-        if self.hand.lowered.is_some() && !restarted {
+        if self.current.lowered.is_some() && !restarted {
             return self.wait("priorityAwaited", "the node's process has not been restarted yet", vec![]);
         }
-        let mut facts: Vec<Event> = self.hand.lowered.iter().map(|lowered| self.restored_by_restart(lowered)).collect();
-        if self.hand.fence.is_some() {
-            return self.unfence(facts).unwrap_or_else(|| self.fence_unseen());
+        let mut facts: Vec<Event> =
+            self.current.lowered.iter().map(|lowered| self.restored_by_restart(lowered)).collect();
+        if self.current.fence.is_some() {
+            return self.remove_tag(facts).unwrap_or_else(|| self.await_tag_confirmation());
         }
         let has = self.runs_as();
         match caught_up.map(|c| &c.data_kept).filter(|judged| judged.kept == DataKept::No) {
-            Some(lost) => facts.push(self.came_back_empty(&has, lost)),
+            Some(lost) => facts.push(self.data_loss_failure(&has, lost)),
             None => {
                 facts.push(self.outcome(has));
                 facts.extend(self.changed_by_restart());
@@ -53,24 +54,25 @@ impl Hand<'_> {
     }
 
     fn restored_by_restart(&self, lowered: &Lowered) -> Event {
-        let (priority, what) = match self.own() {
+        let (priority, what) = match self.own_entry() {
             Some(own) => (own.priority, format!("priority {}, {} before", own.priority, lowered.original)),
             None => (lowered.original, "the process with the lowered priority has exited".to_owned()),
         };
-        let observed = vec![Evidence { what, by: self.hand.node.to_string(), age_seconds: 0.0 }];
-        let (node, attempt) = (self.node(), self.hand.attempt);
+        let observed = vec![Evidence { what, by: self.current.node.to_string(), age_seconds: 0.0 }];
+        let (node, attempt) = (self.node(), self.current.attempt);
         PriorityRestored { node, attempt, priority, by: RestoredBy::Restart, observed }.into()
     }
 
     /// The instance type after the node has caught up. The current description is preferred: the one recorded with the
     /// start may have been stale, whereas this one is newer than the last type change.
     fn runs_as(&self) -> InstanceType {
-        let running = self.seen().filter(|seen| seen.instance.state == InstanceState::Running && seen.times >= 2);
-        let has = running.map(|seen| &seen.instance.instance_type).or(self.hand.started_type.as_ref());
-        has.unwrap_or(&self.hand.old_type).clone()
+        let running =
+            self.description().filter(|seen| seen.instance.state == InstanceState::Running && seen.times >= 2);
+        let has = running.map(|seen| &seen.instance.instance_type).or(self.current.started_type.as_ref());
+        has.unwrap_or(&self.current.old_type).clone()
     }
 
-    fn came_back_empty(&self, has: &InstanceType, lost: &DataJudgement) -> Event {
+    fn data_loss_failure(&self, has: &InstanceType, lost: &DataJudgement) -> Event {
         let refilled = format!("running as {has}, with its data replicated again");
         let (remedy, left_in) = match self.volume_missing() {
             Some(found) => (
@@ -90,26 +92,26 @@ impl Hand<'_> {
 
     /// The final event for a node that has caught up and did not lose its data.
     fn outcome(&self, has: InstanceType) -> Event {
-        let (hand, request) = (self.hand, self.state.request.as_ref());
+        let (current, request) = (self.current, self.state.request.as_ref());
         // The first start type also counts as the target, because it may be a type that an operator accepted after
         // planning.
-        let is_wanted = hand.return_types.first() == Some(&has) || hand.wanted_type == has;
-        let is_spare =
-            has != hand.old_type && request.is_some_and(|r| r.fallback_types.iter().flatten().any(|t| *t == has));
-        let left_as_it_was = if hand.foreign_type.as_ref() == Some(&has) {
-            Some((FOREIGN_CHANGE, self.changed_by_others(&has)))
-        } else if hand.rolling_back && is_wanted {
+        let is_wanted = current.return_types.first() == Some(&has) || current.wanted_type == has;
+        let is_fallback =
+            has != current.old_type && request.is_some_and(|r| r.fallback_types.iter().flatten().any(|t| *t == has));
+        let unchanged = if current.foreign_type.as_ref() == Some(&has) {
+            Some((FOREIGN_CHANGE, self.external_change_remedy(&has)))
+        } else if current.rolling_back && is_wanted {
             Some((ROLLED_BACK, "the node is back in its original state; no action is needed".to_owned()))
-        } else if hand.rolling_back && (self.state.cancelled.is_none() || !hand.failed_starts.is_empty()) {
-            return self.not_brought_back(&has);
-        } else if hand.rolling_back || is_wanted || is_spare {
+        } else if current.rolling_back && (self.state.cancelled.is_none() || !current.failed_starts.is_empty()) {
+            return self.rollback_failure(&has);
+        } else if current.rolling_back || is_wanted || is_fallback {
             // This includes a node whose rollback was cancelled, which stays as it is.
             None
         } else {
             Some(self.why_not_changed(&has))
         };
-        let (node, attempt, seconds, observed) = (self.node(), 1, hand.phases(self.observed.wall), vec![]);
-        match left_as_it_was {
+        let (node, attempt, seconds, observed) = (self.node(), 1, current.phases(self.observed.wall), vec![]);
+        match unchanged {
             None => NodeUpdated { node, attempt, instance_type: has, seconds, observed }.into(),
             Some((code, remedy)) => {
                 let code = code.to_owned();
@@ -118,8 +120,8 @@ impl Hand<'_> {
         }
     }
 
-    fn changed_by_others(&self, has: &InstanceType) -> String {
-        let change = self.state.foreign.as_ref().filter(|change| change.node == self.hand.node);
+    fn external_change_remedy(&self, has: &InstanceType) -> String {
+        let change = self.state.foreign.as_ref().filter(|change| change.node == self.current.node);
         let (what, found) = change.map_or((FOREIGN_TYPE, has.as_str()), |change| (&change.what, &change.found));
         let (changed, id) = (change_in_words(what, found), self.observed.update);
         format!(
@@ -128,10 +130,10 @@ impl Hand<'_> {
         )
     }
 
-    fn not_brought_back(&self, has: &InstanceType) -> Event {
-        let (instance, wanted, id) = (&self.hand.instance, &self.hand.wanted_type, self.observed.update);
+    fn rollback_failure(&self, has: &InstanceType) -> Event {
+        let (instance, wanted, id) = (&self.current.instance, &self.current.wanted_type, self.observed.update);
         let why =
-            self.hand.failed_starts.last().map_or("it was started before its type was changed", |f| f.code.as_str());
+            self.current.failed_starts.last().map_or("it was started before its type was changed", |f| f.code.as_str());
         let remedy = format!(
             "{instance} could not be restored to its original type {wanted} ({why}), and is running as {has}; after \
              the update has ended, try again: esdb-rollout rollback {id}"
@@ -143,17 +145,18 @@ impl Hand<'_> {
     /// The code and remedy for a node that is running with a type other than the requested one.
     fn why_not_changed(&self, has: &InstanceType) -> (&str, String) {
         let again = self.try_again();
-        if let Some(FailedStart { instance_type: tried, code, .. }) = self.hand.failed_starts.last() {
-            let found = format!("{} failed to start as {tried} ({code}); it is running as {has}", self.hand.instance);
+        if let Some(FailedStart { instance_type: tried, code, .. }) = self.current.failed_starts.last() {
+            let found =
+                format!("{} failed to start as {tried} ({code}); it is running as {has}", self.current.instance);
             return (code, format!("{found}; fix the cause, then {again}"));
         }
         if self.state.rollback.is_some() {
-            (ROLLED_BACK, self.not_wanted())
+            (ROLLED_BACK, self.unchanged_remedy())
         } else if self.state.cancelled.is_some() {
-            (CANCELLED, self.not_wanted())
-        } else if self.state.foreign.as_ref().is_some_and(|change| change.node == self.hand.node) {
-            (FOREIGN_CHANGE, self.changed_by_others(has))
-        } else if self.hand.started_by_ticket {
+            (CANCELLED, self.unchanged_remedy())
+        } else if self.state.foreign.as_ref().is_some_and(|change| change.node == self.current.node) {
+            (FOREIGN_CHANGE, self.external_change_remedy(has))
+        } else if self.current.started_by_ticket {
             let found = "the node was started with its original type, either because the event store was not accepting \
                  writes or from outside this update";
             ("storeLost", format!("{found}; check that every node of the event store is up, then {again}"))
@@ -165,8 +168,8 @@ impl Hand<'_> {
 
     /// Events for the side effects of the restart. Each is recorded once.
     fn changed_by_restart(&self) -> Vec<Event> {
-        let own = self.observed.watch.node(&self.hand.node).and_then(|track| track.last_own());
-        let Some((own, planned)) = own.zip(self.state.member(&self.hand.node)) else { return Vec::new() };
+        let own = self.observed.watch.node(&self.current.node).and_then(|track| track.last_own());
+        let Some((own, planned)) = own.zip(self.state.member(&self.current.node)) else { return Vec::new() };
         let changes =
             [self.version_changed(own, planned), self.priority_lost(own, planned), self.projections_stopped()];
         changes.into_iter().flatten().collect()
@@ -175,11 +178,11 @@ impl Hand<'_> {
     /// Projections run only on the leader, and some fail to start after a leader change.
     fn projections_stopped(&self) -> Option<Event> {
         let stopped: Vec<&str> = self.observed.watch.stopped_projections().collect();
-        let handed_over = self.hand.marks.contains_key(&Step::Transferred);
+        let leadership_transferred = self.current.marks.contains_key(&Step::Transferred);
         let expected = "running, as before the leader change";
         let found = stopped.join(", ");
-        (handed_over && !stopped.is_empty())
-            .then(|| self.differs(PROJECTIONS_STOPPED, found, expected, safety::evidence(&self.scene)))
+        (leadership_transferred && !stopped.is_empty())
+            .then(|| self.unexpected_state(PROJECTIONS_STOPPED, found, expected, safety::evidence(&self.cluster)))
     }
 
     /// Reports a server version that differs from the plan. The change is expected during a rollback, if another node
@@ -190,27 +193,27 @@ impl Hand<'_> {
         if is_same_release(is, was) {
             return None;
         }
-        let others = self.scene.plan.members.iter().filter(|m| m.node != self.hand.node);
+        let others = self.cluster.plan.members.iter().filter(|m| m.node != self.current.node);
         let mut others = others.filter_map(|m| self.observed.watch.node(&m.node)?.last_own());
         let rolled_out = others.any(|other| is_same_release(other.version.as_deref(), is));
         let restart = self.state.request.as_ref().is_some_and(|r| r.strategy == Strategy::Ec2InstanceRestart);
         let newer = is.map(release) > was.map(release);
-        let expected = rolled_out || self.hand.rolling_back || restart && newer;
+        let expected = rolled_out || self.current.rolling_back || restart && newer;
         let in_words = |version: Option<&str>| version.unwrap_or("older than 23.10").to_owned();
         let what = if expected { SERVER_UPGRADED } else { SERVER_VERSION };
-        Some(self.differs(what, in_words(is), &in_words(was), safety::evidence(&self.scene)))
+        Some(self.unexpected_state(what, in_words(is), &in_words(was), safety::evidence(&self.cluster)))
     }
 
     /// Reports that a priority set at run time was lost, because the process starts with its configured priority.
     fn priority_lost(&self, own: &MemberEntry, planned: &PlannedMember) -> Option<Event> {
         // A worker that took over after the selection may only have observed the priority that was lowered for the
         // resignation.
-        let is_taken_by_me = self.state.holder.as_ref().is_some_and(|holder| self.hand.selected_seen > holder.seen);
-        let track = self.observed.watch.node(&self.hand.node).filter(|_| is_taken_by_me);
+        let is_taken_by_me = self.state.holder.as_ref().is_some_and(|holder| self.current.selected_seen > holder.seen);
+        let track = self.observed.watch.node(&self.current.node).filter(|_| is_taken_by_me);
         let was = track.and_then(|track| track.priority_when_taken()).unwrap_or(planned.priority);
         (own.priority != was && !own.is_read_only_replica).then(|| {
-            let evidence = safety::evidence(&self.scene);
-            self.differs(PRIORITY_LOST, own.priority.to_string(), &was.to_string(), evidence)
+            let evidence = safety::evidence(&self.cluster);
+            self.unexpected_state(PRIORITY_LOST, own.priority.to_string(), &was.to_string(), evidence)
         })
     }
 }

@@ -25,16 +25,16 @@ pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &
 
 /// Parks an update that has been delayed for too long, whatever the cause. The limit is shorter while a node is out of
 /// service.
-pub(super) fn held_for_long(next: Next, state: &State, now: Moment) -> Next {
+pub(super) fn park_if_delayed_too_long(next: Next, state: &State, now: Moment) -> Next {
     let Next::Wait(waiting) = &next else { return next };
     let held = state.delayed_seen.filter(|_| state.delayed.is_some()).map_or(Duration::ZERO, |since| now.since(since));
-    let out = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
+    let out = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
     let is_long = held > if out.is_some() { DELAY_CALLS_AFTER } else { HOLD_CALLS_AFTER };
-    let is_asked_for = [WINDOW_CLOSED, DWELLING].contains(&waiting.code);
-    if !waiting.delay || is_asked_for || !is_long || state.parked.is_some() {
+    let is_intentional = [WINDOW_CLOSED, DWELLING].contains(&waiting.code);
+    if !waiting.delay || is_intentional || !is_long || state.parked.is_some() {
         return next;
     }
-    let out = out.map(|hand| format!("{} is out of service: ", hand.node)).unwrap_or_default();
+    let out = out.map(|current| format!("{} is out of service: ", current.node)).unwrap_or_default();
     let found = format!("the update has been waiting for {}: {}", lasting(held), waiting.detail);
     park(waiting.code, found, &format!("{out}fix the cause, and the update continues automatically"))
 }

@@ -9,16 +9,16 @@ use super::super::safety::{self, Blocker};
 use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED, WINDOW_CLOSED};
 use super::super::window;
 use super::parking::park;
-use super::{Next, Situation, Waiting, number};
+use super::{Next, UpdateContext, Waiting, number};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
 
 /// A reason, other than being the leader, why a node cannot be taken out of service now.
 pub(super) enum Obstacle {
     /// The problem clears by itself or an operator fixes it. The value is the step to take in the meantime.
-    Passing(Next),
+    Transient(Next),
     /// Waiting does not help. The node fails with this code and remedy.
-    Lasting(&'static str, String),
+    Permanent(&'static str, String),
 }
 
 /// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
@@ -29,42 +29,42 @@ pub(super) const UNEXPECTED_MEMBER: &str = "unexpectedMember";
 
 /// The request's maintenance window, if it is closed. A rollback that an operator requests ignores the window; an
 /// automatic rollback after a failure respects it.
-pub(super) fn shut_window<'a>(state: &'a State, observed: &Observed<'_>) -> Option<&'a Window> {
+pub(super) fn closed_window<'a>(state: &'a State, observed: &Observed<'_>) -> Option<&'a Window> {
     let request = state.request.as_ref().filter(|_| state.rollback.is_none())?;
     request.window.as_ref().filter(|w| !window::is_open(w, observed.wall))
 }
 
-impl<'a> Situation<'a> {
+impl<'a> UpdateContext<'a> {
     /// The first obstacle to stopping `node`, given the `blockers` that [`safety`] found.
     pub(super) fn obstacle(&self, node: &NodeName, blockers: &[Blocker]) -> Option<Obstacle> {
         if blockers.iter().any(|b| matches!(b, Blocker::UnexpectedMember(_))) {
-            return Some(Obstacle::Lasting(UNEXPECTED_MEMBER, self.plan_again()));
+            return Some(Obstacle::Permanent(UNEXPECTED_MEMBER, self.membership_change_remedy()));
         }
         let Some(first) = blockers.iter().find(|b| !matches!(b, Blocker::Leads | Blocker::CalledLeader)) else {
-            return self.restarted_beside(node).map(Obstacle::Passing);
+            return self.restarted_beside(node).map(Obstacle::Transient);
         };
-        if let Some(remedy) = self.replace() {
-            return Some(Obstacle::Lasting(OTHER_TERMINATED, remedy));
+        if let Some(remedy) = self.termination_remedy() {
+            return Some(Obstacle::Permanent(OTHER_TERMINATED, remedy));
         }
-        let waits = self.somebody_stopped_another(node);
-        Some(Obstacle::Passing(waits.unwrap_or_else(|| self.blocked(first, &format!("waiting to stop {node}")))))
+        let waits = self.blocked_by_external_stop(node);
+        Some(Obstacle::Transient(waits.unwrap_or_else(|| self.blocked(first, &format!("waiting to stop {node}")))))
     }
 
     /// Blocks if the update was resumed while a node other than `next` is still stopped externally. The update does not
     /// start that node, and stops no other until it is running.
-    fn somebody_stopped_another(&self, next: &NodeName) -> Option<Next> {
-        let (member, found) = self.stopped_by_others(Some(next))?;
-        let is_told = |d: &StepDelayed| d.reason == OTHER_OFF && d.node.as_ref() == Some(&member.node);
+    fn blocked_by_external_stop(&self, next: &NodeName) -> Option<Next> {
+        let (member, found) = self.externally_stopped_node(Some(next))?;
+        let is_recorded = |d: &StepDelayed| d.reason == OTHER_OFF && d.node.as_ref() == Some(&member.node);
         self.state.foreign_nodes.contains(&member.node).then(|| {
-            match self.state.delayed.as_ref().is_some_and(is_told) {
-                true => self.call_to_start(member, found),
-                false => self.for_the_sake_of(&member.node, OTHER_OFF, found, vec![]),
+            match self.state.delayed.as_ref().is_some_and(is_recorded) {
+                true => self.park_until_started(member, found),
+                false => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
             }
         })
     }
 
     /// Waits for [`TAKE_OVER_QUIET`] after a takeover.
-    pub(super) fn quiet(&self) -> Option<Next> {
+    pub(super) fn takeover_quiet_period(&self) -> Option<Next> {
         let left = TAKE_OVER_QUIET.checked_sub(self.now.since(self.observed.took_over_at?)).filter(|l| !l.is_zero())?;
         let detail = "waiting for any call by the previous worker to take effect";
         Some(self.wait("tookOver", detail, vec![number("seconds left", left.as_secs_f64())]))
@@ -77,7 +77,7 @@ impl<'a> Situation<'a> {
     }
 
     pub(super) fn window_closed(&self) -> Option<Next> {
-        let window = shut_window(self.state, self.observed)?;
+        let window = closed_window(self.state, self.observed)?;
         Some(match window::next_opening(window, self.observed.wall) {
             Some(at) => {
                 let opens = window::date(&at, self.observed.wall);
@@ -107,14 +107,14 @@ impl<'a> Situation<'a> {
 
     /// Blocks if this worker runs on the instance of `node`, because stopping it would kill the worker. The update is
     /// offered to other workers, and parks if none takes over.
-    pub(super) fn own_machine(&self, node: &NodeName) -> Option<Next> {
+    pub(super) fn blocked_by_own_instance(&self, node: &NodeName) -> Option<Next> {
         let state = self.state;
         let instance =
             self.observed.own_instance.filter(|own| state.member(node).is_some_and(|m| m.instance == **own))?;
         let found = format!("{node} is next, and this worker runs on the same machine ({instance})");
-        let told = state.delayed.as_ref().is_some_and(|d| d.reason == OWN_MACHINE);
-        let unheard = told && state.last_seen.is_some_and(|at| self.now.since(at) > PERSON_AFTER);
-        if unheard && state.parked.as_ref().is_none_or(|p| p.code != OWN_MACHINE) {
+        let recorded = state.delayed.as_ref().is_some_and(|d| d.reason == OWN_MACHINE);
+        let overdue = recorded && state.last_seen.is_some_and(|at| self.now.since(at) > PERSON_AFTER);
+        if overdue && state.parked.as_ref().is_none_or(|p| p.code != OWN_MACHINE) {
             return Some(park(
                 OWN_MACHINE,
                 found,
@@ -126,9 +126,9 @@ impl<'a> Situation<'a> {
     }
 
     /// The remedy for a cluster whose membership no longer matches the plan.
-    fn plan_again(&self) -> String {
+    fn membership_change_remedy(&self) -> String {
         let id = self.observed.update;
-        match self.scene.stranger() {
+        match self.cluster.stranger() {
             Some((node, address)) => format!(
                 "{node} reports a member at {address} that was not there when the update was planned. Identify it \
                  before you stop or restart any node: it may vote or hold data. Once it is gone, or you have confirmed \
@@ -144,11 +144,11 @@ impl<'a> Situation<'a> {
     /// The members whose instances have been terminated.
     pub(super) fn terminated_members(&self) -> impl Iterator<Item = &'a PlannedMember> {
         let is_gone = |m: &&PlannedMember| self.observed.instances.get(&m.instance).is_some_and(InstanceSeen::is_gone);
-        self.scene.plan.members.iter().filter(is_gone)
+        self.cluster.plan.members.iter().filter(is_gone)
     }
 
     /// The remedy if a member has been terminated, in which case no further node can be stopped.
-    fn replace(&self) -> Option<String> {
+    fn termination_remedy(&self) -> Option<String> {
         let gone = self.terminated_members().map(|m| format!("{} of {} was terminated", m.instance, m.node));
         let gone: Vec<String> = gone.collect();
         let (gone, id) = (Some(gone.join(", ")).filter(|gone| !gone.is_empty())?, self.observed.update);
@@ -157,12 +157,12 @@ impl<'a> Situation<'a> {
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
     fn restarted_beside(&self, node: &NodeName) -> Option<Next> {
-        let found = safety::restarted_beside(&self.scene, node)?;
+        let found = safety::restarted_beside(&self.cluster, node)?;
         let minutes = RESTART_REST.as_secs() / 60;
         let detail = format!("{found}; waiting until it has been up for {minutes} min before stopping {node}");
         let left = RESTART_REST.saturating_sub(found.runs_for);
         let left = vec![number("seconds left", left.as_secs_f64())];
-        Some(self.for_the_sake_of(&found.node, VOTER_RESTARTED, detail, left))
+        Some(self.delayed_by_node(&found.node, VOTER_RESTARTED, detail, left))
     }
 
     /// Waits for `blocker` to clear, and reports the related measurements. `what` names the blocked step.
@@ -182,15 +182,15 @@ impl<'a> Situation<'a> {
             Some(NotCaughtUp::Silent | NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. } | NotCaughtUp::NoLeader)
             | None => vec![],
         };
-        let hand = self.state.in_hand.as_ref();
+        let current = self.state.in_hand.as_ref();
         // Roles settle within seconds of an election (measured: median 1.5 s, maximum 16.8 s). Only a longer wait is
         // recorded.
         let settling = matches!(why, Some(NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. }))
-            && hand.is_some_and(|h| self.now.since(h.step_seen) < RESIGNATION_TIMEOUT);
+            && current.is_some_and(|h| self.now.since(h.step_seen) < RESIGNATION_TIMEOUT);
         // These blockers occur in every healthy update, for a few seconds.
         let is_ordinary = matches!(blocker, Blocker::NoAgreement(_) | Blocker::CalledLeader)
             || matches!(why, Some(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
-        let since = hand.map(|h| h.step_seen).or(self.state.last_seen);
+        let since = current.map(|h| h.step_seen).or(self.state.last_seen);
         let lasting = since.is_some_and(|at| self.now.since(at) > LASTING);
         let is_delay = !settling && (lasting || !is_ordinary);
         Next::Wait(self.waiting(blocker.code(), format!("{what}: {blocker}"), numbers, is_delay))

@@ -31,7 +31,7 @@ pub fn touches_a_node(state: &State, next: &Next) -> bool {
 
 /// The request, restricted to the nodes that have not been updated yet.
 pub fn left_to_do(state: &State) -> Option<UpdateRequested> {
-    let taken = state.in_hand.iter().filter(|hand| hand.step < Step::Stopping).map(|hand| &hand.node);
+    let taken = state.in_hand.iter().filter(|current| current.step < Step::Stopping).map(|current| &current.node);
     let nodes = state.remaining().chain(taken).cloned().collect();
     // The checks run again before the following node, so their results only need to stay valid for one node update.
     let (window, gates, dwell_seconds) = (None, None, None);
@@ -64,13 +64,13 @@ pub(crate) fn held_by_checks_for(
         ));
     };
     let (reasons, unanswered) = plan::check_again_for(spec, &request, survey, &state.waivers, observed, now);
-    let told_of = |code: &str| state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
+    let is_recorded = |code: &str| state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
     if let Some((first, check)) = reasons.iter().find_map(|r| Some((r, plan::find(&r.code)?))) {
         let others: Vec<&str> = reasons.iter().filter(|r| *r != first).map(|r| r.code.as_str()).collect();
         let others = if others.is_empty() { String::new() } else { format!(" (and {})", others.join(", ")) };
         let found = format!("a preflight check now fails: {}; expected {}{others}", first.found, first.wanted);
         // Wait before parking, because some failures clear quickly: expired credentials are renewed, for example.
-        if !told_of(check.code) || state.delayed_seen.is_none_or(|at| now.since(at) <= LASTING) {
+        if !is_recorded(check.code) || state.delayed_seen.is_none_or(|at| now.since(at) <= LASTING) {
             return Some(delayed(state, check.code, found, vec![]));
         }
         let or_waive = if check.waivable {
@@ -85,7 +85,7 @@ pub(crate) fn held_by_checks_for(
         return Some(parked(state, check.code, found, &remedy));
     }
     // As in a plan, a check without a response counts as unknown. That is recorded before the node is selected.
-    let goes_on = asked_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || told_of("surveying"));
+    let timed_out = asked_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded("surveying"));
     let detail = || format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
-    (!unanswered.is_empty() && !goes_on).then(|| delayed(state, "surveying", detail(), vec![]))
+    (!unanswered.is_empty() && !timed_out).then(|| delayed(state, "surveying", detail(), vec![]))
 }

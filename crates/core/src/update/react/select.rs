@@ -13,9 +13,9 @@ use super::super::safety::{self, Scene};
 use super::super::state::State;
 use super::super::strategy::{NodeChange, Strategy};
 use super::end::failure_end;
-use super::external_changes::is_stopped_untold;
+use super::external_changes::is_unrecorded_external_stop;
 use super::pre_stop_checks::{Obstacle, UNEXPECTED_MEMBER};
-use super::{Next, Situation, number, record};
+use super::{Next, UpdateContext, number, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -30,16 +30,16 @@ struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    fn of(member: &'a PlannedMember, observed: &'a Observed<'_>, scene: &Scene<'a>) -> Option<Self> {
+    fn of(member: &'a PlannedMember, observed: &'a Observed<'_>, cluster: &Scene<'a>) -> Option<Self> {
         let (node, seen) = (&member.node, observed.instances.get(&member.instance)?);
         let track = observed.watch.node(node);
-        let role = match track.and_then(|track| track.own(scene.now)) {
+        let role = match track.and_then(|track| track.own(cluster.now)) {
             Some(own) if own.is_read_only_replica => Role::ReadOnlyReplica,
             Some(own) if own.state == NodeState::Leader => Role::Leader,
             Some(_) => Role::Follower,
             None => member.role,
         };
-        Some(Self { member, seen, standing: Standing::of(node, role, scene.watch, scene.max_delay, scene.now) })
+        Some(Self { member, seen, standing: Standing::of(node, role, cluster.watch, cluster.max_delay, cluster.now) })
     }
 
     fn because(&self, rolling_back: bool, change: &NodeChange) -> String {
@@ -54,15 +54,16 @@ impl<'a> Candidate<'a> {
     }
 }
 
-impl Situation<'_> {
+impl UpdateContext<'_> {
     /// Selects the next node, or returns the reason why it cannot be selected yet.
     pub(super) fn select(&self) -> Next {
-        let (state, observed, scene) = (self.state, self.observed, &self.scene);
+        let (state, observed, cluster) = (self.state, self.observed, &self.cluster);
         let rolling_back = state.goes_back();
         let left: BTreeSet<&NodeName> =
             if rolling_back { state.to_roll_back().collect() } else { state.remaining().collect() };
-        let members: Vec<&PlannedMember> = scene.plan.members.iter().filter(|m| left.contains(&m.node)).collect();
-        let candidates: Vec<Candidate<'_>> = members.iter().filter_map(|m| Candidate::of(m, observed, scene)).collect();
+        let members: Vec<&PlannedMember> = cluster.plan.members.iter().filter(|m| left.contains(&m.node)).collect();
+        let candidates: Vec<Candidate<'_>> =
+            members.iter().filter_map(|m| Candidate::of(m, observed, cluster)).collect();
         if candidates.len() < members.len() {
             let why = observed.fleet_trouble.map_or("not described yet", |trouble| &trouble.why);
             return self.delayed("describingInstances", why, vec![]);
@@ -72,7 +73,7 @@ impl Situation<'_> {
             return self.wait("nothingLeft", "no node is left", vec![]);
         };
         let (node, is) = (&next.member.node, next.seen.instance.state);
-        if is_stopped_untold(state, next.member, next.seen) {
+        if is_unrecorded_external_stop(state, next.member, next.seen) {
             return self.wait("foreignStopSettling", format!("EC2 reports that {node} is {is}"), vec![]);
         }
         let has = state.types.get(node).unwrap_or(&next.member.old_type);
@@ -81,19 +82,19 @@ impl Situation<'_> {
             return self.skip(next, already);
         }
         self.not_described(next.seen)
-            .or_else(|| self.own_machine(node))
+            .or_else(|| self.blocked_by_own_instance(node))
             .or_else(|| self.capacity_awaited(next, &change))
-            .or_else(|| self.approval_asked_for(next, request))
-            .or_else(|| self.not_safe_yet(node))
+            .or_else(|| self.request_approval(next, request))
+            .or_else(|| self.run_pre_stop_checks(node))
             .unwrap_or_else(|| {
-                let (because, observed) = (next.because(rolling_back, &change), safety::evidence(scene));
+                let (because, observed) = (next.because(rolling_back, &change), safety::evidence(cluster));
                 record(NodeSelected { node: node.clone(), attempt: 1, role: next.standing.role, because, observed })
             })
     }
 
     /// Skips a node that needs no change, once it is known to be healthy.
     fn skip(&self, next: &Candidate<'_>, already: &str) -> Next {
-        let (node, agreement) = (next.member.node.clone(), self.scene.agreement(None));
+        let (node, agreement) = (next.member.node.clone(), self.cluster.agreement(None));
         if let Err(why) = &next.standing.level {
             return self.delayed("nodeNotReady", format!("{node} {why}"), vec![]);
         }
@@ -101,7 +102,7 @@ impl Situation<'_> {
             return self.wait("agreementAwaited", in_words(agreement.doubts()), vec![]);
         }
         let because = format!("{already}, and it is running and has caught up");
-        let observed = safety::evidence(&self.scene);
+        let observed = safety::evidence(&self.cluster);
         record(NodeSkipped { node, attempt: 1, role: next.standing.role, because, observed })
     }
 
@@ -117,7 +118,7 @@ impl Situation<'_> {
     }
 
     /// Requests an approval before the next node, if the request has a gate there or a node may have lost its data.
-    fn approval_asked_for(&self, next: &Candidate<'_>, request: &UpdateRequested) -> Option<Next> {
+    fn request_approval(&self, next: &Candidate<'_>, request: &UpdateRequested) -> Option<Next> {
         let (state, node) = (self.state, &next.member.node);
         let approved = |gate: Gate| state.approved.contains(&(gate, Some(node.clone())));
         // A rollback needs no approval at the request's gates.
@@ -145,10 +146,10 @@ impl Situation<'_> {
     }
 
     /// Runs the pre-stop checks before the node is selected, so that no node is tagged or demoted during the wait.
-    fn not_safe_yet(&self, node: &NodeName) -> Option<Next> {
-        Some(match self.obstacle(node, &safety::stop_blockers(&self.scene, node))? {
-            Obstacle::Passing(next) => next,
-            Obstacle::Lasting(code, remedy) => {
+    fn run_pre_stop_checks(&self, node: &NodeName) -> Option<Next> {
+        Some(match self.obstacle(node, &safety::stop_blockers(&self.cluster, node))? {
+            Obstacle::Transient(next) => next,
+            Obstacle::Permanent(code, remedy) => {
                 // During a rollback after a failure, the update ends with that original failure.
                 let failure = self.state.failure.as_ref().filter(|_| code != UNEXPECTED_MEMBER);
                 let failure = failure.map(|f| (f.code.as_str(), f.remedy.as_str()));

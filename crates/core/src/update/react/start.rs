@@ -11,24 +11,24 @@ use super::super::limits::{
 use super::super::observed::InstanceSeen;
 use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, Step};
 use super::backoff::next_start_after;
-use super::external_changes::cloud_trail_shows;
+use super::external_changes::cloudtrail_hint;
 use super::intent::{IntentStatus, UNANSWERED};
 use super::parking::park;
 use super::stop::STUCK_HOST;
-use super::{Hand, Next, number, record};
+use super::{Next, NodeContext, number, record};
 use crate::domain::ec2::{CallClass, classify, lacks_capacity, may_pass, repair_of_start, stopped_by, why_no_start};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::{HOLD_TAG, InstanceState};
 use crate::domain::time::{Moment, lasting};
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// The type for the next start.
     pub(super) fn type_to_start(&self) -> InstanceType {
-        let types = &self.hand.return_types;
-        let last = types.last().unwrap_or(&self.hand.old_type);
-        let last = self.as_it_is(last).unwrap_or(last).clone();
+        let types = &self.current.return_types;
+        let last = types.last().unwrap_or(&self.current.old_type);
+        let last = self.unchangeable_type(last).unwrap_or(last).clone();
         // With another voter down the quorum is at risk, so use the type that is known to start.
-        if !self.others_fine() || self.is_elsewhere() {
+        if !self.other_voters_respond() || self.runs_on_other_machine() {
             return last;
         }
         let usable = |t: &&InstanceType| {
@@ -39,102 +39,105 @@ impl Hand<'_> {
         // A type that was set externally is kept while the instance has it, but is never applied, because the stop
         // intent does not list it. An instance that was started and then stopped externally also keeps its current
         // type.
-        let given_up = self.given_up();
-        let is_kept = |has: &&InstanceType| self.hand.foreign_type.as_ref() == Some(has) || self.has_run() && !given_up;
-        let kept = self.seen().map(|seen| &seen.instance.instance_type).filter(is_kept);
-        let wanted = types.iter().filter(|_| !given_up);
-        let of_the_next_update = self.observed.ticket_type.filter(|_| given_up);
-        kept.into_iter().chain(of_the_next_update).chain(wanted).find(usable).cloned().unwrap_or(last)
+        let is_abandoned = self.is_abandoned();
+        let is_kept =
+            |has: &&InstanceType| self.current.foreign_type.as_ref() == Some(has) || self.has_run() && !is_abandoned;
+        let kept = self.description().map(|seen| &seen.instance.instance_type).filter(is_kept);
+        let wanted = types.iter().filter(|_| !is_abandoned);
+        let superseding_type = self.observed.ticket_type.filter(|_| is_abandoned);
+        kept.into_iter().chain(superseding_type).chain(wanted).find(usable).cloned().unwrap_or(last)
     }
 
     fn failed_as(&self, t: &InstanceType) -> impl Iterator<Item = &FailedStart> {
-        self.hand.failed_starts.iter().filter(move |f| f.instance_type == *t)
+        self.current.failed_starts.iter().filter(move |f| f.instance_type == *t)
     }
 
     /// Whether a permanent error should still be retried, because EC2 may have based it on the state before this
     /// update's stop and type change.
-    fn may_judge_by_the_past(&self, t: &InstanceType) -> bool {
+    fn refusal_may_be_stale(&self, t: &InstanceType) -> bool {
         self.failed_as(t).filter(|f| classify(&f.code) == CallClass::Terminal).count() + 1 < START_REFUSALS_MAX
     }
 
     /// The instance's current type, whoever set it, if it cannot be changed to the `last` type. After every second
     /// failed attempt to change it, the instance is started with its current type once.
-    fn as_it_is(&self, last: &InstanceType) -> Option<&InstanceType> {
-        let has = &self.seen()?.instance.instance_type;
-        self.hand.failed_starts.last().filter(|f| f.instance_type == *last)?;
+    fn unchangeable_type(&self, last: &InstanceType) -> Option<&InstanceType> {
+        let has = &self.description()?.instance.instance_type;
+        self.current.failed_starts.last().filter(|f| f.instance_type == *last)?;
         (has != last && self.failed_as(last).count() % 2 == 1).then_some(has)
     }
 
     /// The event for an external type change. Any type that this update uses is ignored, because EC2 may report it
     /// late.
     fn foreign_type(&self, seen: &InstanceSeen) -> Option<Event> {
-        let (hand, found) = (self.hand, &seen.instance.instance_type);
-        let ours = hand.return_types.contains(found)
-            || [&hand.old_type, &hand.wanted_type].contains(&found)
-            || hand.foreign_type.as_ref() == Some(found);
+        let (current, found) = (self.current, &seen.instance.instance_type);
+        let ours = current.return_types.contains(found)
+            || [&current.old_type, &current.wanted_type].contains(&found)
+            || current.foreign_type.as_ref() == Some(found);
         // The type last recorded may already be the external one, so compare with the intended type.
-        let expected = hand.intended_type.as_ref().unwrap_or(&hand.old_type);
-        (!ours).then(|| self.differs(FOREIGN_TYPE, found.to_string(), expected.as_str(), self.type_evidence(seen)))
+        let expected = current.intended_type.as_ref().unwrap_or(&current.old_type);
+        (!ours).then(|| {
+            self.unexpected_state(FOREIGN_TYPE, found.to_string(), expected.as_str(), self.type_evidence(seen))
+        })
     }
 
     /// Whether every other voter is responding.
-    pub(super) fn others_fine(&self) -> bool {
+    pub(super) fn other_voters_respond(&self) -> bool {
         let answers =
             |silent_since: Option<Moment>| silent_since.is_none_or(|since| self.now.since(since) < NODE_CALL_TIMEOUT);
-        let mut others = self.scene.other_voters(&self.hand.node);
+        let mut others = self.cluster.other_voters(&self.current.node);
         others.all(|n| self.observed.watch.node(n).is_some_and(|track| answers(track.silent_since)))
     }
 
     /// Whether this worker took over after the stop. If so, another worker may have made a recovery start.
     fn is_replacement(&self) -> bool {
         let since = self.state.holder.as_ref().filter(|_| self.observed.took_over_at.is_some());
-        since.is_some_and(|holder| self.hand.ticket.is_none_or(|ticket| ticket < holder.revision))
+        since.is_some_and(|holder| self.current.ticket.is_none_or(|ticket| ticket < holder.revision))
     }
 
     /// Decides the next step for a stopped instance: change its type if necessary, then start it.
     pub(super) fn stopped(&self) -> Next {
-        let Some(seen) = self.seen() else { return self.no_description() };
+        let Some(seen) = self.description() else { return self.no_description() };
         if let Some(next) = self.unless_stopped(seen) {
             return next;
         }
-        if let Some(next) = self.held(seen) {
+        if let Some(next) = self.hold_tag_wait(seen) {
             return next;
         }
-        if let Some(foreign) = self.foreign_type(seen).filter(|_| self.others_fine()) {
+        if let Some(foreign) = self.foreign_type(seen).filter(|_| self.other_voters_respond()) {
             return Next::Record(vec![foreign]);
         }
         let wanted = self.type_to_start();
-        if let Some(last) = self.hand.failed_starts.last().filter(|_| self.hand.step == Step::StartFailed)
-            && let Some(next) = self.rest_after_failure(last, &wanted)
+        if let Some(last) = self.current.failed_starts.last().filter(|_| self.current.step == Step::StartFailed)
+            && let Some(next) = self.wait_after_failed_start(last, &wanted)
         {
             return next;
         }
-        let ((node, _, instance), observed) = (self.about(), self.ec2_evidence(seen));
-        let (has, is_named) = (&seen.instance.instance_type, self.hand.return_types.contains(&wanted));
+        let ((node, _, instance), observed) = (self.event_fields(), self.ec2_evidence(seen));
+        let (has, is_named) = (&seen.instance.instance_type, self.current.return_types.contains(&wanted));
         // A type that the stop intent does not list can only be applied after a failed start. A task lists no types.
-        let may_be_given = is_named || self.hand.step == Step::StartFailed;
+        let may_be_given = is_named || self.current.step == Step::StartFailed;
         if *has == wanted || !may_be_given {
             let (attempt, instance_type) = (self.starts_so_far() + 1, has.clone());
             return record(InstanceStartRequested { node, attempt, instance, instance_type, observed });
         }
         if is_named {
-            let (attempt, instance_type) = (self.hand.next_attempt(Step::Modifying), wanted);
+            let (attempt, instance_type) = (self.current.next_attempt(Step::Modifying), wanted);
             return record(TypeModificationRequested { node, attempt, instance, instance_type, observed });
         }
         // Only types listed in the stop intent may be applied, so record a new stop intent that lists this one. The
         // instance is already stopped, so no call follows.
         let (attempt, return_types) =
-            (self.hand.next_attempt(Step::Stopping), vec![wanted, self.hand.old_type.clone()]);
+            (self.current.next_attempt(Step::Stopping), vec![wanted, self.current.old_type.clone()]);
         let (baseline, process) = (None, None);
         record(InstanceStopRequested { node, attempt, instance, return_types, baseline, process, observed })
     }
 
     /// Keeps the instance stopped while it has the hold tag, so that an operator can change attributes that require a
     /// stopped instance. The tag is ignored while another voter is unresponsive, or if the change is no longer wanted.
-    fn held(&self, seen: &InstanceSeen) -> Option<Next> {
-        let asked = seen.instance.is_held() && self.hand.step == Step::Stopped && !self.given_up();
-        let left = HELD_MAX.checked_sub(self.now.since(self.hand.step_seen)).filter(|left| !left.is_zero());
-        let left = left.filter(|_| asked && self.others_fine())?;
+    fn hold_tag_wait(&self, seen: &InstanceSeen) -> Option<Next> {
+        let asked = seen.instance.is_held() && self.current.step == Step::Stopped && !self.is_abandoned();
+        let left = HELD_MAX.checked_sub(self.now.since(self.current.step_seen)).filter(|left| !left.is_zero());
+        let left = left.filter(|_| asked && self.other_voters_respond())?;
         let detail = format!(
             "the instance has the tag {HOLD_TAG}, and stays stopped until you remove it, for at most {} min",
             HELD_MAX.as_secs() / 60
@@ -143,10 +146,10 @@ impl Hand<'_> {
     }
 
     pub(super) fn starts_so_far(&self) -> u32 {
-        u32::try_from(self.hand.failed_starts.len()).unwrap_or(u32::MAX)
+        u32::try_from(self.current.failed_starts.len()).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn rest_after_failure(&self, last: &FailedStart, wanted: &InstanceType) -> Option<Next> {
+    pub(super) fn wait_after_failed_start(&self, last: &FailedStart, wanted: &InstanceType) -> Option<Next> {
         if &last.instance_type != wanted {
             return None;
         }
@@ -156,16 +159,16 @@ impl Hand<'_> {
             return Some(next);
         }
         let first = self.failed_as(wanted).next().map_or(last.seen, |f| f.seen);
-        let is_last = self.hand.return_types.last() == Some(wanted);
+        let is_last = self.current.return_types.last() == Some(wanted);
         let numbers = vec![number("failed starts", fails as f64)];
         // The last type is retried indefinitely. Park at once if the error is permanent, or if several starts of any
         // type found no capacity.
-        let lacking = self.hand.failed_starts.iter().filter(|f| lacks_capacity(&f.code)).count();
-        let has_no_room = lacks_capacity(&last.code) && lacking >= CAPACITY_TRIES_MAX;
-        let calls = is_last && (!last.again || has_no_room || self.now.since(first) > PERSON_AFTER);
-        let id = &self.hand.instance;
+        let lacking = self.current.failed_starts.iter().filter(|f| lacks_capacity(&f.code)).count();
+        let out_of_capacity = lacks_capacity(&last.code) && lacking >= CAPACITY_TRIES_MAX;
+        let should_park = is_last && (!last.again || out_of_capacity || self.now.since(first) > PERSON_AFTER);
+        let id = &self.current.instance;
         let found = format!("{id} cannot start as {wanted}: {}", why_no_start(&last.code));
-        if calls && self.state.parked.as_ref().is_none_or(|p| p.code != "instanceWillNotStart") {
+        if should_park && self.state.parked.as_ref().is_none_or(|p| p.code != "instanceWillNotStart") {
             let cause = match repair_of_start(&last.code) {
                 Some(repair) => format!("{repair}; changing the type will not help"),
                 None => format!(
@@ -176,10 +179,10 @@ impl Hand<'_> {
             let remedy = format!("the update keeps retrying, and continues once the instance is running; {cause}");
             return Some(park("instanceWillNotStart", found, &remedy));
         }
-        if self.now.since(last.seen) >= next_start_after(self.hand)? {
+        if self.now.since(last.seen) >= next_start_after(self.current)? {
             return None;
         }
-        Some(if calls {
+        Some(if should_park {
             self.wait("instanceWillNotStart", found, numbers)
         } else {
             let detail = format!("{id} failed to start as {wanted}: {}", why_no_start(&last.code));
@@ -189,11 +192,11 @@ impl Hand<'_> {
 
     /// Handles an instance that is running without a recorded start: a recovery start, a previous worker or an operator
     /// started it.
-    pub(super) fn runs_without_us(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn started_without_intent(&self, seen: &InstanceSeen) -> Next {
         // No start was requested, so this description may be a stale one from before the stop.
         if seen.instance.state == InstanceState::Pending || seen.times < 2 {
             let detail = format!("EC2 reports the instance as {}", seen.instance.state);
-            let lasts = self.now.since(self.hand.step_seen) > START_TIMEOUT;
+            let lasts = self.now.since(self.current.step_seen) > START_TIMEOUT;
             return Next::Wait(self.waiting("instanceStarting", detail, vec![], lasts));
         }
         self.runs(seen, true)
@@ -201,7 +204,7 @@ impl Hand<'_> {
 
     /// Records `InstanceStarted`, preceded by any external change of type or external start.
     fn runs(&self, seen: &InstanceSeen, return_ticket: bool) -> Next {
-        let ((node, _, instance), attempt) = (self.about(), self.starts_so_far() + 1);
+        let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
         let (instance_type, ec2) = (seen.instance.instance_type.clone(), self.ec2(seen));
         let observed = self.ec2_evidence(seen);
         let started = InstanceStarted { node, attempt, instance, instance_type, ec2, return_ticket, observed };
@@ -214,24 +217,24 @@ impl Hand<'_> {
     /// heartbeats.
     fn foreign_start(&self, seen: &InstanceSeen) -> Option<Event> {
         let has = &seen.instance.instance_type;
-        let asked_for = self.hand.marks.contains_key(&Step::Starting);
+        let asked_for = self.current.marks.contains_key(&Step::Starting);
         let by_ticket = self.observed.ticket_called.is_some() || self.is_replacement();
-        (!asked_for && !by_ticket && self.hand.return_types.first() != Some(has)).then(|| {
-            let unnamed = cloud_trail_shows("started the instance: look for StartInstances");
+        (!asked_for && !by_ticket && self.current.return_types.first() != Some(has)).then(|| {
+            let unnamed = cloudtrail_hint("started the instance: look for StartInstances");
             let observed = self.ec2_evidence(seen).into_iter().chain([unnamed]).collect();
-            self.differs(FOREIGN_START, format!("running as {has}"), "stopped, pending its change", observed)
+            self.unexpected_state(FOREIGN_START, format!("running as {has}"), "stopped, pending its change", observed)
         })
     }
 
     /// The recovery start: starts the instance unchanged when no event can be appended, possibly because the event
     /// store needs this very node. It is allowed once the store has had no leader for 10 s, or has acknowledged nothing
     /// in time for a minute. The permission ends when the node runs again, because a later stop may be external.
-    pub(super) fn start_without_store(&self, seen: &InstanceSeen) -> Option<Next> {
-        let (store, ticket) = (self.observed.store, self.hand.ticket?);
+    pub(super) fn recovery_start(&self, seen: &InstanceSeen) -> Option<Next> {
+        let (store, ticket) = (self.observed.store, self.current.ticket?);
         let lasts = |since: Option<Moment>, wanted| since.is_some_and(|since| self.now.since(since) >= wanted);
         let is_leaderless = store.leader_reported == Some(false) && lasts(store.away_since, TICKET_AFTER);
         let takes_nothing = lasts(self.observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
-        let is_ours = !self.observed.ticket_spent && !self.carries_anothers_tag(seen);
+        let is_ours = !self.observed.ticket_spent && !self.has_other_updates_tag(seen);
         if seen.instance.state != InstanceState::Stopped || !is_ours || !(is_leaderless || takes_nothing) {
             return None;
         }
@@ -246,30 +249,30 @@ impl Hand<'_> {
             let detail = "the event store is not accepting writes; starting the node again";
             return Some(self.delayed("storeAway", detail, vec![]));
         }
-        let call = Call::StartInstance { instance: self.hand.instance.clone() };
+        let call = Call::StartInstance { instance: self.current.instance.clone() };
         Some(Next::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(ticket) }))
     }
 
     /// The next step if the instance is not stopped, or if the event store is unavailable. Otherwise `None`.
     fn unless_stopped(&self, seen: &InstanceSeen) -> Option<Next> {
         match seen.instance.state {
-            InstanceState::Running | InstanceState::Pending => Some(self.runs_without_us(seen)),
+            InstanceState::Running | InstanceState::Pending => Some(self.started_without_intent(seen)),
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
-            InstanceState::Stopping | InstanceState::Unrecognized => Some(self.stops(seen)),
-            InstanceState::Stopped => self.start_without_store(seen),
+            InstanceState::Stopping | InstanceState::Unrecognized => Some(self.await_stop(seen)),
+            InstanceState::Stopped => self.recovery_start(seen),
         }
     }
 
     /// The type in the latest modification intent.
-    fn type_asked_for(&self) -> InstanceType {
-        self.hand.intended_type.clone().unwrap_or_else(|| self.type_to_start())
+    fn requested_type(&self) -> InstanceType {
+        self.current.intended_type.clone().unwrap_or_else(|| self.type_to_start())
     }
 
     pub(super) fn type_seen(&self) -> Option<Next> {
-        let Some(seen) = self.seen() else { return Some(self.no_description()) };
-        let wanted = self.type_asked_for();
+        let Some(seen) = self.description() else { return Some(self.no_description()) };
+        let wanted = self.requested_type();
         let modified = || {
-            let ((node, attempt, instance), instance_type) = (self.about(), wanted.clone());
+            let ((node, attempt, instance), instance_type) = (self.event_fields(), wanted.clone());
             let (ec2, return_ticket, observed) = (self.ec2(seen), false, self.ec2_evidence(seen));
             record(TypeModified { node, attempt, instance, instance_type, ec2, return_ticket, observed })
         };
@@ -277,27 +280,27 @@ impl Hand<'_> {
     }
 
     pub(super) fn modify_call(&self) -> Call {
-        Call::ModifyType { instance: self.hand.instance.clone(), to: self.type_asked_for() }
+        Call::ModifyType { instance: self.current.instance.clone(), to: self.requested_type() }
     }
 
     /// Records a failed type change as a failed start, so that the next type is tried.
     pub(super) fn not_modified(&self, code: &str) -> Next {
-        let Some(seen) = self.seen() else { return self.no_description() };
+        let Some(seen) = self.description() else { return self.no_description() };
         let code = if code == UNANSWERED { "typeNotModified" } else { code };
-        self.start_failed(seen, self.type_asked_for(), code, false)
+        self.start_failed(seen, self.requested_type(), code, false)
     }
 
     fn start_failed(&self, seen: &InstanceSeen, instance_type: InstanceType, code: &str, again: bool) -> Next {
-        let ((node, _, instance), attempt) = (self.about(), self.starts_so_far() + 1);
+        let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
         let (ec2, observed, code) = (self.ec2(seen), self.refusal_evidence(seen, code), code.to_owned());
         record(InstanceStartFailed { node, attempt, instance, instance_type, code, again, ec2, observed })
     }
 
     /// Evaluates EC2's description of the instance after the start was requested.
     pub(super) fn start_seen(&self) -> Option<Next> {
-        let Some(seen) = self.seen() else { return Some(self.no_description()) };
+        let Some(seen) = self.description() else { return Some(self.no_description()) };
         let has = &seen.instance.instance_type;
-        let expected = self.state.types.get(&self.hand.node).is_none_or(|t| t == has);
+        let expected = self.state.types.get(&self.current.node).is_none_or(|t| t == has);
         match seen.instance.state {
             // This is most likely a stale description from before the stop.
             InstanceState::Running if !expected && seen.at.since(seen.state_since) < SETTLE_AFTER => Some(self.wait(
@@ -312,7 +315,7 @@ impl Hand<'_> {
             }
             InstanceState::Pending => Some(self.start_awaited()),
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
-            InstanceState::Stopped => self.start_without_store(seen).or_else(|| self.fell_back(seen)),
+            InstanceState::Stopped => self.recovery_start(seen).or_else(|| self.fell_back(seen)),
             InstanceState::Stopping | InstanceState::Unrecognized => None,
         }
     }
@@ -331,7 +334,7 @@ impl Hand<'_> {
     }
 
     pub(super) fn start_awaited(&self) -> Next {
-        let said = self.seen().map_or("unknown".to_owned(), |seen| seen.instance.state.to_string());
+        let said = self.description().map_or("unknown".to_owned(), |seen| seen.instance.state.to_string());
         let numbers = vec![number("seconds", self.intent_age().as_secs_f64())];
         self.wait("instanceStarting", format!("EC2 reports the instance as {said}"), numbers)
     }
@@ -340,7 +343,7 @@ impl Hand<'_> {
     /// enough. Another process's intent is retried sooner: a second start is harmless, and this process may be as
     /// short-lived as that one.
     pub(super) fn may_have_started(&self) -> Option<Next> {
-        let (seen, age) = (self.seen()?, self.intent_age());
+        let (seen, age) = (self.description()?, self.intent_age());
         let is_stopped = seen.instance.state == InstanceState::Stopped;
         let shows_within = if self.observed.intent.is_some() { SETTLE_AFTER } else { ACT_WINDOW };
         if is_stopped && (age > shows_within || seen.pending_seen) && seen.times >= 2 {
@@ -356,11 +359,11 @@ impl Hand<'_> {
 
     /// Records a failed start. EC2's error code determines whether the same type is retried.
     pub(super) fn not_started(&self, code: &str) -> Next {
-        let Some(seen) = self.seen() else { return self.no_description() };
+        let Some(seen) = self.description() else { return self.no_description() };
         let code = if code == UNANSWERED { "startDidNotHappen" } else { code };
         let has = &seen.instance.instance_type;
         let again = match classify(code) {
-            CallClass::Terminal => self.may_judge_by_the_past(has),
+            CallClass::Terminal => self.refusal_may_be_stale(has),
             // Invalid credentials affect every type, so keep this type for when they are renewed.
             CallClass::Unauthenticated => true,
             CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Denied => {

@@ -22,154 +22,154 @@ use super::super::limits::{
     RESIGNATIONS_MAX, SETTLE_AFTER, UNTAG_TRIES_MAX,
 };
 use super::super::state::Step;
-use super::{Hand, Next};
+use super::{Next, NodeContext};
 
 /// A step that makes a call, with the handlers for each stage of that call.
-pub(super) struct Announced {
+pub(super) struct CallStep {
     /// The step that the intent starts. [`Step::out_of_service`] determines whether the node is out of service in it.
     pub step: Step,
     /// Checks for the call's effect, or for an external change. Returns `None` if neither is visible.
-    pub seen: fn(&Hand<'_>) -> Option<Next>,
+    pub effect: fn(&NodeContext<'_>) -> Option<Next>,
     /// Checks the preconditions and builds the call. Returns `Err` with the next step if they do not hold.
-    pub call: fn(&Hand<'_>) -> Result<Call, Next>,
+    pub call: fn(&NodeContext<'_>) -> Result<Call, Next>,
     /// How long an accepted call may take to show its effect.
-    pub shows_within: Duration,
+    pub visible_within: Duration,
     /// The wait to report during that time.
-    pub awaited: fn(&Hand<'_>) -> Next,
+    pub awaited: fn(&NodeContext<'_>) -> Next,
     /// The wait before a retry, if the outcome of the call is unknown.
-    pub unknown: fn(&Hand<'_>) -> Option<Next>,
+    pub outcome_unknown: fn(&NodeContext<'_>) -> Option<Next>,
     /// The maximum number of attempts, after which the call counts as refused.
-    pub tries: u32,
+    pub max_attempts: u32,
     /// Retries a call that had no effect, if it is still wanted.
-    pub again: fn(&Hand<'_>) -> Next,
+    pub retry: fn(&NodeContext<'_>) -> Next,
     /// Handles a permanent failure, given its code and message.
-    pub refused: fn(&Hand<'_>, &str, &str) -> Next,
+    pub refused: fn(&NodeContext<'_>, &str, &str) -> Next,
 }
 
 /// The calls of a node update, in order. The last three are made only after a problem, or at the end.
-pub(super) const TURN: [Announced; 9] = [
-    Announced {
+pub(super) const CALL_STEPS: [CallStep; 9] = [
+    CallStep {
         step: Step::Tagging,
-        seen: |hand| hand.tag_seen(),
-        call: |hand| hand.tag_call(),
-        shows_within: SETTLE_AFTER,
-        awaited: |hand| hand.tag_awaited(),
-        unknown: |hand| hand.unheard_since_call(),
-        tries: CALL_TRIES_MAX,
-        again: |hand| hand.in_service(),
-        refused: |hand, code, message| hand.tag_refused(code, message),
+        effect: |node| node.tag_seen(),
+        call: |node| node.tag_call(),
+        visible_within: SETTLE_AFTER,
+        awaited: |node| node.tag_awaited(),
+        outcome_unknown: |node| node.await_description_after_call(),
+        max_attempts: CALL_TRIES_MAX,
+        retry: |node| node.in_service(),
+        refused: |node, code, message| node.tag_refused(code, message),
     },
-    Announced {
+    CallStep {
         step: Step::LoweringPriority,
-        seen: |hand| hand.priority_lowered(),
-        call: |hand| hand.lowering_call(),
-        shows_within: PRIORITY_TIMEOUT,
-        awaited: |hand| hand.priority_awaited(),
-        unknown: |_| None,
-        tries: PRIORITY_TRIES_MAX,
-        again: |hand| hand.in_service(),
-        refused: |hand, _, _| hand.in_service(),
+        effect: |node| node.priority_lowered(),
+        call: |node| node.lowering_call(),
+        visible_within: PRIORITY_TIMEOUT,
+        awaited: |node| node.priority_awaited(),
+        outcome_unknown: |_| None,
+        max_attempts: PRIORITY_TRIES_MAX,
+        retry: |node| node.in_service(),
+        refused: |node, _, _| node.in_service(),
     },
-    Announced {
+    CallStep {
         step: Step::Resigning,
-        seen: |hand| hand.handed_over(),
-        call: |hand| hand.resignation_call(),
-        shows_within: RESIGNATION_TIMEOUT,
-        awaited: |hand| hand.election_awaited(),
-        unknown: |hand| (hand.intent_age() < RESIGNATION_TIMEOUT).then(|| hand.election_awaited()),
-        tries: RESIGNATIONS_MAX,
-        again: |hand| hand.in_service(),
-        refused: |hand, _, _| hand.in_service(),
+        effect: |node| node.leadership_transferred(),
+        call: |node| node.resignation_call(),
+        visible_within: RESIGNATION_TIMEOUT,
+        awaited: |node| node.election_awaited(),
+        outcome_unknown: |node| (node.intent_age() < RESIGNATION_TIMEOUT).then(|| node.election_awaited()),
+        max_attempts: RESIGNATIONS_MAX,
+        retry: |node| node.in_service(),
+        refused: |node, _, _| node.in_service(),
     },
-    Announced {
+    CallStep {
         step: Step::Stopping,
-        seen: |hand| hand.stop_seen(),
-        call: |hand| hand.stop_call(),
-        shows_within: ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT).saturating_add(SETTLE_AFTER),
-        awaited: |hand| {
-            hand.wait(
+        effect: |node| node.stop_seen(),
+        call: |node| node.stop_call(),
+        visible_within: ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT).saturating_add(SETTLE_AFTER),
+        awaited: |node| {
+            node.wait(
                 "instanceStopping",
                 "EC2 accepted the stop request, but still reports the instance as running",
                 vec![],
             )
         },
-        unknown: |hand| hand.may_have_stopped(),
-        tries: CALL_TRIES_MAX,
-        again: |hand| hand.stop_again(),
-        refused: |hand, code, message| hand.not_stopped(code, message),
+        outcome_unknown: |node| node.may_have_stopped(),
+        max_attempts: CALL_TRIES_MAX,
+        retry: |node| node.stop_again(),
+        refused: |node, code, message| node.not_stopped(code, message),
     },
-    Announced {
+    CallStep {
         step: Step::Modifying,
-        seen: |hand| hand.type_seen(),
-        call: |hand| Ok(hand.modify_call()),
-        shows_within: SETTLE_AFTER,
-        awaited: |hand| hand.wait("typeAwaited", "EC2 does not show the instance's new type yet", vec![]),
-        unknown: |hand| hand.unheard_since_call(),
-        tries: CALL_TRIES_MAX,
-        again: |hand| hand.stopped(),
-        refused: |hand, code, _| hand.not_modified(code),
+        effect: |node| node.type_seen(),
+        call: |node| Ok(node.modify_call()),
+        visible_within: SETTLE_AFTER,
+        awaited: |node| node.wait("typeAwaited", "EC2 does not show the instance's new type yet", vec![]),
+        outcome_unknown: |node| node.await_description_after_call(),
+        max_attempts: CALL_TRIES_MAX,
+        retry: |node| node.stopped(),
+        refused: |node, code, _| node.not_modified(code),
     },
-    Announced {
+    CallStep {
         step: Step::Starting,
-        seen: |hand| hand.start_seen(),
-        call: |hand| Ok(Call::StartInstance { instance: hand.hand.instance.clone() }),
-        shows_within: SETTLE_AFTER,
-        awaited: |hand| hand.start_awaited(),
-        unknown: |hand| hand.may_have_started(),
+        effect: |node| node.start_seen(),
+        call: |node| Ok(Call::StartInstance { instance: node.current.instance.clone() }),
+        visible_within: SETTLE_AFTER,
+        awaited: |node| node.start_awaited(),
+        outcome_unknown: |node| node.may_have_started(),
         // The outcome of each start is a separate event, which determines the type of the next start.
-        tries: 1,
-        again: |hand| hand.stopped(),
-        refused: |hand, code, _| hand.not_started(code),
+        max_attempts: 1,
+        retry: |node| node.stopped(),
+        refused: |node, code, _| node.not_started(code),
     },
-    Announced {
+    CallStep {
         step: Step::Rebooting,
-        seen: |hand| hand.reboot_seen(),
-        call: |hand| Ok(Call::RebootInstance { instance: hand.hand.instance.clone() }),
-        shows_within: Duration::ZERO,
-        awaited: |hand| hand.reboot_unknown(),
-        unknown: |hand| Some(hand.reboot_unknown()),
-        tries: CALL_TRIES_MAX,
-        again: |hand| hand.reboot_again(),
-        refused: |hand, code, _| hand.rebooted(Some(code)),
+        effect: |node| node.reboot_seen(),
+        call: |node| Ok(Call::RebootInstance { instance: node.current.instance.clone() }),
+        visible_within: Duration::ZERO,
+        awaited: |node| node.reboot_unknown(),
+        outcome_unknown: |node| Some(node.reboot_unknown()),
+        max_attempts: CALL_TRIES_MAX,
+        retry: |node| node.reboot_again(),
+        refused: |node, code, _| node.rebooted(Some(code)),
     },
-    Announced {
+    CallStep {
         step: Step::RestoringPriority,
-        seen: |hand| hand.priority_restored(),
-        call: |hand| hand.give_priority_back(),
-        shows_within: PRIORITY_TIMEOUT,
-        awaited: |hand| hand.priority_awaited(),
-        unknown: |_| None,
+        effect: |node| node.priority_restored(),
+        call: |node| node.restoration_call(),
+        visible_within: PRIORITY_TIMEOUT,
+        awaited: |node| node.priority_awaited(),
+        outcome_unknown: |_| None,
         // Unlimited, because a node left at the lowest priority would lose every future election.
-        tries: u32::MAX,
-        again: |hand| hand.restore_again(),
-        refused: |hand, _, _| hand.restore_again(),
+        max_attempts: u32::MAX,
+        retry: |node| node.restore_again(),
+        refused: |node, _, _| node.restore_again(),
     },
-    Announced {
+    CallStep {
         step: Step::Untagging,
-        seen: |hand| hand.untag_seen(),
-        call: |hand| {
-            let value = hand.hand.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
-            Ok(Call::Untag { instance: hand.hand.instance.clone(), value })
+        effect: |node| node.untag_seen(),
+        call: |node| {
+            let value = node.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
+            Ok(Call::Untag { instance: node.current.instance.clone(), value })
         },
-        shows_within: SETTLE_AFTER,
-        awaited: |hand| hand.wait("tagAwaited", "EC2 still shows the tag that was removed", vec![]),
-        unknown: |hand| hand.unheard_since_call(),
-        tries: UNTAG_TRIES_MAX,
-        again: |hand| hand.request_untag(vec![]),
-        refused: |hand, code, _| hand.untagged(Some(code)),
+        visible_within: SETTLE_AFTER,
+        awaited: |node| node.wait("tagAwaited", "EC2 still shows the tag that was removed", vec![]),
+        outcome_unknown: |node| node.await_description_after_call(),
+        max_attempts: UNTAG_TRIES_MAX,
+        retry: |node| node.request_untag(vec![]),
+        refused: |node, code, _| node.untagged(Some(code)),
     },
 ];
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// Dispatches on the current node's step.
-    pub(super) fn at_its_step(&self) -> Next {
-        match self.hand.step {
+    pub(super) fn decide_step(&self) -> Next {
+        match self.current.step {
             Step::Selected | Step::PriorityLowered | Step::Transferred | Step::Tagged => self.in_service(),
             Step::Stopped | Step::Modified | Step::StartFailed => self.stopped(),
             Step::Started => self.started(),
             Step::Rejoined => self.rejoined(),
             Step::CaughtUp => self.caught_up(),
-            Step::Rebooting if self.hand.has_a_task() => self.task_runs(),
+            Step::Rebooting if self.current.has_a_task() => self.task_runs(),
             Step::Tagging
             | Step::LoweringPriority
             | Step::Resigning
@@ -179,8 +179,8 @@ impl Hand<'_> {
             | Step::Rebooting
             | Step::RestoringPriority
             | Step::Untagging => {
-                let of = TURN.iter().find(|call| call.step == self.hand.step);
-                of.map_or_else(|| self.in_service(), |call| self.announced(call))
+                let call_step = CALL_STEPS.iter().find(|call| call.step == self.current.step);
+                call_step.map_or_else(|| self.in_service(), |call| self.follow_intent(call))
             }
         }
     }

@@ -7,8 +7,8 @@ use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
 use super::super::state::{INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, STOP_NOT_DONE, TURNED_BACK};
 use super::intent::{CALLED_OFF, IntentStatus, STORE_SLOW, UNANSWERED, refusal};
-use super::pre_stop_checks::{Obstacle, shut_window};
-use super::{Hand, Next, number, record};
+use super::pre_stop_checks::{Obstacle, closed_window};
+use super::{Next, NodeContext, number, record};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
 
@@ -20,12 +20,12 @@ pub(super) const REPLACE_NODE: &str = "the instance was terminated outside this 
 pub(super) const STUCK_HOST: &str =
     "the instance's host appears to be stuck: open a case with AWS Support; the update then continues automatically";
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// The failure code and remedy for a node that was not stopped, derived from the recorded finding.
     pub(super) fn why_not_stopped(&self, found: &str) -> (&'static str, String) {
         let again = self.try_again();
         if found.starts_with(INSTANCE_NOT_THE_NODES) {
-            let (instance, node) = (&self.hand.instance, &self.hand.node);
+            let (instance, node) = (&self.current.instance, &self.current.node);
             let remedy = format!(
                 "{instance} was stopped and started again, but {node} does not run on it; check that its workload has \
                  recovered, correct the instance_id and address of {node} in the worker's configuration, then {again}"
@@ -57,12 +57,12 @@ impl Hand<'_> {
 
     /// Evaluates EC2's description after the stop was requested. Returns `None` if the instance is running as before.
     pub(super) fn stop_seen(&self) -> Option<Next> {
-        let Some(seen) = self.seen() else { return Some(self.no_description()) };
-        if let Some(next) = self.start_without_store(seen) {
+        let Some(seen) = self.description() else { return Some(self.no_description()) };
+        if let Some(next) = self.recovery_start(seen) {
             return Some(next);
         }
         match seen.instance.state {
-            InstanceState::Stopped if self.own().is_some() && seen.at.since(seen.state_since) < SETTLE_AFTER => {
+            InstanceState::Stopped if self.own_entry().is_some() && seen.at.since(seen.state_since) < SETTLE_AFTER => {
                 // The description may be stale, because a node on a stopped instance cannot respond. If EC2 keeps
                 // reporting `stopped`, this update did stop that instance, whichever machine is responding.
                 let detail = "EC2 reports the instance as stopped, but the node is still responding";
@@ -71,15 +71,15 @@ impl Hand<'_> {
             InstanceState::Stopped => {
                 return Some(Next::Record(vec![self.was_stopped(seen, self.ec2_evidence(seen))]));
             }
-            InstanceState::Stopping | InstanceState::Pending => return Some(self.stops(seen)),
+            InstanceState::Stopping | InstanceState::Pending => return Some(self.await_stop(seen)),
             InstanceState::Terminated | InstanceState::ShuttingDown => return Some(self.terminated(seen)),
             InstanceState::Running | InstanceState::Unrecognized => {}
         }
         // A new process alone does not prove a stop. If a supervisor restarted it, EC2 has reported `running` ever
         // since the stop was requested.
-        let asked = self.hand.intent.as_ref().map_or(self.hand.step_seen, |i| i.seen);
-        let restarted = self.own().is_some_and(|own| Some(own.process) != self.hand.process_before)
-            && self.hand.process_before.is_some()
+        let asked = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
+        let restarted = self.own_entry().is_some_and(|own| Some(own.process) != self.current.process_before)
+            && self.current.process_before.is_some()
             && seen.state_since > asked;
         let runs_again = restarted || self.observed.ticket_called.is_some();
         // The instance was stopped and started while nothing could be recorded, by a recovery start or by an operator.
@@ -88,16 +88,16 @@ impl Hand<'_> {
 
     /// The call that stops the instance, if the pre-stop checks still pass.
     pub(super) fn stop_call(&self) -> Result<Call, Next> {
-        if self.state.broken.is_some() || self.turning_back() && !self.has_run() {
+        if self.state.broken.is_some() || self.must_not_stop() && !self.has_run() {
             let detail = "the stop was aborted, because the update must not continue now";
             return Err(self.wait("stopCalledOff", detail, vec![]));
         }
         // A check has failed since the intent was recorded. The intent expires, and the step starts over.
-        if let Some(first) = safety::stop_blockers(&self.scene, &self.hand.node).first() {
+        if let Some(first) = safety::stop_blockers(&self.cluster, &self.current.node).first() {
             return Err(self.blocked(first, "the stop was aborted"));
         }
-        match self.seen().map(|seen| self.fence_holds(seen)) {
-            Some(Some(true)) => Ok(Call::StopInstance { instance: self.hand.instance.clone() }),
+        match self.description().map(|seen| self.is_tag_in_place(seen)) {
+            Some(Some(true)) => Ok(Call::StopInstance { instance: self.current.instance.clone() }),
             Some(Some(false) | None) | None => {
                 Err(self.wait("fenceUnseen", "waiting for EC2 to show this update's tag on the instance", vec![]))
             }
@@ -108,17 +108,18 @@ impl Hand<'_> {
     /// instance was started again between two polls. Once no call can be in flight, a node that responds stays in
     /// service.
     pub(super) fn may_have_stopped(&self) -> Option<Next> {
-        let seen = self.seen()?;
+        let seen = self.description()?;
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
-        let asked = self.hand.intent.as_ref().map_or(self.hand.step_seen, |i| i.seen);
-        let told = settled && seen.at.since(asked) >= ACT_WINDOW + EC2_CALL_TIMEOUT + 2 * SETTLE_AFTER;
-        if told && self.has_run() || settled && seen.times >= 2 && self.own().is_some() && self.refreshed_since_intent()
+        let asked = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
+        let is_conclusive = settled && seen.at.since(asked) >= ACT_WINDOW + EC2_CALL_TIMEOUT + 2 * SETTLE_AFTER;
+        if is_conclusive && self.has_run()
+            || settled && seen.times >= 2 && self.own_entry().is_some() && self.refreshed_since_intent()
         {
             return None;
         }
-        if told && self.own().is_none() {
+        if is_conclusive && self.own_entry().is_none() {
             // The instance may have been stopped and started again, in which case this update must recover the node.
-            let (node, id) = (&self.hand.node, &seen.instance.id);
+            let (node, id) = (&self.current.node, &seen.instance.id);
             return Some(self.parked(
                 "stopUnresolved",
                 format!("{node} is not responding, although {id} is running; it is not known whether EC2 restarted it"),
@@ -133,8 +134,8 @@ impl Hand<'_> {
     }
 
     /// Waits for an instance that is stopping, whoever stopped it. That takes a minute or two. A stop is never forced.
-    pub(super) fn stops(&self, seen: &InstanceSeen) -> Next {
-        let since = self.now.since(self.hand.step_seen);
+    pub(super) fn await_stop(&self, seen: &InstanceSeen) -> Next {
+        let since = self.now.since(self.current.step_seen);
         if since > STOP_TIMEOUT {
             return self.parked(
                 "instanceStopsNot",
@@ -147,8 +148,8 @@ impl Hand<'_> {
     }
 
     pub(super) fn stopped_and_started(&self, seen: &InstanceSeen) -> Next {
-        let stopped = self.was_stopped(seen, safety::evidence(&self.scene));
-        let Next::Record(started) = self.runs_without_us(seen) else {
+        let stopped = self.was_stopped(seen, safety::evidence(&self.cluster));
+        let Next::Record(started) = self.started_without_intent(seen) else {
             return self.wait(
                 "instanceStarting",
                 format!("EC2 reports the instance as {}", seen.instance.state),
@@ -159,16 +160,16 @@ impl Hand<'_> {
     }
 
     fn was_stopped(&self, seen: &InstanceSeen, observed: Vec<Evidence>) -> Event {
-        let ((node, attempt, instance), ec2) = (self.about(), self.ec2(seen));
+        let ((node, attempt, instance), ec2) = (self.event_fields(), self.ec2(seen));
         let instance_type = seen.instance.instance_type.clone();
         InstanceStopped { node, attempt, instance, instance_type, ec2, observed }.into()
     }
 
-    pub(super) fn turning_back(&self) -> bool {
+    pub(super) fn must_not_stop(&self) -> bool {
         let held = self.state.paused.is_some()
             || self.state.broken.is_some()
-            || shut_window(self.state, self.observed).is_some();
-        self.given_up() || held
+            || closed_window(self.state, self.observed).is_some();
+        self.is_abandoned() || held
     }
 
     /// Fails the node once EC2 has confirmed its termination, which cannot be undone.
@@ -184,19 +185,19 @@ impl Hand<'_> {
 
     /// Whether the old process still responds after its supposed instance was stopped, which means that the node runs
     /// on another machine.
-    pub(super) fn is_elsewhere(&self) -> bool {
+    pub(super) fn runs_on_other_machine(&self) -> bool {
         // A response may have been in flight when the stop was recorded.
-        let since = self.hand.step_seen.after(NODE_CALL_TIMEOUT);
-        let last = self.observed.watch.node(&self.hand.node).and_then(|t| t.refreshes.back());
-        last.is_some_and(|r| r.at > since && Some(r.own.process) == self.hand.process_before)
+        let since = self.current.step_seen.after(NODE_CALL_TIMEOUT);
+        let last = self.observed.watch.node(&self.current.node).and_then(|t| t.refreshes.back());
+        last.is_some_and(|r| r.at > since && Some(r.own.process) == self.current.process_before)
     }
 
     /// Whether the node has refreshed its own gossip entry since the intent was recorded. The only node of a cluster
     /// refreshes its entry only when its state changes, so any response counts there.
     pub(super) fn refreshed_since_intent(&self) -> bool {
-        let Some(open) = &self.hand.intent else { return true };
-        let Some(track) = self.observed.watch.node(&self.hand.node) else { return false };
-        let alone = self.scene.plan.members.len() == 1;
+        let Some(open) = &self.current.intent else { return true };
+        let Some(track) = self.observed.watch.node(&self.current.node) else { return false };
+        let alone = self.cluster.plan.members.len() == 1;
         let last =
             if alone { track.last_view.as_ref().map(|(at, _)| *at) } else { track.refreshes.back().map(|r| r.at) };
         last.is_some_and(|at| at > open.seen)
@@ -204,36 +205,39 @@ impl Hand<'_> {
 
     /// Handles a stop that had no effect: retries it if the pre-stop checks pass, or records that it was aborted.
     pub(super) fn stop_again(&self) -> Next {
-        let Some(seen) = self.seen() else { return self.no_description() };
+        let Some(seen) = self.description() else { return self.no_description() };
         if self.has_run() {
-            return self.stop_to_bring_back(seen);
+            return self.stop_for_rollback(seen);
         }
-        if self.turning_back() {
+        if self.must_not_stop() {
             return self.not_stopped(TURNED_BACK, "");
         }
-        if let Some(next) = self.quiet() {
+        if let Some(next) = self.takeover_quiet_period() {
             return next;
         }
-        let blockers = safety::stop_blockers(&self.scene, &self.hand.node);
-        if self.over_time() || self.own_machine(&self.hand.node).is_some() || blockers.contains(&Blocker::Leads) {
+        let blockers = safety::stop_blockers(&self.cluster, &self.current.node);
+        if self.is_timed_out()
+            || self.blocked_by_own_instance(&self.current.node).is_some()
+            || blockers.contains(&Blocker::Leads)
+        {
             return self.not_stopped(TURNED_BACK, "");
         }
-        match self.obstacle(&self.hand.node, &blockers) {
-            Some(Obstacle::Passing(next)) => next,
-            Some(Obstacle::Lasting(..)) => self.not_stopped(TURNED_BACK, ""),
-            None => match (blockers.first(), self.fence_holds(seen)) {
+        match self.obstacle(&self.current.node, &blockers) {
+            Some(Obstacle::Transient(next)) => next,
+            Some(Obstacle::Permanent(..)) => self.not_stopped(TURNED_BACK, ""),
+            None => match (blockers.first(), self.is_tag_in_place(seen)) {
                 (Some(first), _) => self.blocked(first, "waiting to stop the node"),
                 (None, Some(true)) => self.request_stop(seen),
                 // The node is in service and no call is in flight, so it can be tagged again or abandoned.
                 (None, Some(false)) => self.not_stopped(TURNED_BACK, ""),
-                (None, None) => self.fence_unseen(),
+                (None, None) => self.await_tag_confirmation(),
             },
         }
     }
 
     /// Records that the stop did not happen and will not. The instance keeps running.
     pub(super) fn not_stopped(&self, code: &str, message: &str) -> Next {
-        let observed = self.seen().map(|s| self.ec2_evidence(s)).unwrap_or_default();
-        record(self.differs(STOP_NOT_DONE, refusal(code, message), "a stopping instance", observed))
+        let observed = self.description().map(|s| self.ec2_evidence(s)).unwrap_or_default();
+        record(self.unexpected_state(STOP_NOT_DONE, refusal(code, message), "a stopping instance", observed))
     }
 }

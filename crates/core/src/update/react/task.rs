@@ -2,24 +2,24 @@
 
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};
-use super::pre_stop_checks::shut_window;
-use super::{Hand, Next, number};
+use super::pre_stop_checks::closed_window;
+use super::{Next, NodeContext, number};
 use crate::domain::instance::InstanceState;
 
 /// Whether a resumable task must be suspended now: the update is paused, cancelled or rolling back, or its maintenance
 /// window has closed.
 pub fn is_put_off(state: &State, observed: &Observed<'_>) -> bool {
     let is_unwanted = state.cancelled.is_some() || state.rollback.is_some();
-    is_unwanted || state.paused.is_some() || shut_window(state, observed).is_some()
+    is_unwanted || state.paused.is_some() || closed_window(state, observed).is_some()
 }
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     pub(super) fn task_runs(&self) -> Next {
         let gone = |state| matches!(state, InstanceState::Terminated | InstanceState::ShuttingDown);
-        if let Some(seen) = self.seen().filter(|seen| gone(seen.instance.state)) {
+        if let Some(seen) = self.description().filter(|seen| gone(seen.instance.state)) {
             return self.terminated(seen);
         }
-        let since = self.now.since(self.hand.step_seen);
+        let since = self.now.since(self.current.step_seen);
         self.wait(
             TASK_RUNS,
             "the requested operation is running on the node",

@@ -4,13 +4,13 @@
 use super::super::limits::PERSON_AFTER;
 use super::super::observed::InstanceSeen;
 use super::super::state::TLS_FAILED;
-use super::{Hand, Next, Situation};
+use super::{Next, NodeContext, UpdateContext};
 use crate::domain::ids::NodeName;
 
 const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a certificate from \
      a CA in that file";
 
-impl Situation<'_> {
+impl UpdateContext<'_> {
     fn tls_error(&self, node: &NodeName) -> Option<&str> {
         self.observed.watch.node(node)?.tls_error()
     }
@@ -18,16 +18,16 @@ impl Situation<'_> {
     /// Waits for a node that blocks the next step only because of a TLS error. `blocked` names the step.
     pub(super) fn blocked_by_tls(&self, node: &NodeName, blocked: &str) -> Option<Next> {
         let error = self.tls_error(node)?;
-        Some(self.for_the_sake_of(node, TLS_FAILED, format!("{blocked}: {node}: {error}; {REMEDY}"), vec![]))
+        Some(self.delayed_by_node(node, TLS_FAILED, format!("{blocked}: {node}: {error}; {REMEDY}"), vec![]))
     }
 }
 
-impl Hand<'_> {
+impl NodeContext<'_> {
     /// Reports a TLS error of the current node at once, and parks if it persists. After a cancellation or rollback the
     /// node is restored regardless.
     pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Next> {
-        let node = &self.hand.node;
-        let error = self.tls_error(node).filter(|_| !self.is_to_be_brought_back(seen))?;
+        let node = &self.current.node;
+        let error = self.tls_error(node).filter(|_| !self.needs_rollback_restart(seen))?;
         let found = format!("{node} is running, but this worker cannot connect: {error}");
         let since = self.state.delayed_seen.filter(|_| self.state.delayed.is_some());
         Some(if since.is_some_and(|since| self.now.since(since) > PERSON_AFTER) {

@@ -11,26 +11,31 @@ use crate::domain::time::Moment;
 impl State {
     /// Applies a command. If too many are pending, only a cancellation takes effect.
     pub(super) fn command(&mut self, recorded: &Recorded, command: &Event) {
-        let held = self.hold(recorded, command.type_name(), Ok(Box::new(without_lists(command))));
+        let held = self.add_pending(recorded, command.type_name(), Ok(Box::new(without_lists(command))));
         if held || matches!(command, Event::CancelRequested(_)) {
-            self.obey(recorded.revision, recorded.seen, command);
+            self.take_effect(recorded.revision, recorded.seen, command);
         }
     }
 
     /// Adds a command to the pending list. Returns `false`, and marks the history invalid, if the list is full.
-    pub(super) fn hold(&mut self, recorded: &Recorded, type_name: &str, command: Result<Box<Event>, String>) -> bool {
+    pub(super) fn add_pending(
+        &mut self,
+        recorded: &Recorded,
+        type_name: &str,
+        command: Result<Box<Event>, String>,
+    ) -> bool {
         let held = self.unanswered.len() < UNANSWERED_HELD;
         if held {
             let (revision, type_name) = (recorded.revision, type_name.to_owned());
             self.unanswered.push(UnansweredCommand { revision, type_name, command });
         } else {
-            self.break_at(recorded, format!("more than {UNANSWERED_HELD} pending commands"));
+            self.mark_invalid(recorded, format!("more than {UNANSWERED_HELD} pending commands"));
         }
         held
     }
 
     /// Commands take effect as soon as they are in the stream. The fact that follows only acknowledges them.
-    fn obey(&mut self, revision: Revision, seen: Moment, command: &Event) {
+    fn take_effect(&mut self, revision: Revision, seen: Moment, command: &Event) {
         if let Event::CancelRequested(c) = command {
             self.cancelled.get_or_insert_with(|| c.clone());
         }
@@ -54,7 +59,7 @@ impl State {
             // A rollback clears any earlier pause and any pending approval, except one about possible data loss.
             self.awaited = self.awaited.take().filter(|a| a.gate == Gate::DataUnknown);
             if self.paused.take().is_some() {
-                self.accept_foreign();
+                self.accept_external_change();
             }
         }
         if let Event::RetryRequested(r) = command
@@ -91,23 +96,23 @@ impl State {
             self.failure = None;
             self.results.retain(|_, r| !matches!(r.result, NodeResult::Failed | NodeResult::RolledBack));
         }
-        if let Some(hand) = &mut self.in_hand {
-            hand.step_seen = seen;
-            hand.failed_starts.clear();
-            hand.rebooted = false;
-            if !hand.ran_on() {
-                hand.reboot_refused = None;
+        if let Some(current) = &mut self.in_hand {
+            current.step_seen = seen;
+            current.failed_starts.clear();
+            current.rebooted = false;
+            if !current.ran_on() {
+                current.reboot_refused = None;
             }
         }
     }
 
     /// Acknowledges the waivers that the plan, or the rejection, took into account.
-    pub(super) fn waivers_answered(&mut self) {
-        let taken: BTreeSet<Revision> = self.waivers.iter().map(|w| w.revision).collect();
-        self.unanswered.retain(|u| !taken.contains(&u.revision));
+    pub(super) fn acknowledge_waivers(&mut self) {
+        let note_selection: BTreeSet<Revision> = self.waivers.iter().map(|w| w.revision).collect();
+        self.unanswered.retain(|u| !note_selection.contains(&u.revision));
     }
 
-    pub(super) fn answer(&mut self, revision: Revision) -> Result<(), String> {
+    pub(super) fn acknowledge(&mut self, revision: Revision) -> Result<(), String> {
         let before = self.unanswered.len();
         self.unanswered.retain(|u| u.revision != revision);
         if self.unanswered.len() == before {
@@ -118,7 +123,7 @@ impl State {
     }
 
     /// Acknowledges the oldest pending command of this type, and returns its revision.
-    pub(super) fn answer_first(&mut self, type_name: &str) -> Result<Revision, String> {
+    pub(super) fn acknowledge_first(&mut self, type_name: &str) -> Result<Revision, String> {
         let at = self
             .unanswered
             .iter()
@@ -128,7 +133,7 @@ impl State {
     }
 
     /// Acknowledges the pending commands of these types, which a final event fulfils.
-    pub(super) fn answered_by_the_end(&mut self, commands: &[&str]) {
+    pub(super) fn acknowledge_by_final_event(&mut self, commands: &[&str]) {
         self.unanswered.retain(|u| u.command.is_err() || !commands.contains(&u.type_name.as_str()));
     }
 }

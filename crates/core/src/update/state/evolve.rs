@@ -24,7 +24,7 @@ impl State {
         self.last_at = Some(recorded.at);
         self.last_seen = Some(recorded.seen);
         if recorded.revision != expected {
-            self.break_at(recorded, format!("revision {expected} is missing"));
+            self.mark_invalid(recorded, format!("revision {expected} is missing"));
         }
         if first {
             self.requested_at = Some(recorded.at);
@@ -33,17 +33,19 @@ impl State {
         }
         match &recorded.body {
             Body::Newer { type_name } if ADDED_TYPES.contains(&type_name.as_str()) => return true,
-            Body::Newer { type_name } => self.break_at(recorded, format!("{type_name} was written by a newer worker")),
-            Body::Unreadable { type_name, problem } => {
-                self.hold(recorded, type_name, Err(problem.clone()));
+            Body::Newer { type_name } => {
+                self.mark_invalid(recorded, format!("{type_name} was written by a newer worker"))
             }
-            Body::Event(event) if self.broken.is_none() || self.counts_although_broken(event) => {
-                let applied = self.apply(recorded, event).map_err(|why| self.break_at(recorded, why));
+            Body::Unreadable { type_name, problem } => {
+                self.add_pending(recorded, type_name, Err(problem.clone()));
+            }
+            Body::Event(event) if self.broken.is_none() || self.applies_to_invalid_history(event) => {
+                let applied = self.apply(recorded, event).map_err(|why| self.mark_invalid(recorded, why));
                 // Skipped nodes do not count, because nothing was done to them.
                 if let Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_) = **event {
                     self.turn_ended = Some(recorded.seen);
                 }
-                self.keep_time(recorded.seen);
+                self.track_suspension(recorded.seen);
                 return applied.is_ok();
             }
             Body::Event(_) => {}
@@ -77,7 +79,7 @@ impl State {
     /// Whether an event is applied even though the history is invalid. Lease changes, acknowledgements and waits are,
     /// or they would be recorded forever. So are events about the node that is down, or it would stay down, and a
     /// cancellation, or the cluster would never be free for another update.
-    fn counts_although_broken(&self, event: &Event) -> bool {
+    fn applies_to_invalid_history(&self, event: &Event) -> bool {
         let returns = self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service() && node_of(event) == Some(&h.node));
         let asks_to_end = matches!(event, Event::CancelRequested(_)) && self.cancelled.is_none() && self.end.is_none();
         let ends = matches!(event, Event::UpdateCancelled(_) | Event::UpdateSuperseded(_)) && self.cancelled.is_some();
@@ -96,13 +98,13 @@ impl State {
     }
 
     /// Excludes the time for which the update was suspended from the current node's timeout.
-    fn keep_time(&mut self, seen: Moment) {
+    fn track_suspension(&mut self, seen: Moment) {
         if self.stands_still() {
             self.still_since.get_or_insert(seen);
         } else if let Some(at) = self.still_since.take()
-            && let Some(hand) = &mut self.in_hand
+            && let Some(current) = &mut self.in_hand
         {
-            hand.selected_seen = hand.selected_seen.after(seen.since(at.max(hand.selected_seen)));
+            current.selected_seen = current.selected_seen.after(seen.since(at.max(current.selected_seen)));
         }
     }
 
@@ -116,7 +118,7 @@ impl State {
             let Event::CommandRefused(refused) = event else {
                 return Err(format!("{} after the update ended", event.type_name()));
             };
-            return self.answer(refused.command.revision);
+            return self.acknowledge(refused.command.revision);
         }
         if is_progress(event) {
             (self.delayed, self.parked) = (None, None);
@@ -127,7 +129,7 @@ impl State {
             Event::UpdateAccepted(_) => self.accept(recorded)?,
             Event::UpdateRejected(e) => self.reject(e)?,
             Event::UpdatePlanned(e) => self.take_plan(e)?,
-            Event::CommandRefused(e) => self.answer(e.command.revision)?,
+            Event::CommandRefused(e) => self.acknowledge(e.command.revision)?,
             Event::NodeSelected(e) => self.select(e, recorded)?,
             Event::NodeSkipped(e) => self.skip(e)?,
             Event::StepDelayed(e) => self.delay(e, recorded.seen),
@@ -135,7 +137,7 @@ impl State {
             Event::UpdatePaused(e) => self.pause(e)?,
             Event::UpdateResumed(_) => self.resume()?,
             Event::UpdateParked(e) => (self.parked, self.parked_at) = (Some(e.clone()), Some(recorded.revision)),
-            Event::ForeignChangeSeen(e) if self.in_hand.is_none() => self.foreign_change_between(e)?,
+            Event::ForeignChangeSeen(e) if self.in_hand.is_none() => self.external_change_between_nodes(e)?,
             // `aggregate` folds these.
             Event::CapacityRequested(_)
             | Event::CapacityReleaseRequested(_)
@@ -150,7 +152,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn break_at(&mut self, recorded: &Recorded, why: String) {
+    pub(super) fn mark_invalid(&mut self, recorded: &Recorded, why: String) {
         self.broken.get_or_insert(format!("at revision {}: {why}", recorded.revision));
     }
 }

@@ -31,8 +31,8 @@ impl State {
         if self.accepted_at.is_some() {
             return Err("UpdateRejected after acceptance".into());
         }
-        self.waivers_answered();
-        self.answered_by_the_end(&["CancelRequested"]);
+        self.acknowledge_waivers();
+        self.acknowledge_by_final_event(&["CancelRequested"]);
         self.end = Some(End::Rejected(e.clone()));
         Ok(())
     }
@@ -42,7 +42,7 @@ impl State {
             return Err("UpdatePlanned before acceptance, or for the second time".into());
         }
         self.types = e.members.iter().map(|m| (m.node.clone(), m.old_type.clone())).collect();
-        self.waivers_answered();
+        self.acknowledge_waivers();
         self.plan = Some(e.clone());
         Ok(())
     }
@@ -52,10 +52,10 @@ impl State {
         let Some(member) = self.member(&e.node).cloned() else {
             return Err("NodeSelected for a node outside the plan".into());
         };
-        if self.in_hand.is_some() || !self.may_take(&e.node) {
+        if self.in_hand.is_some() || !self.may_select(&e.node) {
             return Err("NodeSelected while another node is selected, or for a finished node".into());
         }
-        self.taken(&e.node, e.role);
+        self.note_selection(&e.node, e.role);
         let rolling_back = self.results.contains_key(&e.node);
         let has = self.types.get(&e.node).unwrap_or(&member.old_type).clone();
         self.in_hand = Some(InHand::new(&member, has, rolling_back, e.role, recorded));
@@ -64,12 +64,12 @@ impl State {
 
     pub(super) fn skip(&mut self, e: &NodeSkipped) -> Result<(), String> {
         let old_type = self.member(&e.node).map(|member| member.old_type.clone());
-        let Some(old_type) = old_type.filter(|_| self.in_hand.is_none() && self.may_take(&e.node)) else {
+        let Some(old_type) = old_type.filter(|_| self.in_hand.is_none() && self.may_select(&e.node)) else {
             return Err(
                 "NodeSkipped while a node is selected, for a node outside the plan, or for a finished node".into()
             );
         };
-        self.taken(&e.node, e.role);
+        self.note_selection(&e.node, e.role);
         // A finished node is skipped only during a rollback, if its original type was restored externally.
         if self.results.contains_key(&e.node) {
             self.types.insert(e.node.clone(), old_type);
@@ -95,7 +95,7 @@ impl State {
 
     pub(super) fn pause(&mut self, e: &UpdatePaused) -> Result<(), String> {
         // An external change pauses the update without a command.
-        let asked = self.answer_first("PauseRequested").ok();
+        let asked = self.acknowledge_first("PauseRequested").ok();
         if asked.is_none() && (self.foreign.is_none() || self.paused.is_some()) {
             return Err("UpdatePaused without a reason to pause".into());
         }
@@ -108,31 +108,31 @@ impl State {
 
     pub(super) fn resume(&mut self) -> Result<(), String> {
         if let Some(grant) = self.granting.pop_first() {
-            return self.answer(grant);
+            return self.acknowledge(grant);
         }
-        self.answer_first("ResumeRequested")?;
+        self.acknowledge_first("ResumeRequested")?;
         self.paused = None;
-        self.accept_foreign();
+        self.accept_external_change();
         Ok(())
     }
 
     /// Applies an external change that was detected while no node was selected.
-    pub(super) fn foreign_change_between(&mut self, e: &ForeignChangeSeen) -> Result<(), String> {
+    pub(super) fn external_change_between_nodes(&mut self, e: &ForeignChangeSeen) -> Result<(), String> {
         if self.member(&e.node).is_none() {
             return Err("ForeignChangeSeen for a node outside the plan".into());
         }
         match e.what.as_str() {
             PRIORITY_LOST => {
                 let (is, was) = (&e.found, &e.expected);
-                self.came_back_with(
+                self.note_side_effect(
                     &e.node,
                     "priority ",
                     format!("{is}, was {was} (POST /admin/node/priority/{was} sets it)"),
                 );
             }
-            PROJECTIONS_STOPPED => self.came_back_with(&e.node, "projections ", format!("stopped: {}", e.found)),
+            PROJECTIONS_STOPPED => self.note_side_effect(&e.node, "projections ", format!("stopped: {}", e.found)),
             SERVER_UPGRADED | SERVER_VERSION => {
-                self.came_back_with(&e.node, "server ", format!("{}, was {}", e.found, e.expected));
+                self.note_side_effect(&e.node, "server ", format!("{}, was {}", e.found, e.expected));
                 if e.what == SERVER_VERSION {
                     // The instance itself is unchanged, so it stays out of `foreign_nodes`, and a later change to it is
                     // still reported.
@@ -143,35 +143,35 @@ impl State {
                 if what == FOREIGN_TYPE {
                     self.types.insert(e.node.clone(), e.found.as_str().into());
                 }
-                self.foreign_change(e);
+                self.note_external_change(e);
             }
         }
         Ok(())
     }
 
     /// Adds a side effect of the update to a node's outcome, once per kind.
-    fn came_back_with(&mut self, node: &NodeName, what: &str, how: String) {
+    fn note_side_effect(&mut self, node: &NodeName, what: &str, how: String) {
         let Some(outcome) = self.results.get_mut(node) else { return };
-        let told = outcome.left_in.take().unwrap_or_default();
-        let comma = if told.is_empty() { "" } else { ", " };
-        outcome.left_in = Some(if told.contains(what) { told } else { format!("{told}{comma}{what}{how}") });
+        let notes = outcome.left_in.take().unwrap_or_default();
+        let comma = if notes.is_empty() { "" } else { ", " };
+        outcome.left_in = Some(if notes.contains(what) { notes } else { format!("{notes}{comma}{what}{how}") });
     }
 
-    fn taken(&mut self, node: &NodeName, role: Role) {
+    fn note_selection(&mut self, node: &NodeName, role: Role) {
         if !self.order.contains(node) {
             self.order.push(node.clone());
         }
         self.roles.insert(node.clone(), role);
     }
 
-    pub(super) fn foreign_change(&mut self, e: &ForeignChangeSeen) {
+    pub(super) fn note_external_change(&mut self, e: &ForeignChangeSeen) {
         self.foreign = Some(ForeignChange::of(e));
         self.foreign_nodes.insert(e.node.clone());
     }
 
     /// Accepts the external change, so that a node which was left alone because of it is selected again. That is
     /// unnecessary during a rollback.
-    pub(super) fn accept_foreign(&mut self) {
+    pub(super) fn accept_external_change(&mut self) {
         if self.foreign.take().is_some() && !self.rolls_back() {
             let foreign = &self.foreign_nodes;
             self.results.retain(|n, r| !(r.result == NodeResult::RolledBack && foreign.contains(n)));
@@ -201,7 +201,7 @@ impl State {
         }
         self.in_hand = None;
         self.end = Some(end);
-        self.answered_by_the_end(&["CancelRequested", "RollbackRequested"]);
+        self.acknowledge_by_final_event(&["CancelRequested", "RollbackRequested"]);
         Ok(())
     }
 }

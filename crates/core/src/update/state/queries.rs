@@ -54,12 +54,12 @@ impl State {
     /// Whether the update was parked after the current node was stopped, and that node has not rejoined yet. Retries in
     /// the meantime do not clear this.
     pub fn was_parked_for_its_node(&self) -> bool {
-        let down = |hand: &&InHand| hand.step.out_of_service() && hand.step < Step::Rejoined;
+        let down = |current: &&InHand| current.step.out_of_service() && current.step < Step::Rejoined;
         self.end.is_none()
-            && self.in_hand.as_ref().filter(down).is_some_and(|hand| {
+            && self.in_hand.as_ref().filter(down).is_some_and(|current| {
                 // A node that started but did not rejoin has been stopped a second time.
-                let again = hand.step < Step::Started && hand.marks.contains_key(&Step::Started);
-                self.parked_at > hand.ticket || again && self.parked_at.is_some()
+                let again = current.step < Step::Started && current.marks.contains_key(&Step::Started);
+                self.parked_at > current.ticket || again && self.parked_at.is_some()
             })
     }
 
@@ -100,8 +100,8 @@ impl State {
     pub fn left_in(&self, node: &NodeName) -> Option<String> {
         let type_and_more =
             [self.other_type(node).map(|t| format!("running as {t}")), self.results.get(node)?.left_in.clone()];
-        let told: Vec<String> = type_and_more.into_iter().flatten().collect();
-        (!told.is_empty()).then(|| told.join(", "))
+        let notes: Vec<String> = type_and_more.into_iter().flatten().collect();
+        (!notes.is_empty()).then(|| notes.join(", "))
     }
 
     /// The nodes that have not been selected yet.
@@ -113,7 +113,7 @@ impl State {
     }
 
     /// Whether a node may be selected: it has no result yet, or it is finished and must be rolled back.
-    pub(super) fn may_take(&self, node: &NodeName) -> bool {
+    pub(super) fn may_select(&self, node: &NodeName) -> bool {
         // Broader than `to_roll_back`, because older histories also roll back nodes whose type was changed externally.
         let done = self.results.get(node).map(|r| r.result);
         let changed = self.member(node).zip(self.types.get(node)).is_some_and(|(m, has)| *has != m.old_type);

@@ -13,9 +13,9 @@ use crate::update::event::{Reason, UpdateRequested};
 
 pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
     let wanted = request.wanted_types();
-    let is_told_twice =
+    let is_duplicate =
         |(whose, _): &&(Option<NodeName>, InstanceType)| wanted.iter().filter(|(of, _)| of == whose).count() > 1;
-    let found = match wanted.iter().find(is_told_twice) {
+    let found = match wanted.iter().find(is_duplicate) {
         Some((Some(node), _)) => format!("two target types for {node}"),
         Some((None, _)) => "two target types".to_owned(),
         None if wanted.iter().all(|(_, t)| !t.as_str().is_empty()) && !wanted.is_empty() => return Vec::new(),

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_its_own_wanted_type_or_that_of_all() {
+    fn a_per_node_type_overrides_the_default() {
         let request = |target: &str| -> UpdateRequested {
             serde_json::from_value(serde_json::json!({ "cluster": "prod", "targetInstanceType": target })).unwrap()
         };

@@ -19,7 +19,7 @@ const BEFORE: Uuid = Uuid::from_u128(100);
 
 /// The status of the call for the latest intent.
 #[derive(Clone)]
-enum Fate {
+enum CallStatus {
     /// Another process wrote the intent, or this one no longer tracks it.
     ReadBack,
     /// The event store has not acknowledged the intent.
@@ -29,18 +29,18 @@ enum Fate {
     Made(Option<CallOutcome>),
 }
 
-fn refused(code: &str, again: Again) -> Fate {
-    Fate::Made(Some(CallOutcome::Refused { code: code.into(), message: String::new(), again }))
+fn refused(code: &str, again: Again) -> CallStatus {
+    CallStatus::Made(Some(CallOutcome::Refused { code: code.into(), message: String::new(), again }))
 }
 
-fn fates() -> Vec<(&'static str, Fate)> {
+fn call_statuses() -> Vec<(&'static str, CallStatus)> {
     vec![
-        ("read back", Fate::ReadBack),
-        ("not acknowledged", Fate::Unacknowledged),
-        ("not called yet", Fate::Announced),
-        ("called", Fate::Made(None)),
-        ("accepted", Fate::Made(Some(CallOutcome::Accepted { request_id: None }))),
-        ("no response", Fate::Made(Some(CallOutcome::Unknown { message: String::new() }))),
+        ("read back", CallStatus::ReadBack),
+        ("not acknowledged", CallStatus::Unacknowledged),
+        ("not called yet", CallStatus::Announced),
+        ("called", CallStatus::Made(None)),
+        ("accepted", CallStatus::Made(Some(CallOutcome::Accepted { request_id: None }))),
+        ("no response", CallStatus::Made(Some(CallOutcome::Unknown { message: String::new() }))),
         ("throttled", refused("RequestLimitExceeded", Again::Soon)),
         ("no capacity", refused("InsufficientInstanceCapacity", Again::WithCapacity)),
         ("refused permanently", refused("InvalidParameterValue", Again::Never)),
@@ -51,25 +51,25 @@ fn fates() -> Vec<(&'static str, Fate)> {
 
 /// How EC2 describes the current node's instance.
 #[derive(Clone, Copy, PartialEq)]
-enum Said {
+enum Ec2Report {
     /// Every description has been the same.
-    Ever,
+    Stable,
     /// Only the latest description has this state.
     Once,
     /// EC2 has not been polled since the last event.
-    Before,
+    NotPolled,
     /// EC2 has not responded since the last event.
-    Nothing,
+    Unavailable,
     /// EC2 describes only the other instances.
-    Forgotten,
+    Omitted,
 }
 
 /// A situation that has not changed since the last event.
 #[derive(Clone)]
 struct Situation {
-    scene: Scene,
-    fate: Fate,
-    said: Said,
+    scenario: Scenario,
+    call_status: CallStatus,
+    reported: Ec2Report,
     /// The state and the tag of another voter's instance.
     other: (InstanceState, Option<String>),
     /// Whether the nodes' positions have been unchanged since the last event.
@@ -87,18 +87,18 @@ struct Situation {
 }
 
 /// The events recorded during a wait, each with its offset in milliseconds.
-type Told = Vec<(u64, Event)>;
+type RecordedEvents = Vec<(u64, Event)>;
 
 impl Situation {
     fn has_ended(&self) -> bool {
-        self.scene.events.iter().any(|(fact, _)| ["UpdateCompleted", "UpdateCancelled"].contains(fact))
+        self.scenario.events.iter().any(|(fact, _)| ["UpdateCompleted", "UpdateCancelled"].contains(fact))
     }
 
     /// The sequence of decisions as time passes. Delays and parks are recorded as soon as they are due.
     fn timeline(&self) -> String {
-        let mut history = self.scene.history();
-        let heard = self.scene.heard(None);
-        let mut next = |ms: u64, told: &Told| {
+        let mut history = self.scenario.history();
+        let observations = self.scenario.observations(None);
+        let mut next = |ms: u64, told: &RecordedEvents| {
             let since = Moment(NOW.0 - Duration::from_millis(ms));
             history.iter_mut().for_each(|recorded| recorded.seen = since);
             let mut state = fold(&history);
@@ -106,26 +106,26 @@ impl Situation {
             for (at, fact) in told {
                 fold_on(&mut state, since.after(Duration::from_millis(*at)), fact);
             }
-            self.next(&state, &heard, since)
+            self.next(&state, &observations, since)
         };
         // The decision changes about once between two of these times. Bisection finds each change.
         let seconds =
             [1, 3, 6, 9, 12, 16, 20, 25, 31, 40, 46, 61, 90, 121, 181, 301, 601, 901, 1_201, 1_801, 3_601, LONGEST];
-        let mut told = Told::new();
-        let (mut text, mut comes) = tell(0, &mut told, &mut next);
+        let mut told = RecordedEvents::new();
+        let (mut text, mut outcomes) = record_due_events(0, &mut told, &mut next);
         let mut at = 0;
         for ms in seconds.map(|s| s * 1_000) {
-            while outline(&next(ms, &told)) != outline(&comes) {
+            while outline(&next(ms, &told)) != outline(&outcomes) {
                 // Find the first millisecond with a different decision.
                 let (mut low, mut high) = (at, ms);
                 while high - low > 1 {
                     let middle = low.midpoint(high);
-                    if outline(&next(middle, &told)) == outline(&comes) { low = middle } else { high = middle }
+                    if outline(&next(middle, &told)) == outline(&outcomes) { low = middle } else { high = middle }
                 }
                 at = high;
-                let (then, next) = tell(high, &mut told, &mut next);
+                let (then, next) = record_due_events(high, &mut told, &mut next);
                 write!(text, "; {} s: {then}", high as f64 / 1e3).unwrap();
-                comes = next;
+                outcomes = next;
             }
             at = ms;
         }
@@ -133,23 +133,24 @@ impl Situation {
     }
 
     /// The next step, if nothing has changed after `since`.
-    fn next(&self, state: &State, heard: &ClusterWatch, since: Moment) -> Next {
-        let revision = self.scene.intent.as_ref().unwrap().revision;
-        let unmoved = (self.unmoved && NOW.since(since).as_secs() > 16).then(|| self.scene.heard(Some(since)));
+    fn next(&self, state: &State, observations: &ClusterWatch, since: Moment) -> Next {
+        let revision = self.scenario.intent.as_ref().unwrap().revision;
+        let unmoved =
+            (self.unmoved && NOW.since(since).as_secs() > 16).then(|| self.scenario.observations(Some(since)));
         let watched = since.after(Duration::from_secs(self.unwatched)).min(NOW);
-        let watch = self.scene.watch(unmoved.as_ref().unwrap_or(heard), watched);
+        let watch = self.scenario.watch(unmoved.as_ref().unwrap_or(observations), watched);
         let intent = |acknowledged, called| IntentInHand { revision, first_sent: since, acknowledged, called };
-        let intent = match &self.fate {
-            Fate::ReadBack => None,
-            Fate::Unacknowledged => Some(intent(None, None)),
-            Fate::Announced => Some(intent(Some(since), None)),
-            Fate::Made(outcome) => Some(intent(Some(since), Some((since, outcome.clone())))),
+        let intent = match &self.call_status {
+            CallStatus::ReadBack => None,
+            CallStatus::Unacknowledged => Some(intent(None, None)),
+            CallStatus::Announced => Some(intent(Some(since), None)),
+            CallStatus::Made(outcome) => Some(intent(Some(since), Some((since, outcome.clone())))),
         };
         let trouble = FleetTrouble { why: "throttled".into(), since };
-        self.scene.look_at(state, &watch, |state, observed| {
-            let in_hand = self.scene.in_hand();
+        self.scenario.evaluate_with(state, &watch, |state, observed| {
+            let current = self.scenario.current_node();
             let described = |n: usize| {
-                let mut seen = if n == in_hand {
+                let mut seen = if n == current {
                     observed.instances[&id(n)].clone()
                 } else {
                     let (state, tag) = if n == 2 { self.other.clone() } else { (InstanceState::Running, None) };
@@ -159,19 +160,19 @@ impl Situation {
                 };
                 (seen.state_since, seen.fence_since) = (since, since);
                 (seen.times, seen.fence_times) = (2, 2);
-                match self.said {
-                    Said::Once if n == in_hand => {
+                match self.reported {
+                    Ec2Report::Once if n == current => {
                         (seen.state_since, seen.fence_since) = (NOW, NOW);
                         (seen.times, seen.fence_times) = (1, 1);
                     }
-                    Said::Before | Said::Nothing => {
+                    Ec2Report::NotPolled | Ec2Report::Unavailable => {
                         seen.at = since;
                         // Descriptions from before a call do not show its outcome.
-                        if matches!(self.fate, Fate::Made(_)) {
+                        if matches!(self.call_status, CallStatus::Made(_)) {
                             (seen.times, seen.fence_times) = (0, 0);
                         }
                     }
-                    Said::Ever | Said::Once | Said::Forgotten => {}
+                    Ec2Report::Stable | Ec2Report::Once | Ec2Report::Omitted => {}
                 }
                 (id(n), seen)
             };
@@ -182,13 +183,13 @@ impl Situation {
                 voters: 3,
                 folded_from_majority: away,
             };
-            let forgotten = |n: &usize| *n == in_hand && self.said == Said::Forgotten;
+            let forgotten = |n: &usize| *n == current && self.reported == Ec2Report::Omitted;
             let observed = Observed {
                 instances: &(0..4).filter(|n| !forgotten(n)).map(described).collect(),
                 store: &store,
                 appends_fail_since: takes_nothing.then_some(since),
                 intent: intent.as_ref(),
-                fleet_trouble: (self.said == Said::Nothing).then_some(&trouble),
+                fleet_trouble: (self.reported == Ec2Report::Unavailable).then_some(&trouble),
                 took_over_at: self.took_over.then_some(since),
                 ticket_called: self.ticket_called.then_some(since),
                 wall: jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(100),
@@ -213,7 +214,11 @@ fn fold_on(state: &mut State, seen: Moment, fact: &Event) {
 }
 
 /// Records every delay and park that is due at `ms`. Returns their outline, and the decision that follows them.
-fn tell(ms: u64, told: &mut Told, next: &mut impl FnMut(u64, &Told) -> Next) -> (String, Next) {
+fn record_due_events(
+    ms: u64,
+    told: &mut RecordedEvents,
+    next: &mut impl FnMut(u64, &RecordedEvents) -> Next,
+) -> (String, Next) {
     let mut text = String::new();
     loop {
         let next = next(ms, told);
@@ -319,7 +324,7 @@ fn fact(event: &Event) -> String {
 pub(super) type Fact = (&'static str, Value);
 
 /// The events of one node's resize, each with the step that it leads to.
-fn turn(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'static str, Value)> {
+fn node_update(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'static str, Value)> {
     let tag =
         |remove: bool| json!({ "value": tag(UPDATE, 5), "remove": remove, "type": if remove { to } else { from } });
     let process = Uuid::from_u128(1 + u128::from(leads));
@@ -357,8 +362,8 @@ fn turn(leads: bool, [from, to]: [&str; 2]) -> Vec<(&'static str, &'static str, 
     facts
 }
 
-fn facts_of(turn: Vec<(&'static str, &'static str, Value)>) -> Vec<Fact> {
-    turn.into_iter().map(|(_, fact, data)| (fact, data)).collect()
+fn facts_of(node_update: Vec<(&'static str, &'static str, Value)>) -> Vec<Fact> {
+    node_update.into_iter().map(|(_, fact, data)| (fact, data)).collect()
 }
 
 /// Changes one aspect of a situation.
@@ -370,32 +375,32 @@ fn change(change: impl Fn(&mut Situation) + 'static) -> Change {
 
 /// Repeats the last event, an intent, so that it is at attempt `tries`.
 fn at_try(s: &mut Situation, tries: u64) {
-    let (fact, data) = s.scene.events.pop().unwrap();
+    let (fact, data) = s.scenario.events.pop().unwrap();
     for attempt in 1..=tries {
         let mut data = data.clone();
         data["attempt"] = json!(attempt);
-        s.scene.events.push((fact, data));
+        s.scenario.events.push((fact, data));
     }
-    s.scene.intent.as_mut().unwrap().revision = Revision(s.scene.events.len() as u64 - 1);
+    s.scenario.intent.as_mut().unwrap().revision = Revision(s.scenario.events.len() as u64 - 1);
 }
 
 /// The variations of the latest call's status.
-fn changes_of_fate() -> Vec<(String, Change)> {
+fn call_status_variations() -> Vec<(String, Change)> {
     let mut all = Vec::new();
-    for (what, fate) in fates() {
-        all.push((what.to_owned(), change(move |s| s.fate = fate.clone())));
+    for (what, call_status) in call_statuses() {
+        all.push((what.to_owned(), change(move |s| s.call_status = call_status.clone())));
     }
-    for (what, fate) in fates() {
+    for (what, call_status) in call_statuses() {
         let tries: &[u64] = match what {
             "read back" | "called" | "accepted" => &[],
             "no response" => &[4, 5, 9, 10],
             _ => &[10],
         };
         for tries in tries.iter().copied() {
-            let fate = fate.clone();
+            let call_status = call_status.clone();
             let last = change(move |s| {
                 at_try(s, tries);
-                s.fate = fate.clone();
+                s.call_status = call_status.clone();
             });
             all.push((format!("{what} at attempt {tries}"), last));
         }
@@ -404,47 +409,51 @@ fn changes_of_fate() -> Vec<(String, Change)> {
 }
 
 /// The variations of the environment and of the stream.
-fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
+fn environment_variations(healthy: &Situation) -> Vec<(String, Change)> {
     let mut all: Vec<(String, Change)> = Vec::new();
     let mut add = |what: &str, change: Change| all.push((what.to_owned(), change));
-    let silent = !healthy.scene.silent.is_empty();
+    let silent = !healthy.scenario.silent.is_empty();
     for state in ["pending", "running", "stopping", "stopped", "shutting-down", "terminated", "some-day"] {
         let state: InstanceState = serde_json::from_value(json!(state)).unwrap();
-        add(&format!("EC2 reports {state}"), change(move |s| s.scene.instance_state = state));
-        let once = change(move |s| (s.scene.instance_state, s.said) = (state, Said::Once));
+        add(&format!("EC2 reports {state}"), change(move |s| s.scenario.instance_state = state));
+        let once = change(move |s| (s.scenario.instance_state, s.reported) = (state, Ec2Report::Once));
         add(&format!("EC2 reports {state} for the first time"), once);
     }
-    add("EC2 reports the other type", change(|s| s.scene.has = if s.scene.has == "a.old" { "a.new" } else { "a.old" }));
-    add("EC2 reports an unexpected type", change(|s| s.scene.has = "a.strange"));
+    add(
+        "EC2 reports the other type",
+        change(|s| s.scenario.has = if s.scenario.has == "a.old" { "a.new" } else { "a.old" }),
+    );
+    add("EC2 reports an unexpected type", change(|s| s.scenario.has = "a.strange"));
     add(
         "EC2 reports a fallback type",
         change(|s| {
-            s.scene.events[0].1["fallbackTypes"] = json!(["a.spare"]);
-            let stops = s.scene.events.iter_mut().filter(|(fact, _)| *fact == "InstanceStopRequested");
+            s.scenario.events[0].1["fallbackTypes"] = json!(["a.spare"]);
+            let stops = s.scenario.events.iter_mut().filter(|(fact, _)| *fact == "InstanceStopRequested");
             stops.for_each(|(_, data)| data["returnTypes"].as_array_mut().unwrap().insert(1, json!("a.spare")));
-            s.scene.has = "a.spare";
+            s.scenario.has = "a.spare";
         }),
     );
     let silence = if silent { "the node responds" } else { "the node is unresponsive" };
-    let other = move |s: &mut Situation| s.scene.silent = if silent { vec![] } else { vec![s.scene.in_hand()] };
+    let other =
+        move |s: &mut Situation| s.scenario.silent = if silent { vec![] } else { vec![s.scenario.current_node()] };
     add(silence, change(other));
-    for (what, said) in [
-        ("EC2 was not polled since", Said::Before),
-        ("EC2 stops responding", Said::Nothing),
-        ("EC2 omits the instance", Said::Forgotten),
+    for (what, reported) in [
+        ("EC2 was not polled since", Ec2Report::NotPolled),
+        ("EC2 stops responding", Ec2Report::Unavailable),
+        ("EC2 omits the instance", Ec2Report::Omitted),
     ] {
-        add(what, change(move |s| s.said = said));
+        add(what, change(move |s| s.reported = reported));
         let both = change(move |s| {
-            s.said = said;
+            s.reported = reported;
             other(s);
         });
         add(&format!("{what}, and {silence}"), both);
     }
-    add("EC2 reported pending in between", change(|s| s.scene.pending_seen = true));
+    add("EC2 reported pending in between", change(|s| s.scenario.pending_seen = true));
     add("polling of the nodes started late", change(|s| s.unwatched = 5));
     let another_leads = |s: &mut Situation| {
-        let nodes = &mut s.scene.nodes;
-        if s.scene.action.node == name(1) { nodes.swap(1, 2) } else { nodes.swap(0, 1) }
+        let nodes = &mut s.scenario.nodes;
+        if s.scenario.action.node == name(1) { nodes.swap(1, 2) } else { nodes.swap(0, 1) }
     };
     add("another node is the leader", change(another_leads));
     for (what, state, writer) in [
@@ -453,43 +462,43 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         ("it is a clone", NodeState::Clone, 500),
     ] {
         let behind = change(move |s| {
-            let n = s.scene.in_hand();
+            let n = s.scenario.current_node();
             s.unmoved = true;
-            s.scene.silent.retain(|silent| *silent != n);
-            (s.scene.nodes[n].0, s.scene.nodes[n].2) = (state, writer);
+            s.scenario.silent.retain(|silent| *silent != n);
+            (s.scenario.nodes[n].0, s.scenario.nodes[n].2) = (state, writer);
         });
         add(what, behind);
     }
-    add("/health/live fails", change(|s| s.scene.unhealthy = true));
+    add("/health/live fails", change(|s| s.scenario.unhealthy = true));
     for priority in [-1, 0, 3] {
-        add(&format!("the leader's priority is {priority}"), change(move |s| s.scene.priority = priority));
+        add(&format!("the leader's priority is {priority}"), change(move |s| s.scenario.priority = priority));
     }
     for (what, tag) in [
         ("another update's tag", Some(tag(OTHER, 4))),
         ("another tag of this update", Some(tag(UPDATE, 7))),
         ("no tag", None),
     ] {
-        add(what, change(move |s| s.scene.tags[s.scene.in_hand()] = tag.clone()));
+        add(what, change(move |s| s.scenario.tags[s.scenario.current_node()] = tag.clone()));
     }
     add("another update's tag on another instance", change(|s| s.other.1 = Some(tag(OTHER, 4))));
-    add("another voter is unresponsive", change(|s| s.scene.silent.push(2)));
-    add("another voter catches up", change(|s| s.scene.nodes[2].0 = NodeState::CatchingUp));
+    add("another voter is unresponsive", change(|s| s.scenario.silent.push(2)));
+    add("another voter catches up", change(|s| s.scenario.nodes[2].0 = NodeState::CatchingUp));
     for state in [InstanceState::Stopped, InstanceState::Terminated] {
         let off = change(move |s| {
-            s.scene.silent.push(2);
+            s.scenario.silent.push(2);
             s.other.0 = state;
         });
         add(&format!("another voter's instance is {state}"), off);
     }
-    add("on this worker's machine", change(|s| s.scene.own_instance = Some(id(s.scene.in_hand()))));
+    add("on this worker's machine", change(|s| s.scenario.own_instance = Some(id(s.scenario.current_node()))));
     let away = |s: &mut Situation| s.store = [true, false];
     add("the store accepts no writes", change(|s| s.store = [false, true]));
     add("the store has no leader", change(away));
     if silent {
         for (what, more) in [
-            ("EC2 has reported the state only once", change(|s| s.said = Said::Once)),
-            ("EC2 was not polled since", change(|s| s.said = Said::Before)),
-            ("it has another update's tag", change(|s| s.scene.tags[0] = Some(tag(OTHER, 4)))),
+            ("EC2 has reported the state only once", change(|s| s.reported = Ec2Report::Once)),
+            ("EC2 was not polled since", change(|s| s.reported = Ec2Report::NotPolled)),
+            ("it has another update's tag", change(|s| s.scenario.tags[0] = Some(tag(OTHER, 4)))),
             ("a recovery start was made", change(|s| s.ticket_called = true)),
         ] {
             let both = change(move |s| {
@@ -500,11 +509,11 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         }
     }
     let shut = json!({ "cron": "0 0 1 7 *", "minutes": 60, "timeZone": "UTC" });
-    add("the window is closed", change(move |s| s.scene.events[0].1["window"] = shut.clone()));
-    let last = healthy.scene.events.len() - 1;
+    add("the window is closed", change(move |s| s.scenario.events[0].1["window"] = shut.clone()));
+    let last = healthy.scenario.events.len() - 1;
     let told = |reason: &str| json!({ "step": "", "reason": reason, "detail": "", "numbers": [] });
     let parked = || json!({ "code": "longAgo", "found": "", "remedy": "" });
-    let request = healthy.scene.events[0].1.clone();
+    let request = healthy.scenario.events[0].1.clone();
     let accepted = || ("UpdateAccepted", json!({ "request": request, "clusterId": "c" }));
     let retried = |answers: usize| vec![("RetryRequested", json!({ "answers": answers }))];
     let paused = || vec![("PauseRequested", json!({})), ("UpdatePaused", json!({}))];
@@ -512,7 +521,7 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         facts.push(more);
         facts
     };
-    let spoiled_and_cancelled = || vec![accepted(), ("CancelRequested", json!({}))];
+    let invalid_and_cancelled = || vec![accepted(), ("CancelRequested", json!({}))];
     for (what, facts) in [
         ("paused", paused()),
         ("paused twice", and(paused(), ("PauseRequested", json!({})))),
@@ -533,7 +542,7 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
         ("100 commands are pending", vec![("PauseRequested", json!({})); 100]),
         ("101 commands are pending", vec![("PauseRequested", json!({})); 101]),
         ("the history is invalid", vec![accepted()]),
-        ("the history is invalid, and it is cancelled", spoiled_and_cancelled()),
+        ("the history is invalid, and it is cancelled", invalid_and_cancelled()),
     ] {
         let broken = what.starts_with("the history is invalid");
         // These events cannot follow the final event.
@@ -543,22 +552,22 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
             continue;
         }
         let then = change(move |s| {
-            s.scene.events.extend(facts.clone());
+            s.scenario.events.extend(facts.clone());
             s.broken = broken;
         });
         add(what, then);
     }
-    let forgotten = spoiled_and_cancelled();
+    let forgotten = invalid_and_cancelled();
     let forgotten = change(move |s| {
-        s.scene.events.extend(forgotten.clone());
-        (s.broken, s.said) = (true, Said::Forgotten);
+        s.scenario.events.extend(forgotten.clone());
+        (s.broken, s.reported) = (true, Ec2Report::Omitted);
     });
     add("the history is invalid, it is cancelled, and EC2 omits the instance", forgotten);
     let before = [("UpdateParked", parked()), ("StepDelayed", told("windowClosed"))];
     let called_before = change(move |s| {
-        let last = s.scene.events.len() - 1;
-        s.scene.events.splice(last..last, before.clone());
-        s.scene.intent.as_mut().unwrap().revision = Revision(last as u64 + 2);
+        let last = s.scenario.events.len() - 1;
+        s.scenario.events.splice(last..last, before.clone());
+        s.scenario.intent.as_mut().unwrap().revision = Revision(last as u64 + 2);
     });
     add("parked before the last event", called_before);
     all
@@ -567,21 +576,22 @@ fn changes_of_the_world(healthy: &Situation) -> Vec<(String, Change)> {
 /// All variations of a situation. Each is one deviation from a healthy update, or a pair of them.
 fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     let mut all = vec![("healthy".to_owned(), change(|_| ()))];
-    let (fact, _) = healthy.scene.events.last().unwrap();
+    let (fact, _) = healthy.scenario.events.last().unwrap();
     let intent = fact.ends_with("Requested");
     if intent {
-        all.extend(changes_of_fate());
+        all.extend(call_status_variations());
     }
-    for (what, of_the_world) in changes_of_the_world(healthy) {
+    for (what, of_the_world) in environment_variations(healthy) {
         all.push((what.clone(), of_the_world.clone()));
         if intent {
-            for (fated, fate) in
-                [("not called yet", Fate::Announced), ("no credentials", refused("ExpiredToken", Again::AfterMending))]
-            {
+            for (fated, call_status) in [
+                ("not called yet", CallStatus::Announced),
+                ("no credentials", refused("ExpiredToken", Again::AfterMending)),
+            ] {
                 let of_the_world = of_the_world.clone();
                 let both = change(move |s| {
                     of_the_world(s);
-                    s.fate = fate.clone();
+                    s.call_status = call_status.clone();
                 });
                 all.push((format!("{what}, and {fated}"), both));
             }
@@ -597,8 +607,8 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
     ] {
         let assigned = json!({ "worker": "w", "incarnation": ME, "reason": "silent" });
         let taken_over = change(move |s| {
-            (s.took_over, s.store, s.fate) = (true, store, Fate::ReadBack);
-            s.scene.events.push(("WorkerAssigned", assigned.clone()));
+            (s.took_over, s.store, s.call_status) = (true, store, CallStatus::ReadBack);
+            s.scenario.events.push(("WorkerAssigned", assigned.clone()));
         });
         all.push((what.into(), taken_over));
     }
@@ -608,32 +618,32 @@ fn changes(healthy: &Situation) -> Vec<(String, Change)> {
 /// The healthy situation after these events.
 fn after(leads: bool, facts: &[Fact], request: &Value) -> Situation {
     let of = usize::from(leads);
-    let mut scene = calling(stop(of), of, facts);
+    let mut scenario = calling(stop(of), of, facts);
     for (key, value) in request.as_object().unwrap() {
-        scene.events[0].1[key] = value.clone();
+        scenario.events[0].1[key] = value.clone();
     }
-    let turn = facts.iter().rposition(|(fact, _)| *fact == "NodeSelected").map_or(0, |at| at + 1);
-    let told = |fact: &str| facts[turn..].iter().any(|(told, _)| *told == fact);
+    let node_update = facts.iter().rposition(|(fact, _)| *fact == "NodeSelected").map_or(0, |at| at + 1);
+    let told = |fact: &str| facts[node_update..].iter().any(|(told, _)| *told == fact);
     let is_stopped = told("InstanceStopped") && !told("InstanceStarted");
-    scene.instance_state = if is_stopped { InstanceState::Stopped } else { InstanceState::Running };
+    scenario.instance_state = if is_stopped { InstanceState::Stopped } else { InstanceState::Running };
     let given = facts.iter().rfind(|(fact, _)| *fact == "TypeModified");
     let given = given.and_then(|(_, data)| ["a.new", "a.spare"].into_iter().find(|known| data["type"] == *known));
-    scene.has = given.unwrap_or("a.old");
-    scene.tags[of] = (told("Tagged") && !told("Untagged")).then(|| tag(UPDATE, 5));
+    scenario.has = given.unwrap_or("a.old");
+    scenario.tags[of] = (told("Tagged") && !told("Untagged")).then(|| tag(UPDATE, 5));
     if told("InstanceStopped") && !told("NodeRejoined") {
-        scene.silent = vec![of];
+        scenario.silent = vec![of];
     }
     if told("PriorityLowered") && !told("InstanceStopped") {
-        scene.priority = -1;
+        scenario.priority = -1;
     }
     if told("LeadershipTransferred") {
-        scene.nodes.swap(1, 2);
+        scenario.nodes.swap(1, 2);
     }
-    scene.looks = 16;
+    scenario.polls = 16;
     Situation {
-        scene,
-        fate: Fate::Made(None),
-        said: Said::Ever,
+        scenario,
+        call_status: CallStatus::Made(None),
+        reported: Ec2Report::Stable,
         other: (InstanceState::Running, None),
         unmoved: false,
         unwatched: 0,
@@ -657,7 +667,7 @@ fn steps() -> Vec<(String, Situation)> {
     ];
     for leads in [false, true] {
         let mut facts = Vec::new();
-        for (step, fact, data) in turn(leads, ["a.old", "a.new"]) {
+        for (step, fact, data) in node_update(leads, ["a.old", "a.new"]) {
             facts.push((fact, data));
             let and = |more: &[Fact]| [&facts[..], more].concat();
             let mut add = |step: &str, facts: &[Fact], request: &Value| {
@@ -726,35 +736,35 @@ fn steps() -> Vec<(String, Situation)> {
         more.push((format!("{step}, {but}"), situation));
     };
     as_in("selected, as the leader, resumed from another update", "where others have lower priorities", &|s| {
-        s.scene.others_priority = -3;
+        s.scenario.others_priority = -3;
     });
     as_in("resigning", "and another node is the leader", &|s| {
-        s.scene.nodes.swap(1, 2);
-        s.scene.nodes[1].0 = NodeState::PreReplica;
+        s.scenario.nodes.swap(1, 2);
+        s.scenario.nodes[1].0 = NodeState::PreReplica;
     });
     as_in("starting", "and EC2 reports the state from before the stop", &|s| {
-        (s.scene.instance_state, s.scene.has) = (InstanceState::Running, "a.old");
+        (s.scenario.instance_state, s.scenario.has) = (InstanceState::Running, "a.old");
     });
     as_in(
         "start failed with its original type",
         "and then the type was changed externally, and another voter is unresponsive",
         &|s| {
-            s.scene.has = "a.strange";
-            s.scene.silent.push(2);
+            s.scenario.has = "a.strange";
+            s.scenario.silent.push(2);
         },
     );
     as_in("booting, to be rebooted if it stays unresponsive", "and no node responds", &|s| {
-        s.scene.silent = vec![0, 1, 2, 3]
+        s.scenario.silent = vec![0, 1, 2, 3]
     });
     as_in("booting, to be rebooted if it stays unresponsive", "and others report it alive", &|s| {
-        s.scene.gossiping = true
+        s.scenario.gossiping = true
     });
     as_in("without its tag", "and EC2 reports the previous type once", &|s| {
-        (s.scene.has, s.said) = ("a.old", Said::Once);
+        (s.scenario.has, s.reported) = ("a.old", Ec2Report::Once);
     });
     all.extend(more);
     // The node was started with its original type, because another voter failed or the change was no longer wanted.
-    let mut kept = facts_of(turn(false, ["a.old", "a.new"]));
+    let mut kept = facts_of(node_update(false, ["a.old", "a.new"]));
     kept.retain(|(fact, _)| !fact.starts_with("TypeModif"));
     let starts = kept.iter_mut().filter(|(fact, _)| fact.starts_with("InstanceStart"));
     starts.for_each(|(_, data)| data["type"] = json!("a.old"));
@@ -767,7 +777,7 @@ fn steps() -> Vec<(String, Situation)> {
     {
         let mut facts = [&before[..], &[selected(0)]].concat();
         all.push((format!("selected for rollback{why}"), after(false, &facts, &request)));
-        facts.extend(facts_of(turn(false, ["a.new", "a.old"])));
+        facts.extend(facts_of(node_update(false, ["a.new", "a.old"])));
         all.push((format!("rolled back{why}"), after(false, &facts, &request)));
     }
     all
@@ -781,7 +791,7 @@ pub(super) fn selected(n: usize) -> Fact {
 pub(super) fn done() -> Vec<Fact> {
     let seconds = json!({ "catchUp": 1, "modify": 1, "prepare": 1, "rejoin": 1, "start": 1, "stop": 1, "total": 6 });
     let updated = ("NodeUpdated", json!({ "type": "a.new", "seconds": seconds }));
-    [&facts_of(turn(false, ["a.old", "a.new"]))[..], &[updated]].concat()
+    [&facts_of(node_update(false, ["a.old", "a.new"]))[..], &[updated]].concat()
 }
 
 /// The events of a successful update of node `n`, including its selection.
@@ -882,24 +892,24 @@ fn between() -> Vec<(String, Situation)> {
         .into_iter()
         .map(|(what, facts, request)| {
             let mut situation = after(false, &facts, &request);
-            let events = &mut situation.scene.events;
+            let events = &mut situation.scenario.events;
             events[3].1["order"] = json!([name(0), name(2), name(1)]);
             if facts.is_empty() {
                 events.pop();
             }
             if what.ends_with("changed externally and resumed") {
-                situation.scene.has = "a.strange";
+                situation.scenario.has = "a.strange";
             }
             (what.to_owned(), situation)
         })
         .collect();
     let find = |what: &str| all.iter().find(|(known, _)| known == what).unwrap().1.clone();
     let mut wanted = find("before the first node");
-    wanted.scene.has = "a.new";
+    wanted.scenario.has = "a.new";
     let mut replica = find("after the first node, which may have lost its data");
-    replica.scene.events[3].1["order"] = json!([name(0), name(3), name(2), name(1)]);
+    replica.scenario.events[3].1["order"] = json!([name(0), name(3), name(2), name(1)]);
     let mut called = wanted.clone();
-    called.scene.says = vec![(2, 0, NodeState::Leader)];
+    called.scenario.wrong_entries = vec![(2, 0, NodeState::Leader)];
     all.push(("before the first node, which already has the target type".to_owned(), wanted));
     all.push((
         "before the first node, which already has the target type, and is the leader in another node's view".to_owned(),
@@ -919,7 +929,7 @@ Each outcome gives the immediate decision, then the decisions after the given se
 ";
 
 /// The outcome of one variation at one step.
-struct Comes {
+struct Outcome {
     change: String,
     then: String,
     /// Whether the outcome differs from that of each part of a combined variation.
@@ -931,23 +941,25 @@ struct Row {
     step: String,
     /// The outcome of the node timeout, if it ends the healthy case.
     limit: Option<String>,
-    comes: Vec<Comes>,
+    outcomes: Vec<Outcome>,
 }
 
 /// Any decision later than this many seconds is due to the node timeout. No other wait is nearly as long.
-const TIME_IS_UP: f64 = 10_000.0;
+const NODE_TIMEOUT_THRESHOLD: f64 = 10_000.0;
 
 impl Row {
     fn of(step: String, healthy: &Situation) -> Row {
-        let comes = changes(healthy).into_iter().map(|(change, apply)| {
+        let outcomes = changes(healthy).into_iter().map(|(change, apply)| {
             let mut changed = healthy.clone();
             apply(&mut changed);
             (change, changed.timeline())
         });
-        let comes: Vec<(String, String)> = comes.collect();
-        let is_late =
-            |last: &str| last.split_once(" s: ").is_some_and(|(s, _)| s.parse().is_ok_and(|s: f64| s > TIME_IS_UP));
-        let limit = comes[0].1.rsplit_once("; ").map(|(_, last)| last).filter(|last| is_late(last)).map(str::to_owned);
+        let outcomes: Vec<(String, String)> = outcomes.collect();
+        let is_late = |last: &str| {
+            last.split_once(" s: ").is_some_and(|(s, _)| s.parse().is_ok_and(|s: f64| s > NODE_TIMEOUT_THRESHOLD))
+        };
+        let limit =
+            outcomes[0].1.rsplit_once("; ").map(|(_, last)| last).filter(|last| is_late(last)).map(str::to_owned);
         let without_limit = |then: &str| {
             let Some(limit) = &limit else { return then.to_owned() };
             let ended = then.strip_suffix(limit.as_str()).and_then(|then| then.strip_suffix("; "));
@@ -955,28 +967,28 @@ impl Row {
             let waits = last.split_once(" s: ").map_or(last, |(_, last)| last).contains("wait ");
             ended.map_or_else(|| format!("{then}{}", if waits { "; no limit" } else { "" }), str::to_owned)
         };
-        let alone = |part: &str, of_it: &str| comes.iter().any(|(change, then)| change == part && then == of_it);
+        let alone = |part: &str, of_it: &str| outcomes.iter().any(|(change, then)| change == part && then == of_it);
         let is_news = |change: &str, then: &str| {
             !change.rsplit_once(", and ").is_some_and(|(one, other)| alone(one, then) || alone(other, then))
         };
-        let comes = comes.iter().map(|(change, then)| Comes {
+        let outcomes = outcomes.iter().map(|(change, then)| Outcome {
             change: change.clone(),
             then: without_limit(then),
             is_news: is_news(change, then),
         });
-        Row { comes: comes.collect(), step, limit }
+        Row { outcomes: outcomes.collect(), step, limit }
     }
 
     fn rule(&self) -> &str {
-        &self.comes[0].then
+        &self.outcomes[0].then
     }
 }
 
 /// The outcomes that a variation has at so many steps that listing the exceptions is shorter.
 fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
     let mut changes: Vec<&str> = Vec::new();
-    let mut by_change: BTreeMap<&str, Vec<(&Row, &Comes)>> = BTreeMap::new();
-    for (row, c) in rows.iter().flat_map(|row| row.comes.iter().skip(1).map(move |c| (row, c))) {
+    let mut by_change: BTreeMap<&str, Vec<(&Row, &Outcome)>> = BTreeMap::new();
+    for (row, c) in rows.iter().flat_map(|row| row.outcomes.iter().skip(1).map(move |c| (row, c))) {
         let of_it = by_change.entry(&c.change).or_default();
         if of_it.is_empty() {
             changes.push(&c.change);
@@ -985,7 +997,7 @@ fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
     }
     let of_most = |change: &'_ &str| {
         let of_it = &by_change[*change];
-        let is_told = |(row, c): &(&Row, &Comes)| c.is_news && c.then != row.rule();
+        let is_told = |(row, c): &(&Row, &Outcome)| c.is_news && c.then != row.rule();
         let spared = |then: &str| of_it.iter().filter(|at| is_told(at) && at.1.then == then).count();
         let then = of_it.iter().map(|(_, c)| c.then.as_str()).max_by_key(|then| spared(then))?;
         let added = of_it.iter().filter(|at| !is_told(at) && at.1.then != then).count();
@@ -997,9 +1009,9 @@ fn usual(rows: &[Row]) -> Vec<(&str, &str)> {
 /// The variations, grouped by outcome.
 type ByOutcome<'a> = Vec<(&'a str, Vec<&'a str>)>;
 
-fn by_outcome<'a>(comes: impl Iterator<Item = (&'a str, &'a str)>) -> ByOutcome<'a> {
+fn by_outcome<'a>(outcomes: impl Iterator<Item = (&'a str, &'a str)>) -> ByOutcome<'a> {
     let mut by = ByOutcome::new();
-    for (change, then) in comes {
+    for (change, then) in outcomes {
         match by.iter_mut().find(|(known, _)| *known == then) {
             Some((_, changes)) => changes.push(change),
             None => by.push((then, vec![change])),
@@ -1016,13 +1028,14 @@ fn write_lines(text: &mut String, by: &ByOutcome<'_>) {
 
 /// The outcomes of `row` that differ from those of the similar step `like`, if any, and from the common list.
 fn differs<'a>(row: &'a Row, like: Option<&Row>, usual: &BTreeMap<&str, &str>) -> ByOutcome<'a> {
-    let there: BTreeMap<&str, &str> = like.iter().flat_map(|row| &row.comes).map(|c| (&*c.change, &*c.then)).collect();
-    let is_told = |c: &&Comes| match there.get(&*c.change).or(usual.get(&*c.change)) {
+    let there: BTreeMap<&str, &str> =
+        like.iter().flat_map(|row| &row.outcomes).map(|c| (&*c.change, &*c.then)).collect();
+    let is_told = |c: &&Outcome| match there.get(&*c.change).or(usual.get(&*c.change)) {
         Some(found) => c.then != **found,
         None => c.is_news && c.then != row.rule(),
     };
-    let then = |c: &'a Comes| if c.then == row.rule() { "default" } else { &*c.then };
-    by_outcome(row.comes.iter().skip(1).filter(is_told).map(|c| (&*c.change, then(c))))
+    let then = |c: &'a Outcome| if c.then == row.rule() { "default" } else { &*c.then };
+    by_outcome(row.outcomes.iter().skip(1).filter(is_told).map(|c| (&*c.change, then(c))))
 }
 
 fn table(situations: Vec<(String, Situation)>) -> String {
@@ -1052,13 +1065,13 @@ fn table(situations: Vec<(String, Situation)>) -> String {
 }
 
 #[test]
-fn what_comes_next_in_a_nodes_turn_is_as_the_table_says() {
+fn decisions_during_a_node_update_match_the_table() {
     let found = table(steps());
     golden("what-comes-next.txt", &found);
 }
 
 #[test]
-fn what_comes_next_between_two_nodes_is_as_the_table_says() {
+fn decisions_between_nodes_match_the_table() {
     let found = table(between());
     golden("what-comes-next-between-nodes.txt", &found);
 }

@@ -22,7 +22,7 @@ fn and(before: &[Fact], more: &[Fact]) -> Vec<Fact> {
 }
 
 #[test]
-fn what_was_folded_already_changes_nothing() {
+fn a_duplicate_event_changes_nothing() {
     let history = calling(stop(0), 0, &done()).history();
     let state = fold(&history);
     for recorded in &history {
@@ -34,7 +34,7 @@ fn what_was_folded_already_changes_nothing() {
 
 /// A pause, a pending approval and a closed window do not use up the node timeout.
 #[test]
-fn a_nodes_time_stands_still_while_a_person_or_the_calendar_is_waited_for() {
+fn the_node_timeout_is_suspended_while_waiting_for_an_operator_or_a_window() {
     let plain = |fact: &'static str| (fact, json!({}));
     let delayed = |reason: &str| ("StepDelayed", json!({ "step": "", "reason": reason, "detail": "", "numbers": [] }));
     let awaited = ("ApprovalAwaited", json!({ "gate": "beforeLeader", "detail": "" }));
@@ -55,7 +55,7 @@ fn a_nodes_time_stands_still_while_a_person_or_the_calendar_is_waited_for() {
 
 /// A resume selects the node again, except during a rollback, where that is unnecessary.
 #[test]
-fn a_node_that_was_left_to_somebody_else_is_taken_again_on_the_way_forwards() {
+fn an_externally_changed_node_is_selected_again_after_a_resume() {
     let changed = json!({ "what": "instanceType", "found": "a.strange", "expected": "a.old" });
     let seconds = json!({ "catchUp": 0, "modify": 0, "prepare": 1, "rejoin": 0, "start": 0, "stop": 0, "total": 1 });
     let left = json!({ "type": "a.strange", "seconds": seconds, "code": "foreignChange", "remedy": "" });
@@ -68,7 +68,7 @@ fn a_node_that_was_left_to_somebody_else_is_taken_again_on_the_way_forwards() {
 }
 
 #[test]
-fn an_end_answers_what_it_obeys_and_nothing_else() {
+fn a_final_event_acknowledges_only_the_commands_that_it_fulfils() {
     let end = json!({ "seconds": 1.0, "nodes": [], "elections": 0, "notRunning": [] });
     let state = after(&[("PauseRequested", json!({})), ("CancelRequested", json!({})), ("UpdateCancelled", end)]);
     let unanswered: Vec<&str> = state.unanswered.iter().map(|u| &*u.type_name).collect();
@@ -78,8 +78,8 @@ fn an_end_answers_what_it_obeys_and_nothing_else() {
 /// After an illegal event, facts that recover a stopped node still apply, but none that would take a node out of
 /// service.
 #[test]
-fn once_a_history_is_broken_only_a_node_that_is_down_goes_on() {
-    let (_, accepted) = sound().events[2].clone();
+fn an_invalid_history_only_lets_a_stopped_node_recover() {
+    let (_, accepted) = valid().events[2].clone();
     let twice = [("UpdateAccepted", accepted)];
     let lowering = ("PriorityLoweringRequested", json!({ "original": 3, "priority": -1 }));
     let stopped = ("InstanceStopped", json!({}));
@@ -93,7 +93,7 @@ fn once_a_history_is_broken_only_a_node_that_is_down_goes_on() {
 
 /// A rollback restores the type that was set externally before the node was selected.
 #[test]
-fn a_type_that_somebody_else_gave_is_the_one_that_the_node_had() {
+fn an_externally_set_type_becomes_the_original_type() {
     for (what, found, had) in [("instanceType", "a.strange", "a.strange"), ("instanceStopped", "by ada", "a.old")] {
         let changed = json!({ "node": name(2), "what": what, "found": found, "expected": "" });
         let state = after(&and(&done(), &[("ForeignChangeSeen", changed), selected(2)]));
@@ -102,7 +102,7 @@ fn a_type_that_somebody_else_gave_is_the_one_that_the_node_had() {
 }
 
 #[test]
-fn an_approval_covers_no_doubt_that_came_after_it_was_asked_for() {
+fn an_approval_does_not_cover_later_possible_data_loss() {
     let mut facts = in_doubt(done());
     // Five events come first: the request, assignment, acceptance, plan and first selection.
     let answers = 5 + facts.len();
@@ -115,16 +115,16 @@ fn an_approval_covers_no_doubt_that_came_after_it_was_asked_for() {
 }
 
 #[test]
-fn a_lack_of_capacity_is_one_of_the_nodes_zone() {
+fn a_capacity_shortage_is_recorded_per_zone() {
     let start = ("InstanceStartRequested", json!({ "type": "a.new" }));
     let failed = |code: &str| ("InstanceStartFailed", json!({ "type": "a.new", "code": code, "again": true }));
     let busy = and(&done_upto("InstanceStartRequested"), &[failed("RequestLimitExceeded")]);
     assert_eq!(after(&busy).lacked.len(), 0);
-    let mut scene = calling(stop(0), 0, &and(&busy, &[start.clone(), failed("InsufficientInstanceCapacity")]));
+    let mut scenario = calling(stop(0), 0, &and(&busy, &[start.clone(), failed("InsufficientInstanceCapacity")]));
     for n in 0..4 {
-        scene.events[3].1["members"][n]["zone"] = json!(format!("zone {n}"));
+        scenario.events[3].1["members"][n]["zone"] = json!(format!("zone {n}"));
     }
-    let state = fold(&scene.history());
+    let state = fold(&scenario.history());
     let lacked: Vec<_> = state.lacked.into_keys().collect();
     assert_eq!((lacked, state.broken), (vec![("a.new".into(), Some("zone 0".to_owned()))], None));
     // A later successful start clears the record.
@@ -136,7 +136,7 @@ fn a_lack_of_capacity_is_one_of_the_nodes_zone() {
 
 /// Only a permanent error parks the update.
 #[test]
-fn a_reboot_is_refused_by_what_does_not_pass() {
+fn only_a_permanent_error_counts_as_a_refused_reboot() {
     let codes = [
         (None, None),
         (Some("RequestLimitExceeded"), None),
@@ -151,7 +151,7 @@ fn a_reboot_is_refused_by_what_does_not_pass() {
 }
 
 #[test]
-fn whoever_waits_for_a_person_is_parked() {
+fn an_update_that_needs_attention_has_the_verdict_parked() {
     let parked = ("UpdateParked", json!({ "code": "x", "found": "", "remedy": "" }));
     assert_eq!([after(&[]), after(&[parked])].map(|state| verdict_word(&state)), ["running", "parked"]);
 }

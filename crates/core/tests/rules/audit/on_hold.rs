@@ -4,13 +4,13 @@ use super::decisions::{Fact, done, failed, selected};
 use super::*;
 
 /// The reported state of the nodes, and the suggested commands in order.
-fn told(facts: &[Fact], spoil: fn(&mut Scene)) -> (String, String) {
-    let mut scene = Scene { tags: [None, None], looks: DOWN, ..calling(stop(0), 0, facts) };
-    scene.events[0].1["onFailure"] = json!("hold");
-    spoil(&mut scene);
+fn told(facts: &[Fact], mutate: fn(&mut Scenario)) -> (String, String) {
+    let mut scenario = Scenario { tags: [None, None], polls: DOWN, ..calling(stop(0), 0, facts) };
+    scenario.events[0].1["onFailure"] = json!("hold");
+    mutate(&mut scenario);
     // EC2 never describes the other instances, so let the wait for them time out.
-    let watch = scene.watch(&scene.heard(None), ago(DOWN - 1));
-    let next = scene.next_after(200, &watch);
+    let watch = scenario.watch(&scenario.observations(None), ago(DOWN - 1));
+    let next = scenario.next_after(200, &watch);
     let Next::Record(recorded) = &next else { panic!("{facts:?}: {next:?}") };
     let [Event::UpdateParked(parked)] = recorded.as_slice() else { panic!("{facts:?}: {next:?}") };
     assert_eq!(parked.code, "heldAfterFailure");
@@ -21,14 +21,14 @@ fn told(facts: &[Fact], spoil: fn(&mut Scene)) -> (String, String) {
 
 /// Covers every failure that can put an update on hold, combined with other problems.
 #[test]
-fn whoever_is_called_after_a_failure_is_told_what_is_true_and_only_what_works() {
+fn the_alert_after_a_failure_reports_node_states_and_only_commands_that_work() {
     let (all, again, anew) = ("every node is running", "retry cancel", "cancel retry");
     // The fixture gives the leader's instance the same state as the first node's.
     let off_both = "esdb-1 is not running, esdb-2 is not running";
-    let as_it_is: fn(&mut Scene) = |_| {};
-    let gone: fn(&mut Scene) = |s| s.instance_state = InstanceState::Terminated;
-    let off: fn(&mut Scene) = |s| s.instance_state = InstanceState::Stopped;
-    let silent: fn(&mut Scene) = |s| s.silent = vec![2];
+    let as_it_is: fn(&mut Scenario) = |_| {};
+    let gone: fn(&mut Scenario) = |s| s.instance_state = InstanceState::Terminated;
+    let off: fn(&mut Scenario) = |s| s.instance_state = InstanceState::Stopped;
+    let silent: fn(&mut Scenario) = |s| s.silent = vec![2];
     let table = [
         ("instanceTerminated", gone, off_both, anew),
         ("otherInstanceTerminated", gone, off_both, anew),
@@ -51,8 +51,8 @@ fn whoever_is_called_after_a_failure_is_told_what_is_true_and_only_what_works() 
         ("nodeTimedOut", as_it_is, all, again),
         ("nodeLetGo", as_it_is, all, again),
     ];
-    for (code, spoil, nodes, commands) in table {
-        assert_eq!(told(&[failed(0, code)], spoil), (nodes.to_owned(), commands.to_owned()), "{code}");
+    for (code, mutate, nodes, commands) in table {
+        assert_eq!(told(&[failed(0, code)], mutate), (nodes.to_owned(), commands.to_owned()), "{code}");
     }
     let later = [&done()[..], &[selected(2), failed(2, "stopRefused")]].concat();
     let (_, commands) = told(&later, |s| s.has = "a.new");

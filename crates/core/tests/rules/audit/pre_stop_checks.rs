@@ -3,64 +3,71 @@
 use super::*;
 
 /// A test case: name, node, scenario, the blockers of its stop, and the blockers of its resignation.
-type Blocked = (&'static str, usize, Scene, &'static [&'static str], &'static [&'static str]);
+type Blocked = (&'static str, usize, Scenario, &'static [&'static str], &'static [&'static str]);
 
 /// Each case must report exactly the expected blockers.
 #[test]
-fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
-    let down = |s: Scene, who: &[usize]| Scene { silent: who.to_vec(), looks: DOWN, ..s };
-    let refusing = |mut s: Scene| {
+fn stops_and_resignations_report_exactly_their_blockers() {
+    let down = |s: Scenario, who: &[usize]| Scenario { silent: who.to_vec(), polls: DOWN, ..s };
+    let refusing = |mut s: Scenario| {
         s.events[0].1["acceptDowntime"] = json!(false);
         s
     };
-    let unselected = |mut s: Scene| {
+    let unselected = |mut s: Scenario| {
         s.events.truncate(4);
         s
     };
-    let leading = |mut s: Scene| {
+    let leading = |mut s: Scenario| {
         s.nodes.swap(0, 1);
         s
     };
-    let voters = |mut s: Scene, voters: usize| {
+    let voters = |mut s: Scenario, voters: usize| {
         s.events[3].1["voters"] = json!(voters);
         s
     };
-    let beside = |stranger: NodeState, s: Scene| Scene { stranger: Some(stranger), ..s };
-    let says = |by: usize, who: usize, state| Scene { says: vec![(by, who, state)], ..sound() };
+    let beside =
+        |unexpected_member: NodeState, s: Scenario| Scenario { unexpected_member: Some(unexpected_member), ..s };
+    let wrong_entries = |by: usize, who: usize, state| Scenario { wrong_entries: vec![(by, who, state)], ..valid() };
     let of = |n: usize, state: NodeState| {
-        let mut s = sound();
+        let mut s = valid();
         s.nodes[n].0 = state;
         s
     };
     let rows: Vec<Blocked> = vec![
-        ("a follower", 0, sound(), &[], &["agreementAwaited"]),
-        ("the leader", 1, unselected(sound()), &["leads"], &[]),
-        ("not the current node", 2, sound(), &["outOfService"], &["agreementAwaited"]),
-        ("the replica", 3, unselected(sound()), &[], &["agreementAwaited"]),
-        ("a node outside the plan", 7, sound(), &["notPlanned"], &["agreementAwaited"]),
-        ("the current node is the leader", 0, leading(sound()), &["leads"], &[]),
-        ("one other voter reports it as the leader", 0, says(2, 0, NodeState::Leader), &[], &["agreementAwaited"]),
+        ("a follower", 0, valid(), &[], &["agreementAwaited"]),
+        ("the leader", 1, unselected(valid()), &["leads"], &[]),
+        ("not the current node", 2, valid(), &["outOfService"], &["agreementAwaited"]),
+        ("the replica", 3, unselected(valid()), &[], &["agreementAwaited"]),
+        ("a node outside the plan", 7, valid(), &["notPlanned"], &["agreementAwaited"]),
+        ("the current node is the leader", 0, leading(valid()), &["leads"], &[]),
+        (
+            "one other voter reports it as the leader",
+            0,
+            wrong_entries(2, 0, NodeState::Leader),
+            &[],
+            &["agreementAwaited"],
+        ),
         ("most voters report it as the leader", 0, taken_for_leader(), &["calledLeader"], &["agreementAwaited"]),
         (
             "it also reports itself as the leader",
             0,
-            says(0, 0, NodeState::Leader),
+            wrong_entries(0, 0, NodeState::Leader),
             &["agreementAwaited", "voterNotReady"],
             &["agreementAwaited", "voterNotReady"],
         ),
-        ("the replica reports another leader", 0, says(3, 2, NodeState::Leader), &[], &["agreementAwaited"]),
-        ("down", 0, down(sound(), &[0]), &[], &["agreementAwaited"]),
+        ("the replica reports another leader", 0, wrong_entries(3, 2, NodeState::Leader), &[], &["agreementAwaited"]),
+        ("down", 0, down(valid(), &[0]), &[], &["agreementAwaited"]),
         (
             "another voter down",
             0,
-            down(sound(), &[2]),
+            down(valid(), &[2]),
             &["agreementAwaited", "voterNotReady"],
             &["agreementAwaited", "voterNotReady"],
         ),
         (
             "the replica, while a voter is down",
             3,
-            unselected(down(sound(), &[2])),
+            unselected(down(valid(), &[2])),
             &["agreementAwaited"],
             &["agreementAwaited", "voterNotReady"],
         ),
@@ -82,29 +89,29 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
         (
             "one more voter is configured",
             0,
-            voters(sound(), 4),
+            voters(valid(), 4),
             &["unexpectedMember"],
             &["unexpectedMember", "agreementAwaited"],
         ),
-        ("a seed that was not reached", 0, beside(NodeState::Manager, sound()), &[], &["agreementAwaited"]),
+        ("a seed that was not reached", 0, beside(NodeState::Manager, valid()), &[], &["agreementAwaited"]),
         (
             "an unexpected live member",
             0,
-            beside(NodeState::Follower, sound()),
+            beside(NodeState::Follower, valid()),
             &["unexpectedMember"],
             &["unexpectedMember", "agreementAwaited"],
         ),
         (
             "the leader, with an unexpected member",
             1,
-            beside(NodeState::Follower, unselected(sound())),
+            beside(NodeState::Follower, unselected(valid())),
             &["unexpectedMember", "leads"],
             &["unexpectedMember"],
         ),
         (
             "one voter fewer is configured",
             0,
-            voters(sound(), 2),
+            voters(valid(), 2),
             &["unexpectedMember", "tooFewVoters"],
             &["unexpectedMember", "agreementAwaited"],
         ),
@@ -139,15 +146,15 @@ fn a_stop_and_a_resignation_are_blocked_by_each_reason_there_is() {
         (
             "the only voter, briefly unresponsive",
             0,
-            Scene { silent: vec![0], ..few(1) },
+            Scenario { silent: vec![0], ..few(1) },
             &["agreementAwaited"],
             &["agreementAwaited"],
         ),
     ];
-    for (what, n, scene, stop, resignation) in rows {
+    for (what, n, scenario, stop, resignation) in rows {
         let codes = |blockers: Vec<Blocker>| blockers.iter().map(Blocker::code).collect::<Vec<_>>();
         let found =
-            scene.judge(|s| [safety::stop_blockers(s, &name(n)), safety::resign_blockers(s, &name(n))].map(codes));
+            scenario.judge(|s| [safety::stop_blockers(s, &name(n)), safety::resign_blockers(s, &name(n))].map(codes));
         assert_eq!(found, [stop, resignation], "{what}");
     }
 }
@@ -156,34 +163,39 @@ const DAY: u64 = 24 * 60 * 60;
 
 /// The wait does not apply if an update caused the restart.
 #[test]
-fn a_voter_whose_process_is_young_keeps_the_others_from_being_stopped() {
-    let beside = |n: usize, s: Scene| {
-        s.judge(|scene| safety::restarted_beside(scene, &name(n)).map(|r| (r.node, r.runs_for.as_secs())))
+fn a_recently_restarted_voter_blocks_stopping_the_others() {
+    let beside = |n: usize, s: Scenario| {
+        s.judge(|scenario| safety::restarted_beside(scenario, &name(n)).map(|r| (r.node, r.runs_for.as_secs())))
     };
-    let ages = |ages: [u64; 3]| Scene { ages: ages.map(|age| (age, false)).to_vec(), ..sound() };
-    let restarted = |n: usize| Scene { restarted: Some(n), ..sound() };
-    let began = |ages: &[(u64, bool)]| Scene { ages: ages.to_vec(), ..sound() };
+    let ages = |ages: [u64; 3]| Scenario { ages: ages.map(|age| (age, false)).to_vec(), ..valid() };
+    let restarted = |n: usize| Scenario { restarted: Some(n), ..valid() };
+    let began = |ages: &[(u64, bool)]| Scenario { ages: ages.to_vec(), ..valid() };
     let rows = [
-        ("no node reports its uptime", 0, sound(), None),
+        ("no node reports its uptime", 0, valid(), None),
         ("a new process was observed", 0, restarted(2), Some((name(2), 3))),
         ("a replica has no vote", 0, restarted(3), None),
         ("stopping a replica does not affect the quorum", 3, restarted(2), None),
         ("a node's own restart does not block its stop", 2, restarted(2), None),
-        ("a node that is already down may be stopped", 0, Scene { silent: vec![0], looks: DOWN, ..restarted(2) }, None),
+        (
+            "a node that is already down may be stopped",
+            0,
+            Scenario { silent: vec![0], polls: DOWN, ..restarted(2) },
+            None,
+        ),
         ("the node reports a short uptime", 0, ages([DAY, DAY, 60]), Some((name(2), 60))),
         ("the most recent of two restarts counts", 0, ages([DAY, 200, 60]), Some((name(2), 60))),
         ("the whole cluster was started", 0, ages([130, 60, 70]), Some((name(1), 60))),
         ("it has run for long enough", 0, ages([DAY, DAY, 300]), None),
         ("an update caused the restart", 0, began(&[(DAY, false), (DAY, false), (60, true)]), None),
     ];
-    for (what, n, scene, found) in rows {
-        assert_eq!(beside(n, scene), found, "{what}");
+    for (what, n, scenario, found) in rows {
+        assert_eq!(beside(n, scenario), found, "{what}");
     }
 }
 
 #[test]
-fn whoever_is_told_of_a_stranger_learns_where_it_is_and_what_not_to_do() {
-    let mut s = Scene { stranger: Some(NodeState::Follower), tags: [None, None], ..sound() };
+fn the_remedy_for_an_unexpected_member_gives_its_address_and_a_warning() {
+    let mut s = Scenario { unexpected_member: Some(NodeState::Follower), tags: [None, None], ..valid() };
     s.events.pop();
     let Next::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
     let [Event::NodeFailed(failed)] = facts.as_slice() else { panic!("{facts:?}") };

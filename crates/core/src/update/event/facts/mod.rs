@@ -136,7 +136,7 @@ stored! {
     }
 }
 
-asked! {
+with_requester! {
     /// The update was paused.
     #[derive(Default)]
     struct UpdatePaused {}

@@ -10,7 +10,7 @@ use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::time::Moment;
 
 /// The number of most recent failed starts that are kept: three days' worth at one start every five minutes.
-const FAILED_STARTS_HELD: usize = 1_000;
+const FAILED_STARTS_MAX: usize = 1_000;
 
 /// Truncates a name that may be forged. EC2's names have about twenty characters.
 fn excerpt(text: &str) -> String {
@@ -18,7 +18,7 @@ fn excerpt(text: &str) -> String {
 }
 
 /// The instance type that an event reports, if it reports one.
-pub(super) fn type_told(event: &Event) -> Option<&InstanceType> {
+pub(super) fn reported_type(event: &Event) -> Option<&InstanceType> {
     if let Event::InstanceStopped(InstanceStopped { instance_type, .. })
     | Event::TypeModified(TypeModified { instance_type, .. })
     | Event::InstanceStarted(InstanceStarted { instance_type, .. })
@@ -74,7 +74,7 @@ impl InHand {
     }
 
     pub(super) fn fail_to_start(&mut self, e: &InstanceStartFailed, recorded: &Recorded) {
-        if self.failed_starts.len() >= FAILED_STARTS_HELD {
+        if self.failed_starts.len() >= FAILED_STARTS_MAX {
             self.failed_starts.remove(0);
         }
         self.failed_starts.push(FailedStart {
@@ -86,7 +86,7 @@ impl InHand {
         self.reach(Step::StartFailed, recorded);
     }
 
-    pub(super) fn ask_for_reboot(&mut self, e: &InstanceRebootRequested, recorded: &Recorded) {
+    pub(super) fn request_reboot(&mut self, e: &InstanceRebootRequested, recorded: &Recorded) {
         self.rebooted = true;
         self.intend(Step::Rebooting, e.attempt, recorded);
     }
@@ -125,7 +125,7 @@ impl InHand {
     }
 
     /// Applies a `ForeignChangeSeen` event to the current node.
-    pub(super) fn find_changed(&mut self, e: &ForeignChangeSeen, recorded: &Recorded) {
+    pub(super) fn apply_external_change(&mut self, e: &ForeignChangeSeen, recorded: &Recorded) {
         match e.what.as_str() {
             // The instance was stopped externally after this update started it. The update must still recover it.
             FOREIGN_STOP if matches!(self.step, Step::Started | Step::Rejoined) => self.reach(Step::Stopped, recorded),
@@ -153,15 +153,15 @@ impl InHand {
 
 impl State {
     /// Remembers that a type lacked capacity in the node's zone.
-    pub(super) fn remember_lack(&mut self, e: &InstanceStartFailed, seen: Moment) {
-        if lacks_capacity(&e.code) && self.lacked.len() < FAILED_STARTS_HELD {
+    pub(super) fn note_capacity_shortage(&mut self, e: &InstanceStartFailed, seen: Moment) {
+        if lacks_capacity(&e.code) && self.lacked.len() < FAILED_STARTS_MAX {
             let zone = self.member(&e.node).and_then(|member| member.zone.clone());
             self.lacked.insert((InstanceType(excerpt(&e.instance_type.0)), zone), seen);
         }
     }
 
     /// Forgets a lack of capacity after a successful start with that type in that zone.
-    pub(super) fn forget_lack(&mut self, e: &InstanceStarted) {
+    pub(super) fn clear_capacity_shortage(&mut self, e: &InstanceStarted) {
         if let Some(zone) = self.member(&e.node).map(|member| member.zone.clone()) {
             self.lacked.remove(&(e.instance_type.clone(), zone));
         }

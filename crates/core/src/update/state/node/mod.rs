@@ -17,58 +17,58 @@ impl State {
     )]
     pub(super) fn apply_to_node(&mut self, recorded: &Recorded, event: &Event) -> Result<(), String> {
         let illegal = |why: String| Err(format!("{} {why}", event.type_name()));
-        let Some(hand) = self.in_hand.as_mut() else { return illegal("while no node is selected".into()) };
-        let Some(node) = node_of(event).filter(|node| **node == hand.node) else {
-            return illegal(format!("for a node other than {}", hand.node));
+        let Some(current) = self.in_hand.as_mut() else { return illegal("while no node is selected".into()) };
+        let Some(node) = node_of(event).filter(|node| **node == current.node) else {
+            return illegal(format!("for a node other than {}", current.node));
         };
-        if !hand.may_be_followed_by(event) {
-            return illegal(format!("while the node is {}", hand.step.name()));
+        if !current.may_be_followed_by(event) {
+            return illegal(format!("while the node is {}", current.step.name()));
         }
         match event {
-            Event::PriorityLoweringRequested(e) => hand.lower_priority(e, recorded),
-            Event::PriorityLowered(_) => hand.reach(Step::PriorityLowered, recorded),
+            Event::PriorityLoweringRequested(e) => current.lower_priority(e, recorded),
+            Event::PriorityLowered(_) => current.reach(Step::PriorityLowered, recorded),
             Event::ResignationRequested(e) => {
-                let won_again = hand.resign(e, recorded);
+                let won_again = current.resign(e, recorded);
                 self.elections = self.elections.saturating_add(u32::from(won_again));
             }
             Event::LeadershipTransferred(_) => {
                 // Count transfers rather than epochs, because one election can advance the epoch by more than one.
                 self.elections = self.elections.saturating_add(1);
-                hand.reach(Step::Transferred, recorded);
+                current.reach(Step::Transferred, recorded);
             }
-            Event::PriorityRestorationRequested(e) => hand.request_restoration(e, recorded),
-            Event::PriorityRestored(_) => hand.restore_priority(recorded),
-            Event::TagRequested(e) => hand.ask_for_tag(e, recorded)?,
-            Event::Tagged(_) => hand.tag(recorded),
-            Event::Untagged(_) => hand.untag(recorded),
-            Event::InstanceStopRequested(e) => hand.stop(e, recorded)?,
-            Event::InstanceStopped(_) => hand.reach(Step::Stopped, recorded),
-            Event::TypeModificationRequested(e) => hand.modify(e, recorded)?,
-            Event::TypeModified(_) => hand.reach(Step::Modified, recorded),
-            Event::InstanceStartRequested(e) => hand.intend(Step::Starting, e.attempt, recorded),
+            Event::PriorityRestorationRequested(e) => current.request_restoration(e, recorded),
+            Event::PriorityRestored(_) => current.restore_priority(recorded),
+            Event::TagRequested(e) => current.request_tag(e, recorded)?,
+            Event::Tagged(_) => current.tag(recorded),
+            Event::Untagged(_) => current.untag(recorded),
+            Event::InstanceStopRequested(e) => current.stop(e, recorded)?,
+            Event::InstanceStopped(_) => current.reach(Step::Stopped, recorded),
+            Event::TypeModificationRequested(e) => current.modify(e, recorded)?,
+            Event::TypeModified(_) => current.reach(Step::Modified, recorded),
+            Event::InstanceStartRequested(e) => current.intend(Step::Starting, e.attempt, recorded),
             Event::InstanceStarted(e) => {
-                hand.start(e, recorded);
-                self.forget_lack(e);
+                current.start(e, recorded);
+                self.clear_capacity_shortage(e);
             }
             Event::InstanceStartFailed(e) => {
-                hand.fail_to_start(e, recorded);
-                self.remember_lack(e, recorded.seen);
+                current.fail_to_start(e, recorded);
+                self.note_capacity_shortage(e, recorded.seen);
             }
-            Event::InstanceRebootRequested(e) => hand.ask_for_reboot(e, recorded),
-            Event::InstanceRebooted(e) => hand.reboot(e, recorded),
-            Event::TaskStarted(e) => hand.begin_task(e, recorded)?,
-            Event::TaskEnded(e) => hand.end_task(e, recorded),
-            Event::NodeRejoined(e) => hand.rejoin(e, recorded),
+            Event::InstanceRebootRequested(e) => current.request_reboot(e, recorded),
+            Event::InstanceRebooted(e) => current.reboot(e, recorded),
+            Event::TaskStarted(e) => current.begin_task(e, recorded)?,
+            Event::TaskEnded(e) => current.end_task(e, recorded),
+            Event::NodeRejoined(e) => current.rejoin(e, recorded),
             Event::CaughtUp(e) => {
-                hand.catch_up(e, recorded);
+                current.catch_up(e, recorded);
                 if e.data_kept.kept == DataKept::Unknown {
                     self.data_unknown.push((recorded.revision, e.node.clone()));
                 }
             }
             Event::ForeignChangeSeen(e) => {
-                hand.find_changed(e, recorded);
+                current.apply_external_change(e, recorded);
                 if ![STOP_NOT_DONE, FENCE_NOT_WRITTEN].contains(&e.what.as_str()) {
-                    self.foreign_change(e);
+                    self.note_external_change(e);
                 }
             }
             Event::NodeUpdated(e) => self.node_updated(e),
@@ -76,7 +76,7 @@ impl State {
             Event::NodeFailed(e) => self.node_failed(e, recorded.revision),
             _ => return illegal("is not an event about a node".into()),
         }
-        if let Some(has) = instance::type_told(event) {
+        if let Some(has) = instance::reported_type(event) {
             self.types.insert(node.clone(), has.clone());
         }
         Ok(())

@@ -48,7 +48,7 @@ impl State {
     }
 
     pub(super) fn node_failed(&mut self, e: &NodeFailed, revision: Revision) {
-        self.rollback_failed |= self.in_hand.take().is_some_and(|hand| hand.rolling_back);
+        self.rollback_failed |= self.in_hand.take().is_some_and(|current| current.rolling_back);
         self.fail(&e.code, &e.remedy, revision);
         self.settle(&e.node, NodeResult::Failed, Some(e.left_in.clone()));
     }

@@ -33,7 +33,7 @@ impl InHand {
     }
 
     /// Applies an intent to write or remove the fencing tag.
-    pub(super) fn ask_for_tag(&mut self, e: &TagRequested, recorded: &Recorded) -> Result<(), String> {
+    pub(super) fn request_tag(&mut self, e: &TagRequested, recorded: &Recorded) -> Result<(), String> {
         self.check_instance("TagRequested", &e.instance)?;
         match &mut self.fence {
             Some(fence) if e.remove => fence.remove = Some(e.value.clone()),
