@@ -77,7 +77,7 @@ pub enum Again {
     Soon,
     /// Yes, if capacity for the instance type becomes available.
     WithCapacity,
-    /// Not with these arguments.
+    /// No, not with these arguments.
     Never,
     /// Only after an operator has fixed permissions or credentials.
     AfterMending,

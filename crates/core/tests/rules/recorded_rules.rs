@@ -419,7 +419,7 @@ fn caught_up_is_never_true_before_the_node_is_back_and_soon_after_it_is() {
             println!("{file:<48} {:>8} {truth:>8} {agreed:>8} {:>8}{note}", restart.start, fired.at);
             assert!(fired.at >= truth, "{file} {order:?}: true at {}, back at {truth}", fired.at);
             if fired.continued {
-                // Refreshes that span 2 s, and one round's wait for the last of them.
+                // The refreshes must span 2 s, and the last one can take another gossip round.
                 let bound = truth.after(SPAN_NEEDED + GOSSIP_ROUND);
                 assert!(fired.at <= bound, "{file} {order:?}: true at {}, not by {bound}", fired.at);
             } else {

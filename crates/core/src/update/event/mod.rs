@@ -137,7 +137,8 @@ macro_rules! events {
 }
 
 events! {
-    Command: UpdateRequested PauseRequested ResumeRequested CancelRequested RollbackRequested RetryRequested ApprovalGranted CheckWaived;
+    Command: UpdateRequested PauseRequested ResumeRequested CancelRequested RollbackRequested
+        RetryRequested ApprovalGranted CheckWaived;
     Fact: WorkerAssigned UpdateAccepted UpdateRejected UpdatePlanned CommandRefused;
     Node: NodeSelected NodeSkipped
         PriorityLoweringRequested PriorityLowered ResignationRequested LeadershipTransferred

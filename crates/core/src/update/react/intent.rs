@@ -176,9 +176,9 @@ impl NodeContext<'_> {
         }
         let found = format!("EC2 rejected the worker's credentials: {}", self.why_refused(code));
         if waited > PERSON_AFTER {
-            let remedy = "renew the credentials in the worker's profile or role, and the update continues automatically; \
-                 if they are set in the worker's environment, change them there, stop the worker with two SIGTERM \
-                 signals (one is not enough while a node is down), and start it again";
+            let remedy = "renew the credentials in the worker's profile or role, and the update continues \
+                automatically; if they are set in the worker's environment, change them there, stop the worker with \
+                two SIGTERM signals (one is not enough while a node is down), and start it again";
             return Some(self.parked("credentialsRefused", found, remedy));
         }
         Some(self.delayed("credentialsRefused", found, vec![number("try", f64::from(tries))]))

@@ -146,9 +146,9 @@ impl NodeContext<'_> {
         self.wait("electionAwaited", detail, vec![number("seconds", self.intent_age().as_secs_f64())])
     }
 
-    /// The original priority, unless an operator or a restart has changed the lowered one: that change is kept.
+    /// The priority to restore: the original one, or the current one if an operator or a restart has changed it.
     fn priority_to_restore(&self, lowered: Lowered) -> i32 {
-        // Until a single lowering is confirmed, a value between the two may be left from an earlier attempt.
+        // Unless the only attempt was confirmed, a value between the two may be left from an earlier attempt.
         let is_confirmed = self.current.lowerings == 1 && self.current.marks.contains_key(&Step::PriorityLowered);
         let may_be_ours = |p: &i32| *p == lowered.to || !is_confirmed && (lowered.to..lowered.original).contains(p);
         self.own_entry().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)

@@ -241,8 +241,8 @@ impl NodeContext<'_> {
         // A description from before the last call does not show that call's outcome, and a single description may be
         // stale.
         if seen.times < 2 || self.now.since(seen.at) > FENCE_FRESH {
-            let detail = "the event store is not accepting writes; the instance will be started once EC2 has confirmed twice \
-                 that it is stopped";
+            let detail = "the event store is not accepting writes; the instance will be started once EC2 has \
+                confirmed twice that it is stopped";
             return Some(self.wait("storeAway", detail, vec![]));
         }
         if self.observed.ticket_called.is_some_and(|at| self.now.since(at) < EC2_CALL_TIMEOUT) {

@@ -13,8 +13,8 @@ use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
 
 /// The remedy for a terminated instance.
-pub(super) const REPLACE_NODE: &str = "the instance was terminated outside this update; replace this node before you stop any other, then start a new \
-     update";
+pub(super) const REPLACE_NODE: &str = "the instance was terminated outside this update; replace this node before you \
+    stop any other, then start a new update";
 
 /// The remedy for an instance that is stuck in a state transition.
 pub(super) const STUCK_HOST: &str =

@@ -7,8 +7,8 @@ use super::super::state::TLS_FAILED;
 use super::{Next, NodeContext, UpdateContext};
 use crate::domain::ids::NodeName;
 
-const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a certificate from \
-     a CA in that file";
+const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a \
+    certificate from a CA in that file";
 
 impl UpdateContext<'_> {
     fn tls_error(&self, node: &NodeName) -> Option<&str> {

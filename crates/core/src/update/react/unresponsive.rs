@@ -133,8 +133,8 @@ impl NodeContext<'_> {
                 "{node} has not responded for {silence}, although its instance is running; another voter is not \
                  responding either"
             );
-            let remedy = "check the logs of both nodes, and do not stop any other node; the update continues once all other \
-                 voters respond";
+            let remedy = "check the logs of both nodes, and do not stop any other node; the update continues once \
+                all other voters respond";
             return Some(self.parked(NODE_SILENT, found, remedy));
         }
         // The node is in service, and the quorum may depend on it. Only this worker's connection to it is broken.
@@ -212,8 +212,8 @@ impl NodeContext<'_> {
             lasting(silent),
             self.last_poll_error()
         );
-        let remedy = "do not restart the node: correct the cluster's ca_file, or whatever else prevents the worker from \
-             connecting; the update then continues automatically";
+        let remedy = "do not restart the node: correct the cluster's ca_file, or whatever else prevents the worker \
+            from connecting; the update then continues automatically";
         Some(self.parked(NODE_NOT_REACHED, found, remedy))
     }
 
@@ -280,7 +280,10 @@ impl NodeContext<'_> {
         }
         let or = self.rollback_hint(seen).unwrap_or_else(|| {
             let id = &seen.instance.id;
-            format!("stop its instance, and the update starts it on another host: aws ec2 stop-instances --instance-ids {id}")
+            format!(
+                "stop its instance, and the update starts it on another host: aws ec2 stop-instances \
+                --instance-ids {id}"
+            )
         });
         format!("check the node's log, and start its process if it has exited; or {or}")
     }
