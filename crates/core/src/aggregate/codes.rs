@@ -1,8 +1,8 @@
-//! Codes of waits, parks and failures that tasks and hooks add to those of `update::state`. They are stored, so none is ever renamed.
+//! Reason codes that tasks and hooks add to those of `update::state`. They are stored in events: never rename one.
 
-/// A hook is running, or a dead worker's may be.
+/// A hook is running, or a crashed worker may have left one running.
 pub const HOOK_RUNS: &str = "hookRuns";
-/// A hook fails.
+/// A hook has failed.
 pub const HOOK_FAILED: &str = "hookFailed";
 /// The worker's configuration lacks a hook that the update needs.
 pub const HOOKS_MISSING: &str = "hooksMissing";
@@ -10,13 +10,15 @@ pub const HOOKS_MISSING: &str = "hooksMissing";
 pub const HOOK_SKIPPED: &str = "hookSkipped";
 /// The restart that a command declares is outstanding.
 pub const RESTART_AWAITED: &str = "restartAwaited";
-/// That restart was not seen in time.
+/// A declared restart was not seen within the configured wait.
 pub const RESTART_NOT_SEEN: &str = "restartNotSeen";
-/// The instance is stopped while a command runs that may restart the machine.
+/// The instance is stopped during a command that may restart the machine.
 pub const INSTANCE_STOPPED: &str = "instanceStopped";
 /// The task of a node failed, or its outcome is unknown.
 pub const TASK_FAILED: &str = "taskFailed";
 /// The worker's configuration lacks the command.
 pub const COMMAND_UNKNOWN: &str = "commandUnknown";
-/// A node does not answer. The node lifecycle uses the same code.
+/// A node does not respond. The node lifecycle uses the same code.
 pub const NODE_SILENT: &str = crate::update::react::NODE_SILENT;
+/// The event store is unavailable. The node lifecycle and the views use the same code.
+pub const STORE_AWAY: &str = "storeAway";

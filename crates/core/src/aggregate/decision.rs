@@ -1,4 +1,4 @@
-//! What [`Update::decide`](super::Update::decide) tells the driver: one step, and what to keep observing.
+//! The output of [`Update::decide`](super::Update::decide): the driver's next step, and the polls to keep running.
 
 use std::fmt;
 
@@ -60,12 +60,12 @@ impl From<Next> for Decision {
     }
 }
 
-/// An effect, and the intent that announces it.
+/// A side effect, and the intent event that recorded it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Execution {
     pub intent: Revision,
-    /// No call is sent later.
+    /// The effect must not start after this moment.
     pub deadline: Moment,
     pub node: NodeName,
     pub effect: SideEffect,
@@ -93,7 +93,7 @@ pub enum SideEffect {
 }
 
 impl SideEffect {
-    /// Whether it starts the operation on a node, which may take the node out of service.
+    /// Whether this effect starts the operation on a node, which may take the node out of service.
     pub fn starts_the_task(&self) -> bool {
         matches!(self, Self::Reboot(_) | Self::RunTask(_) | Self::StartScavenge { .. })
     }
@@ -107,7 +107,7 @@ impl fmt::Display for SideEffect {
             Self::StartScavenge { node, .. } => write!(f, "start a scavenge on {node}"),
             Self::StopScavenge { node, id } => write!(f, "stop scavenge {id} on {node}"),
             Self::RunHook(job) => write!(f, "run hook `{}`", super::HookNames::display_name(&job.run.command)),
-            Self::Reserve(place) => write!(f, "reserve {} for {}", place.instance_type, place.instance),
+            Self::Reserve(spec) => write!(f, "reserve {} for {}", spec.instance_type, spec.instance),
             Self::Release(reservations) => write!(f, "cancel capacity reservations ({})", reservations.len()),
         }
     }
@@ -117,7 +117,7 @@ impl fmt::Display for SideEffect {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CommandJob {
-    /// Its `ESDB_ROLLOUT_RUN_ID`.
+    /// The value of `ESDB_ROLLOUT_RUN_ID`.
     pub id: Uuid,
     pub run: Run,
     pub node: NodeName,
@@ -129,14 +129,14 @@ pub struct CommandJob {
 pub enum Query {
     Freeze,
     Reservations,
-    /// The scavenge that is running on a node, and the result of the one with this id.
+    /// The node's running scavenge, and the result of the scavenge with this id.
     Scavenge {
         node: Address,
         id: Option<String>,
     },
 }
 
-/// What the driver observes in the background.
+/// The polls that the driver runs in the background.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Polls {

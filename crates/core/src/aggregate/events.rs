@@ -15,15 +15,15 @@ stored! {
     /// How a side effect ended.
     #[non_exhaustive]
     enum Outcome {
-        /// It was done.
+        /// The effect completed.
         Succeeded,
-        /// It was attempted, and failed.
+        /// The effect was attempted and failed.
         Failed,
-        /// It was stopped on request, and can be continued.
+        /// The effect was stopped on request and can be resumed.
         Suspended,
-        /// It certainly did not start.
+        /// The effect is known not to have started.
         NotStarted,
-        /// It may or may not have been done.
+        /// The effect may or may not have happened.
         Unknown,
     }
 
@@ -32,7 +32,7 @@ stored! {
     enum Hook {
         /// Before a node is selected.
         BeforeNode,
-        /// After a node's turn, or when the node is not selected after all.
+        /// After a node's update, or when a drained node is not selected after all.
         AfterNode,
         /// Repeatedly, as a health check.
         WhileOut,
@@ -41,9 +41,9 @@ stored! {
     /// A condition that blocks the update. `RetryRequested` overrides only the one for which the update is parked.
     #[non_exhaustive]
     enum GateName {
-        /// The cluster is frozen. It cannot be overridden.
+        /// The cluster has a change freeze. Cannot be overridden.
         Freeze,
-        /// A check of the plan fails. It cannot be overridden.
+        /// A preflight check fails. Cannot be overridden.
         Checks,
         /// The worker lacks a hook that the plan names.
         HooksMissing,
@@ -51,7 +51,7 @@ stored! {
         WriteGap,
         /// The `while_out` hook fails.
         WhileOut,
-        /// Capacity is not reserved, or not released. It cannot be overridden.
+        /// Capacity could not be reserved or released. Cannot be overridden.
         Capacity,
         /// The `before_node` hook fails.
         BeforeNode,
@@ -70,7 +70,7 @@ stored! {
         Machine,
     }
 
-    /// What follows when a declared restart is not seen in time.
+    /// The action to take when a declared restart is not seen in time.
     #[non_exhaustive]
     enum OnRestartTimeout {
         /// The update continues, with a warning.
@@ -83,15 +83,15 @@ stored! {
     #[derive(Copy)]
     #[non_exhaustive]
     struct DeclaredRestart {
-        /// What restarts.
+        /// Whether the service or the machine restarts.
         kind: RestartKind,
-        /// How long it is waited for after the command, seconds.
+        /// How long to wait for the restart after the command ends, in seconds.
         wait_seconds: f64,
-        /// What follows then.
+        /// The action to take when the wait times out.
         on_timeout: OnRestartTimeout,
     }
 
-    /// The hooks of an update: the name of a command, or the host of an address.
+    /// The hooks of an update. Each is given as a command name or as the host of a URL.
     #[derive(Default, Eq)]
     #[non_exhaustive]
     struct HookNames {
@@ -99,7 +99,7 @@ stored! {
         before_node?: String,
         /// Runs after each node.
         after_node?: String,
-        /// Is polled while a node is out of service.
+        /// Polled while a node is out of service.
         while_out?: String,
     }
 
@@ -115,7 +115,7 @@ stored! {
     struct PlannedFields {
         /// The hooks that a worker needs for this update.
         hooks: HookNames,
-        /// The mean time for one node that past updates predict, seconds.
+        /// The estimated time per node, from past updates, in seconds.
         seconds_per_node?: f64,
     }
 
@@ -123,9 +123,9 @@ stored! {
     #[derive(Copy)]
     #[non_exhaustive]
     struct CommandTerms {
-        /// The command is killed after this, seconds.
+        /// The command's timeout, in seconds.
         timeout_seconds: f64,
-        /// The restart that it declares.
+        /// The restart that the command declares.
         restart?: DeclaredRestart,
     }
 
@@ -138,7 +138,7 @@ stored! {
         exit_code?: i32,
         /// The server's id of the scavenge.
         scavenge_id?: String,
-        /// What the scavenge reclaimed, bytes. It is negative where the new files are larger.
+        /// Disk space that the scavenge reclaimed, in bytes. Negative if the new files are larger.
         bytes_freed?: i64,
         /// The restart that is outstanding: the node is out of service until `RestartSeen` or `RestartNotSeen`.
         restart_pending?: DeclaredRestart,
@@ -151,58 +151,58 @@ stored! {
         gate: GateName,
     }
 
-    /// Added to `StepDelayed`, and to `UpdateParked` at no gate, while nodes do not answer.
+    /// Added to `StepDelayed`, and to an `UpdateParked` without a gate, while nodes are unresponsive.
     #[non_exhaustive]
     struct UnresponsiveNodes {
-        /// The nodes that did not answer the worker.
+        /// The nodes that did not respond to the worker's last poll.
         unresponsive: Vec<NodeName>,
     }
 
-    /// Added to `WritesProbed`: when the worker's own probe was writing.
+    /// Added to `WritesProbed`: the interval that the worker's own probe measured.
     #[derive(Copy)]
     #[non_exhaustive]
     struct ProbeInterval {
-        /// From.
+        /// Start of the interval.
         measured_from: jiff::Timestamp,
-        /// Until.
+        /// End of the interval.
         measured_until: jiff::Timestamp,
     }
 
-    /// Intent: run a hook. From here on `after_node` is due for the node.
+    /// Intent to run a hook. From this event on, `after_node` is due for the node.
     #[non_exhaustive]
     struct HookStarted {
         /// The node.
         node: NodeName,
         /// Which hook.
         hook: Hook,
-        /// The name of its command, or the host of its address.
+        /// The hook's command name, or the host of its URL.
         command: String,
-        /// Its `ESDB_ROLLOUT_RUN_ID`: the same in every attempt.
+        /// The value of `ESDB_ROLLOUT_RUN_ID`, which is the same in every attempt.
         run: Uuid,
         /// The attempt, from 1.
         attempt: u32,
-        /// It is killed after this, seconds.
+        /// The hook's timeout, in seconds.
         timeout_seconds: f64,
     }
 
-    /// An attempt of a hook has ended.
+    /// One attempt of a hook finished, with its outcome.
     #[non_exhaustive]
     struct HookEnded {
         /// The node.
         node: NodeName,
         /// Which hook.
         hook: Hook,
-        /// The name of its command, or the host of its address.
+        /// The hook's command name, or the host of its URL.
         command: String,
-        /// Its `ESDB_ROLLOUT_RUN_ID`.
+        /// The value of `ESDB_ROLLOUT_RUN_ID`.
         run: Uuid,
-        /// How it ended.
+        /// The outcome of the attempt.
         outcome: Outcome,
-        /// Its exit code.
+        /// The hook's exit code.
         exit_code?: i32,
-        /// Why it did not succeed.
+        /// Why the attempt did not succeed.
         reason?: String,
-        /// Its last lines of output.
+        /// The last lines of the hook's output.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         output: Vec<String>,
     }
@@ -214,24 +214,24 @@ stored! {
         node: NodeName,
         /// Which hook.
         hook: Hook,
-        /// Why.
+        /// Why the hook was skipped.
         reason: String,
     }
 
-    /// The answer of the `while_out` hook has changed.
+    /// The result of the `while_out` health check changed.
     #[non_exhaustive]
     struct HealthChanged {
-        /// The node for which it was polled.
+        /// The node for which the check ran.
         node: NodeName,
-        /// The name of its command, or the host of its address.
+        /// The hook's command name, or the host of its URL.
         command: String,
-        /// Whether it succeeds.
+        /// Whether the check passes.
         healthy: bool,
-        /// Why it fails.
+        /// Why the check fails.
         reason?: String,
     }
 
-    /// This process serves after a command. Only its replacement counts as the declared restart.
+    /// Records the process that serves after a command. The declared restart is seen when another process replaces it.
     #[non_exhaustive]
     struct RestartAwaited {
         /// The node.
@@ -256,18 +256,18 @@ stored! {
         node: NodeName,
         /// The command.
         task: String,
-        /// How long it was waited for, seconds.
+        /// How long the worker waited for the restart, in seconds.
         waited_seconds: f64,
     }
 
-    /// The node runs the scavenge that `TaskStarted` announced.
+    /// The scavenge requested by `TaskStarted` is running on the node.
     #[non_exhaustive]
     struct ScavengeStarted {
         /// The node.
         node: NodeName,
         /// The server's id of the scavenge.
         scavenge_id: String,
-        /// Whether it was found running, and not started by an answered call.
+        /// Whether the worker found the scavenge already running, instead of getting its id from the start call.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         adopted: bool,
     }
@@ -290,7 +290,7 @@ stored! {
         attempt: u32,
         /// The server's id of the scavenge.
         scavenge_id: String,
-        /// Why.
+        /// Why the scavenge is stopped.
         reason: StopReason,
     }
 
@@ -306,11 +306,11 @@ stored! {
         instance_type: InstanceType,
         /// Whether there is a reservation.
         outcome: Outcome,
-        /// EC2's id of it.
+        /// The EC2 id of the reservation.
         reservation_id?: String,
-        /// Why EC2 refused it.
+        /// Why EC2 refused the reservation.
         reason?: String,
-        /// Whether the refusal says nothing about the type, as with throttling.
+        /// Whether the refusal is transient and unrelated to the instance type, such as throttling.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         transient: bool,
     }
@@ -318,7 +318,7 @@ stored! {
 
 macro_rules! extensions {
     (fields { $($variant:ident($fields:ident): $stored:literal if $key:literal,)* } types { $($name:ident)* }) => {
-        /// What an event says beyond the released [`Event`]: added fields, or all of an added type.
+        /// The part of an event that the released [`Event`] cannot hold: added fields, or a whole added event type.
         #[derive(Clone, Debug, PartialEq)]
         #[non_exhaustive]
         pub enum Extension {
@@ -330,7 +330,7 @@ macro_rules! extensions {
             /// The added event types.
             pub const TYPES: &'static [&'static str] = &[$(stringify!($name)),*];
 
-            /// The stored type of its event.
+            /// The stored event type.
             pub fn type_name(&self) -> &'static str {
                 match self {
                     $(Self::$variant(_) => $stored,)*
@@ -346,7 +346,7 @@ macro_rules! extensions {
                 }
             }
 
-            /// Reads it from the data of a stored event, if there is one.
+            /// Decodes the extension from a stored event's data, if the event has one.
             pub(crate) fn read(type_name: &str, data: &Value) -> serde_json::Result<Option<Self>> {
                 Ok(Some(match type_name {
                     $($stored if data.get($key).is_some() => Self::$variant(serde::Deserialize::deserialize(data)?),)*
@@ -355,7 +355,7 @@ macro_rules! extensions {
                 }))
             }
 
-            /// Its fields, as stored.
+            /// The extension's fields, as stored.
             pub(crate) fn data(&self) -> serde_json::Result<Value> {
                 match self {
                     $(Self::$variant(fields) => serde_json::to_value(fields),)*
@@ -394,9 +394,9 @@ extensions! {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum NewEntry {
-    /// One of a released type, with the fields that were added to it.
+    /// An event of a released type, with its added fields.
     Released(Box<Event>, Option<Extension>),
-    /// One of an added type.
+    /// An event of an added type.
     Added(Extension),
 }
 
@@ -405,7 +405,7 @@ impl NewEntry {
         Self::Released(Box::new(event.into()), Some(extension))
     }
 
-    /// Its stored type.
+    /// The stored event type.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Released(event, _) => event.type_name(),
@@ -421,7 +421,7 @@ impl NewEntry {
         }
     }
 
-    /// What it says beyond a released event.
+    /// The added fields, or the event of an added type.
     pub fn extension(&self) -> Option<&Extension> {
         match self {
             Self::Released(_, extension) => extension.as_ref(),
@@ -440,16 +440,16 @@ impl From<Event> for NewEntry {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// As the released `decode` reads it. An added type is `Body::Newer` there.
+    /// The event as the released `decode` reads it. An added type appears as `Body::Newer`.
     pub recorded: Recorded,
-    /// What it says beyond that.
+    /// The added fields, or the event of an added type.
     pub extension: Option<Extension>,
-    /// What it asks for, if it is the request at revision 0.
+    /// The requested spec, if this is the request at revision 0.
     pub spec: Option<Spec>,
 }
 
 impl Extension {
-    /// The nodes that did not answer when a delay or park was recorded.
+    /// The nodes that were unresponsive when this delay or park was recorded.
     pub fn unresponsive(&self) -> &[NodeName] {
         match self {
             Self::DelayedWithout(nodes) | Self::ParkedWithout(nodes) => &nodes.unresponsive,
@@ -459,7 +459,7 @@ impl Extension {
 }
 
 impl RestartKind {
-    /// Its name in the configuration and in messages.
+    /// The name used in the configuration and in messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Process => "process",
@@ -469,7 +469,7 @@ impl RestartKind {
 }
 
 impl DeclaredRestart {
-    /// A restart that is waited for this long.
+    /// Declares a restart, with the time to wait for it.
     pub fn new(kind: RestartKind, wait: std::time::Duration, on_timeout: OnRestartTimeout) -> Self {
         Self { kind, wait_seconds: wait.as_secs_f64(), on_timeout }
     }
@@ -483,7 +483,7 @@ impl CommandTerms {
 }
 
 impl ProbeInterval {
-    /// This interval, in whole milliseconds like the times of events.
+    /// Creates an interval, rounded to whole milliseconds like event timestamps.
     pub fn new(from: jiff::Timestamp, until: jiff::Timestamp) -> Self {
         let rounded = |at: jiff::Timestamp| jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at);
         Self { measured_from: rounded(from), measured_until: rounded(until) }
@@ -491,7 +491,7 @@ impl ProbeInterval {
 }
 
 impl Hook {
-    /// Its key in the configuration.
+    /// The hook's configuration key.
     pub fn key(self) -> &'static str {
         match self {
             Self::BeforeNode => "before_node",
@@ -502,14 +502,14 @@ impl Hook {
 }
 
 impl HookNames {
-    /// The name that is recorded for a hook. Of an address that is the host alone, since the rest may be secret.
+    /// The name to record for a hook. For a URL it is only the host, because the rest may contain secrets.
     pub fn display_name(command: &str) -> String {
         let Some((_, rest)) = command.split_once("://") else { return command.to_owned() };
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         authority.rsplit('@').next().unwrap_or_default().to_owned()
     }
 
-    /// The name of one of them.
+    /// The recorded name of one hook.
     pub fn get(&self, hook: Hook) -> Option<&str> {
         match hook {
             Hook::BeforeNode => self.before_node.as_deref(),

@@ -15,7 +15,7 @@ pub struct History {
 }
 
 impl History {
-    /// Adds the next event. One that was added before is ignored.
+    /// Adds the next event. A duplicate is ignored.
     pub fn push(&mut self, entry: Entry) {
         if entry.recorded.revision < self.next_revision() {
             return;
@@ -44,7 +44,7 @@ impl History {
         &self.recorded
     }
 
-    /// What the event at this revision says beyond that.
+    /// The extension of the event at this revision.
     pub fn extension(&self, revision: Revision) -> Option<&Extension> {
         self.extensions.get(&revision)
     }

@@ -1,7 +1,8 @@
-//! One update, whatever its operation: the only fold ([`Update::evolve`]), and the only decision ([`Update::decide`]).
+//! The aggregate for every operation: one fold ([`Update::evolve`]) and one decision function ([`Update::decide`]).
 //!
-//! The released [`State`] and `react` are its node lifecycle: order, safety, stop, start and catch-up. Tasks, hooks, capacity and the probe have typed
-//! state beside it. Pure: no I/O, no clock, no randomness. Everything here can grow, and `esdb_rollout` does not re-export it.
+//! The released [`State`] and `react` implement the node lifecycle: order, pre-stop checks, stop, start and catch-up.
+//! Tasks, hooks, capacity and the probe have their own typed state. The module is pure: no I/O, clock or randomness.
+//! Its types are extensible, and `esdb_rollout` does not re-export them.
 
 pub mod codes;
 mod decide;
@@ -40,7 +41,7 @@ pub struct Update {
 }
 
 impl Update {
-    /// Folds the next event. One that was folded before is ignored.
+    /// Folds the next event. A duplicate is ignored.
     pub fn evolve(&mut self, entry: &Entry) {
         let Entry { recorded, extension, spec } = entry;
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
@@ -52,7 +53,7 @@ impl Update {
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
-        // These are released and recorded even where the history is illegal.
+        // Capacity must be released and measurements recorded even if the history is illegal.
         self.capacity.evolve(folded);
         self.probe.evolve(folded);
         if counts {

@@ -1,4 +1,4 @@
-//! What views ask of an update.
+//! Read-only queries on an update, for the views.
 
 use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN};
 use super::fold::Folded;
@@ -9,10 +9,10 @@ use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult};
 use crate::update::state::OUTCOME_UNKNOWN;
 
-/// Warnings that are kept: several for each node of the largest cluster.
+/// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
 
-/// Something that the update continued in spite of, and that an operator should check.
+/// A problem that did not stop the update, but that an operator should check.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Warning {
@@ -28,18 +28,18 @@ pub struct Warning {
 #[non_exhaustive]
 pub struct LastRun {
     pub outcome: Outcome,
-    /// Why it did not succeed.
+    /// Why the run did not succeed.
     pub reason: Option<String>,
-    /// Its last lines of output, in order.
+    /// The last lines of output, in order.
     pub output: Vec<String>,
 }
 
-/// What the probes of an update have measured.
+/// The measurements of an update's write probes.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct ProbeResult {
     pub writes: ProbedWrites,
-    /// Time of the nodes' turns for which no measurement was recorded, as after a worker's crash, seconds.
+    /// Seconds of node updates for which no measurement was recorded, for example after a worker's crash.
     pub unmeasured_seconds: f64,
 }
 
@@ -49,12 +49,12 @@ impl Update {
         &self.hooks.required
     }
 
-    /// The mean time for one node that the plan predicts, seconds.
+    /// The plan's estimated time per node, in seconds.
     pub fn seconds_per_node(&self) -> Option<f64> {
         self.seconds_per_node
     }
 
-    /// The gate for which the update is parked: the one that `RetryRequested` answers.
+    /// The gate at which the update is parked. `RetryRequested` overrides this gate only.
     pub fn parked_gate(&self) -> Option<GateName> {
         self.overrides.parked_for.filter(|_| self.state.parked.is_some())
     }
@@ -66,12 +66,12 @@ impl Update {
 
     /// Whether the current node may be down because of the update. An outstanding restart counts at every step.
     pub fn node_is_out_of_service(&self) -> bool {
-        let hand = self.state.in_hand.as_ref().filter(|hand| hand.step.out_of_service());
+        let in_hand = self.state.in_hand.as_ref().filter(|current| current.step.out_of_service());
         self.awaited_restart().is_some()
-            || hand.is_some_and(|hand| !(hand.has_a_task() && self.spec.operation.leaves_the_node_serving()))
+            || in_hand.is_some_and(|current| !(current.has_a_task() && self.spec.operation.leaves_the_node_serving()))
     }
 
-    /// Whether the current node's task has been announced and has not ended.
+    /// Whether the current node has a `TaskStarted` without a `TaskEnded`.
     pub fn task_is_running(&self) -> bool {
         self.task.run.as_ref().is_some_and(|run| run.ended.is_none()) && self.state.in_hand.is_some()
     }
@@ -95,7 +95,7 @@ impl Update {
     /// The nodes that the operation has changed, in order. A task that failed or still runs may have changed its node, so that counts too.
     pub fn changed_nodes(&self) -> impl Iterator<Item = &NodeName> {
         let state = &self.state;
-        let current = state.in_hand.as_ref().filter(|_| self.task_is_running()).map(|hand| &hand.node);
+        let current = state.in_hand.as_ref().filter(|_| self.task_is_running()).map(|current| &current.node);
         state.order.iter().filter(move |node| {
             let is_updated = state.results.get(*node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
             is_updated || self.last_run(node).is_some() || current == Some(node)
@@ -114,12 +114,12 @@ impl Update {
         self.hooks.drained.contains(node)
     }
 
-    /// What the probes have measured, if the request asks for one.
+    /// The probes' measurements, if the request enables the probe.
     pub fn probe_result(&self) -> Option<&ProbeResult> {
         self.spec.probe.map(|_| &self.probe.result)
     }
 
-    /// What the update continued in spite of, oldest first.
+    /// The update's warnings, oldest first.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }

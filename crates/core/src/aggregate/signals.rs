@@ -1,6 +1,7 @@
-//! What a decision rests on beside the stream: observations with their age, this process's own attempts, and its configuration.
+//! The inputs of a decision other than the stream: timestamped observations, this process's attempts, and its
+//! configuration.
 //!
-//! None of it survives a crash, and none of it has to: what is absent or stale counts as unknown.
+//! These are kept in memory and lost in a crash. That is safe, because a missing or stale input counts as unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,16 +16,16 @@ use crate::update::event::{Reason, WritesProbed};
 use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;
 
-/// An answer of `while_out` is unknown after this: three polls.
+/// A `while_out` result is stale after this time, which is three poll intervals.
 const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// Fewer consecutive failures of `while_out` are what one node's restart may cause.
+/// Consecutive `while_out` failures that block the next node. One node's restart may cause fewer.
 pub(super) const HEALTH_FAILURES_MAX: u32 = 3;
 
-/// Two polls of a scavenge that are further apart are not consecutive.
+/// Two polls of a scavenge count as consecutive only if they are at most this far apart.
 const SCAVENGE_POLL_GAP: Duration = Duration::from_secs(30);
 
-/// Everything that [`Update::decide`] reads beside the update.
+/// Everything that [`Update::decide`] reads apart from the update itself.
 #[non_exhaustive]
 pub struct Inputs<'a> {
     /// The nodes, EC2 and the store.
@@ -32,12 +33,12 @@ pub struct Inputs<'a> {
     pub signals: &'a Signals,
     /// The latest survey for the plan's checks, and when it was made.
     pub survey: Option<(Moment, &'a Survey)>,
-    /// For how long EC2 has left a part of it unanswered.
+    /// How long EC2 has failed to respond to part of the survey.
     pub survey_unanswered_for: Duration,
 }
 
 impl<'a> Inputs<'a> {
-    /// Without a survey.
+    /// Creates inputs that have no survey.
     pub fn new(observed: Observed<'a>, signals: &'a Signals) -> Self {
         Self { observed, signals, survey: None, survey_unanswered_for: Duration::ZERO }
     }
@@ -49,18 +50,19 @@ impl<'a> Inputs<'a> {
 pub struct Signals {
     pub setup: WorkerSetup,
     pub attempts: Attempts,
-    /// The cluster's freeze in words, or why it cannot be read. It is read anew for each decision that needs it.
+    /// A description of the cluster's freeze, or the read error. Read again for each decision that needs it.
     pub freeze: Option<Result<Option<String>, String>>,
     pub health: HealthWatch,
     pub probe: ProbeWatch,
     pub reservations: ReservationWatch,
     pub scavenge: Option<ScavengePoll>,
-    /// When only capacity or `before_node` last kept the next node from being selected. A short wait at another gate undoes neither.
+    /// The last time the next node passed every gate before capacity. A short wait at an earlier gate does not undo a
+    /// reservation or a drain.
     pub next_node_ready_at: Option<Moment>,
 }
 
 impl Signals {
-    /// Drops what the update has no more use for.
+    /// Drops inputs that the update no longer needs.
     pub fn prune(&mut self, update: &Update) {
         self.attempts.0.retain(|revision, _| update.open_intents().any(|open| open == *revision));
         if update.capacity.node.is_none() {
@@ -73,13 +75,13 @@ impl Signals {
     }
 }
 
-/// What the worker's configuration says about this update.
+/// The parts of the worker's configuration that apply to this update.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct WorkerSetup {
     /// The update's spec, as the plan and its checks need it.
     pub spec: ResolvedSpec,
-    /// The terms of the request's command, or why this worker cannot run it. `None`: the operation is no command.
+    /// The terms of the requested command, or why this worker cannot run it. `None` for other operations.
     pub command: Option<Result<CommandTerms, Reason>>,
     /// Each configured hook, and its time limit.
     pub hooks: BTreeMap<Hook, (Run, Duration)>,
@@ -87,7 +89,7 @@ pub struct WorkerSetup {
     pub max_reservations: u32,
 }
 
-/// The intents that this process has appended, by revision. Of any other intent it is unknown whether its effect was executed.
+/// The intents that this process appended, by revision. Whether any other intent was executed is unknown.
 #[derive(Debug, Default)]
 pub struct Attempts(pub(super) BTreeMap<Revision, Attempt>);
 
@@ -100,22 +102,23 @@ pub(super) struct Attempt {
 }
 
 impl Attempts {
-    /// An event that this process first sent at that moment is in the stream.
+    /// Notes that an event is in the stream, and when this process first sent it.
     pub fn appended(&mut self, intent: Revision, first_sent: Moment) {
         self.0.insert(intent, Attempt { first_sent, acknowledged: false, executed: false, report: None });
     }
 
-    /// The store has acknowledged the append that starts at `first`. An intent that was only read back is never executed.
+    /// Notes that the store acknowledged the append that starts at `first`. An unacknowledged intent is never executed,
+    /// even if it is read back from the stream.
     pub fn acknowledged(&mut self, first: Revision) {
         self.0.range_mut(first..).for_each(|(_, attempt)| attempt.acknowledged = true);
     }
 
-    /// The intent's effect is executed now.
+    /// Notes that the intent's effect has started.
     pub fn executing(&mut self, intent: Revision) {
         self.0.entry(intent).and_modify(|attempt| attempt.executed = true);
     }
 
-    /// The intent's effect has returned.
+    /// Notes the result of the intent's effect.
     pub fn finished(&mut self, intent: Revision, at: Moment, report: EffectReport) {
         if let Some(attempt) = self.0.get_mut(&intent) {
             attempt.report = Some((at, report));
@@ -123,7 +126,7 @@ impl Attempts {
     }
 }
 
-/// What an effect has returned.
+/// The result of a side effect.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum EffectReport {
@@ -134,14 +137,14 @@ pub enum EffectReport {
     Command(CommandReport),
 }
 
-/// How a command or hook has exited.
+/// The result of a command or hook.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct CommandReport {
-    /// Why it failed.
+    /// Why the command failed.
     pub failure: Option<String>,
     pub exit_code: Option<i32>,
-    /// Its last lines, in order.
+    /// The last lines of output, in order.
     pub output: Vec<String>,
     pub no_restart_pending: bool,
 }
@@ -151,7 +154,7 @@ pub(super) fn with_last_line(failure: &str, output: &[String]) -> String {
     output.last().map_or_else(|| failure.to_owned(), |line| format!("{failure}: {line}"))
 }
 
-/// The answers of `while_out`.
+/// The results of the `while_out` health check.
 #[derive(Debug, Default)]
 pub struct HealthWatch(Option<HealthAnswer>);
 
@@ -165,27 +168,27 @@ pub(super) struct HealthAnswer {
 }
 
 impl HealthWatch {
-    /// The latest answer, unless it is stale.
+    /// The latest result, unless it is stale.
     pub(super) fn fresh(&self, now: Moment) -> Option<&HealthAnswer> {
         self.0.as_ref().filter(|answer| now.since(answer.at) <= HEALTH_MAX_AGE)
     }
 
-    /// The hook has answered a poll for this node.
+    /// Records the result of one health check for this node.
     pub fn observe(&mut self, at: Moment, node: NodeName, report: &CommandReport) {
         let reason = report.failure.as_ref().map(|failure| with_last_line(failure, &report.output));
-        // A failure after a time without polls may be the last of many.
+        // The check may have been failing for the whole time in which it was not polled.
         let failures = self.fresh(at).map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
         self.0 = Some(HealthAnswer { at, node, failures: if reason.is_some() { failures } else { 0 }, reason });
     }
 }
 
-/// What the probes have measured.
+/// The measurements of the write probes.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct ProbeWatch {
-    /// Since the last `WritesProbed`.
+    /// Measurements since the last `WritesProbed`.
     pub unrecorded: Option<WritesProbed>,
-    /// When this worker's own probe measured that.
+    /// The interval in which this worker's own probe measured them.
     pub interval: Option<ProbeInterval>,
     pub status: ProbeStatus,
 }
@@ -197,7 +200,7 @@ pub enum ProbeStatus {
     /// This worker's probe is not running.
     #[default]
     Off,
-    /// It was started then, and no write has been acknowledged.
+    /// The probe started at this moment, and no write has been acknowledged yet.
     Starting {
         name: String,
         since: Moment,
@@ -211,7 +214,7 @@ pub enum ProbeStatus {
     Writing,
 }
 
-/// What EC2 lists of the update's reservations.
+/// The update's capacity reservations, as EC2 lists them.
 #[derive(Debug, Default)]
 pub struct ReservationWatch {
     /// The latest list, and when it was requested.
@@ -219,14 +222,14 @@ pub struct ReservationWatch {
     /// When the latest poll returned, and its error.
     pub(super) polled: Option<(Moment, Option<String>)>,
     pub(super) free_since: BTreeMap<InstanceType, Moment>,
-    /// By tag.
+    /// Reservations by tag.
     pub(super) last_listed: BTreeMap<String, Moment>,
-    /// Tags of those that EC2 has agreed to cancel.
+    /// Tags of the reservations whose cancellation EC2 accepted.
     pub(super) cancelled: BTreeSet<String>,
 }
 
 impl ReservationWatch {
-    /// A poll that was sent at `asked` has returned.
+    /// Records the result of a poll that was sent at `asked`.
     pub fn observe(&mut self, asked: Moment, returned: Moment, answer: Result<Vec<Reservation>, String>) {
         self.polled = Some((returned, answer.as_ref().err().cloned()));
         let Ok(listed) = answer else { return };
@@ -239,7 +242,7 @@ impl ReservationWatch {
         self.listed = Some((asked, listed));
     }
 
-    /// EC2 has agreed to cancel a reservation, so earlier lists are outdated.
+    /// Notes that EC2 accepted a cancellation, which makes earlier lists outdated.
     pub fn note_cancelled(&mut self, reservation: &Reservation) {
         (self.listed, self.polled) = (None, None);
         self.cancelled.insert(reservation.tag.clone());
@@ -251,23 +254,23 @@ impl ReservationWatch {
 pub struct ScavengePoll {
     pub(super) asked: Moment,
     pub(super) returned: Moment,
-    /// The id of the scavenge that is running, or why the node does not say.
+    /// The id of the running scavenge, or the poll's error.
     pub(super) running: Result<Option<String>, String>,
-    /// Since when `running` has been this answer, or any error.
+    /// Since when `running` has had this value. All errors count as one value.
     pub(super) since: Moment,
     /// The result of the update's scavenge, once the node has written it.
     pub(super) result: Option<Scavenged>,
 }
 
 impl ScavengePoll {
-    /// The poll that follows `previous`.
+    /// Creates the poll result that follows `previous`.
     pub fn after(
         previous: Option<&Self>,
         (asked, returned): (Moment, Moment),
         running: Result<Option<String>, String>,
         result: Option<Scavenged>,
     ) -> Self {
-        // Polls pause while the node is unresponsive, and that time says nothing.
+        // Polling pauses while the node is unresponsive, and that time must not count.
         let same = |previous: &&Self| {
             previous.running.as_ref().ok() == running.as_ref().ok()
                 && asked.since(previous.returned) <= SCAVENGE_POLL_GAP

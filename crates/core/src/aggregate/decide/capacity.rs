@@ -1,5 +1,5 @@
-//! Held capacity: a node is selected and stopped only while EC2 has a free reservation for its new type, and one for its old type. Releasing them is a
-//! cleanup. Any worker finds them by their tags.
+//! Capacity reservations. A node is selected and stopped only while EC2 has a free reservation for its new type and
+//! one for its old type. Releasing them is a cleanup, and any worker finds them by their tags.
 
 use std::time::Duration;
 
@@ -25,13 +25,13 @@ use crate::update::state::{CAPACITY_NOT_HELD, CAPACITY_NOT_RELEASED, round_ms};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
-/// An older list is unknown.
+/// A list of reservations is stale after this time.
 const LIST_MAX_AGE: Duration = Duration::from_secs(4);
 
-/// EC2 lists within this what it has done. It usually does so at once.
+/// The longest time that EC2 takes to list a change. It usually does so at once.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// A reservation that has been free for this long is not about to be taken by a running instance.
+/// If a reservation stays free for this long, no running instance is about to consume it.
 const FREE_FOR: Duration = Duration::from_secs(5);
 
 /// Backoff after a refusal for lack of capacity or permission.
@@ -55,9 +55,9 @@ const RELEASE_ATTEMPTS: u32 = 5;
 /// Whether a type has a reservation.
 enum Availability {
     Held,
-    /// One may appear, or is about to be taken.
+    /// A reservation may still appear, or is about to be consumed.
     Pending,
-    /// There is none, for this reason.
+    /// There is no reservation, for this reason.
     Unavailable(String),
     NotRequested,
 }
@@ -129,7 +129,7 @@ impl Deciding<'_> {
                 }
                 EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Accepted { .. })) => at.after(SETTLE_AFTER),
                 EffectStatus::Finished(at, _) => at.after(EC2_CALL_TIMEOUT + LISTED_WITHIN),
-                EffectStatus::Foreign => request.announced.seen.after(TAKE_OVER_QUIET + LISTED_WITHIN),
+                EffectStatus::OtherProcess => request.announced.seen.after(TAKE_OVER_QUIET + LISTED_WITHIN),
             };
             let ((asked, listed), tag) = (self.signals.reservations.listed.as_ref()?, self.tag(request));
             match listed.iter().find(|reservation| reservation.tag == tag) {
@@ -141,7 +141,7 @@ impl Deciding<'_> {
         })
     }
 
-    /// The gate. While `before_node` fails nothing is reserved, since that may last for days.
+    /// The capacity gate. Nothing is reserved while `before_node` fails, because that may last for days.
     pub(super) fn capacity_before_selection(&self, node: &NodeName) -> Option<Decision> {
         if !self.update.spec.hold_capacity || self.before_node_fails(node) {
             return None;
@@ -150,7 +150,7 @@ impl Deciding<'_> {
         self.hold_capacity(node, &types).err().map(|blocked| *blocked)
     }
 
-    /// The stop of a serving node, with the reserved type first. `Err`: what happens until one is reserved.
+    /// Puts the reserved type first in the stop of a serving node. `Err`: the step to take until a type is reserved.
     pub(super) fn with_capacity(
         &self,
         mut stop: InstanceStopRequested,
@@ -162,7 +162,7 @@ impl Deciding<'_> {
         Ok(stop)
     }
 
-    /// The type with which the node is to be started. The last of `types` is its present one.
+    /// The type to start the node with. The last of `types` is its current type.
     fn hold_capacity(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
         if let Some(poll) = self.poll_reservations() {
             return Err(Box::new(poll));
@@ -171,25 +171,27 @@ impl Deciding<'_> {
             |detail, delay| Box::new(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_HELD, detail, delay)));
         if !self.list_is_fresh() {
             let why = self.poll_error().map(|why| format!(": {why}")).unwrap_or_default();
-            return Err(waits(format!("EC2 has yet to say what is reserved for {node}{why}"), !why.is_empty()));
+            return Err(waits(
+                format!("waiting for EC2 to list the capacity reservations for {node}{why}"),
+                !why.is_empty(),
+            ));
         }
         let Some((present, new)) = types.split_last() else {
             return Err(waits(format!("EC2 has not described the instance of {node} yet"), false));
         };
-        // The present type first: without a way back nothing else is wanted.
+        // Reserve the current type first: if the node could not return to it, no other reservation is useful.
         let back = self.first_held(node, std::slice::from_ref(present))?;
         if new.is_empty() { Ok(back) } else { self.first_held(node, new) }
     }
 
-    /// The first of these types that has a reservation. A type that EC2 refuses gives way to the next.
+    /// The first of these types that has a reservation. If EC2 refuses a type, the next one is tried.
     fn first_held(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
         if let Some(held) = types.iter().find(|t| matches!(self.availability(t), Availability::Held)) {
             return Ok(held.clone());
         }
         let mut refusals = Vec::new();
         for t in types {
-            let pending =
-                || self.wait(Some(node), CAPACITY_NOT_HELD, format!("a place for {node} as {t} is being reserved"));
+            let pending = || self.wait(Some(node), CAPACITY_NOT_HELD, format!("reserving {t} capacity for {node}"));
             match self.availability(t) {
                 Availability::Held | Availability::Pending => return Err(Box::new(pending())),
                 Availability::NotRequested => {
@@ -198,7 +200,8 @@ impl Deciding<'_> {
                 Availability::Unavailable(why) => refusals.push(format!("none for {t}: {why}")),
             }
         }
-        let found = format!("{node} is not stopped, since EC2 holds no place for it; {}", refusals.join("; "));
+        let found =
+            format!("{node} is not stopped, because EC2 has no capacity reserved for it; {}", refusals.join("; "));
         if !self.delayed_for(CAPACITY_NOT_HELD, DELAY_CALLS_AFTER) {
             return Err(Box::new(self.delay(Some(node), CAPACITY_NOT_HELD, found)));
         }
@@ -232,7 +235,7 @@ impl Deciding<'_> {
                 Availability::Unavailable(refusal.reason.clone().unwrap_or_default())
             }
             _ if self.reservations_of(t) >= max => {
-                Availability::Unavailable(format!("instances that run take all {max} places that may be reserved"))
+                Availability::Unavailable(format!("running instances consume all {max} reservations that are allowed"))
             }
             _ => Availability::NotRequested,
         }
@@ -248,7 +251,7 @@ impl Deciding<'_> {
             instance_type: t.clone(),
             places: existing + 1,
             until: self.observed.wall + limit + EXPIRES_AFTER,
-            observed: self.listed_evidence(format!("{existing} places are reserved for {t}, and none is free")),
+            observed: self.listed_evidence(format!("{existing} reservations exist for {t}, and none is free")),
         }))
     }
 
@@ -263,11 +266,11 @@ impl Deciding<'_> {
         self.list_is_fresh() && self.listed().is_empty() && self.update.capacity.requests.iter().all(is_gone)
     }
 
-    /// The cleanup. `None`: nothing is reserved, or it is still needed.
+    /// The cleanup that releases reservations. `None` if nothing is reserved, or the reservations are still needed.
     pub(super) fn release_capacity(&self, gates: &Gates<'_>) -> Option<Decision> {
         let capacity = &self.update.capacity;
         let node = capacity.node.as_ref()?;
-        let is_over = capacity.turn_ended || capacity.release.is_some();
+        let is_over = capacity.node_finished || capacity.release.is_some();
         let is_unneeded = is_over || self.before_node_fails(node) || self.is_abandoned(node, gates);
         if !(self.ends_the_update() || self.state.in_hand.is_none() && is_unneeded) {
             return None;
@@ -275,7 +278,7 @@ impl Deciding<'_> {
         let waits =
             |detail, delay| Some(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_RELEASED, detail, delay)));
         if self.took_over_recently() {
-            return waits("a call that the worker before this one made may still take effect".into(), false);
+            return waits("a call from the previous worker may still take effect".into(), false);
         }
         if let Some(poll) = self.poll_reservations() {
             return Some(poll);
@@ -297,15 +300,16 @@ impl Deciding<'_> {
         });
         let why = refusal.or(self.poll_error()).map(|why| format!(": {why}")).unwrap_or_default();
         let lasts = !why.is_empty() || waited.is_some_and(|waited| waited > LASTING);
-        waits(format!("what was reserved for {node} is being cancelled{why}"), lasts)
+        waits(format!("cancelling the capacity reservations for {node}{why}"), lasts)
     }
 
     fn request_release(&self, node: &NodeName, attempts: u32, left: &[Reservation]) -> Decision {
         let ids = left.iter().map(|reservation| reservation.id.as_str()).collect::<Vec<_>>().join(", ");
         if let Some(first) = left.first().filter(|_| attempts >= RELEASE_ATTEMPTS && self.state.parked.is_none()) {
-            let found = format!("what is reserved for {node} could not be cancelled, and costs money: {ids}");
+            let found =
+                format!("the capacity reservations for {node} could not be cancelled and are still billed: {ids}");
             let remedy = format!(
-                "every node serves, and the update goes on by itself once this is done, for each of them: aws ec2 cancel-capacity-reservation \
+                "all nodes are in service; cancel each reservation, and the update continues automatically: aws ec2 cancel-capacity-reservation \
                  --capacity-reservation-id {}",
                 first.id
             );

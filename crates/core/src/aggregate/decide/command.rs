@@ -1,4 +1,5 @@
-//! A configured command as the task of a node. It runs at least once: after a crash it is run again with the same id, when the first run must have exited.
+//! A configured command as the task of a node. It runs at least once: after a crash it runs again with the same id,
+//! once the first run must have exited.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::domain::time::Moment;
 use crate::update::observed::InstanceSeen;
 use crate::update::state::TASK_RUNS;
 
-/// A command that restarts the machine may stop and start the instance itself. It may leave it stopped for this long.
+/// A command that restarts the machine may stop and start the instance itself, and leave it stopped for this long.
 const OWN_STOP_MAX: Duration = Duration::from_secs(60);
 
 impl Deciding<'_> {
@@ -33,26 +34,26 @@ impl Deciding<'_> {
         run.terms.or_else(|| self.configured_terms())
     }
 
-    /// When the run's command has certainly exited. `Err`: the wait until then.
+    /// The moment by which the run's command has exited. `Err`: the wait until then.
     pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
         let waits = match (self.status(run.announced), self.terms(run)) {
             (EffectStatus::Finished(at, _), _) => return Ok(at),
             (EffectStatus::Expired, _) => return Ok(run.announced.seen),
-            (EffectStatus::Foreign, Some(terms)) => {
-                match self.foreign_command_exited(run.announced, duration(terms.timeout_seconds)) {
+            (EffectStatus::OtherProcess, Some(terms)) => {
+                match self.orphaned_command_exited(run.announced, duration(terms.timeout_seconds)) {
                     Ok(at) => return Ok(at),
                     Err(until) => {
                         let until = until.strftime("%H:%M:%S");
-                        let again = run.ended.is_none() && !self.is_unwanted();
+                        let again = run.ended.is_none() && !self.is_cancelled_or_rolling_back();
                         let again = if again { "; it is then run again with the same id" } else { "" };
                         let detail = format!(
-                            "a worker that is gone may have started {name} on {node}, and it may run until {until} UTC{again}"
+                            "a previous worker may have started {name} on {node}, and it may run until {until} UTC{again}"
                         );
                         self.delay(None, TASK_RUNS, detail)
                     }
                 }
             }
-            (EffectStatus::Foreign, None) => {
+            (EffectStatus::OtherProcess, None) => {
                 let unknown = || self.delay(None, COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"));
                 self.command_is_configured(node).unwrap_or_else(unknown)
             }
@@ -75,39 +76,40 @@ impl Deciding<'_> {
             {
                 let detail = format!(
                     "the instance of {} is {} while {} runs; it is started once it has been stopped for {} s",
-                    task.hand.node,
+                    task.current.node,
                     seen.instance.state,
                     task.name,
                     OWN_STOP_MAX.as_secs()
                 );
                 return self.delay(None, INSTANCE_STOPPED, detail);
             }
-            // The node comes back first. Its turn stays open until the command has exited.
+            // Start the node first. Its update stays open until the command has exited.
             (_, Some(_)) => instance_was_stopped(),
             (EffectStatus::Finished(..), None) => RunEnd::unknown("the worker could not wait for its exit"),
-            (_, None) => match self.command_exited(task.name, &task.hand.node, task.run) {
-                Ok(_) => self.interrupted("the worker that announced it is gone"),
+            (_, None) => match self.command_exited(task.name, &task.current.node, task.run) {
+                Ok(_) => self.interrupted("the worker that started it has exited"),
                 Err(waits) => return *waits,
             },
         };
-        end.result.restart_pending = restart.filter(|r| self.is_restart_pending(task.hand, r));
+        end.result.restart_pending = restart.filter(|r| self.is_restart_pending(task.current, r));
         self.end_task(task, end)
     }
 
     fn command_ended(&self, task: OpenTask<'_>, exited: Moment, report: &CommandReport) -> Decision {
-        let node = &task.hand.node;
-        // An earlier answer may be of a process that the command ended last of all.
+        let node = &task.current.node;
+        // A response from before the exit may come from a process that the command stopped as its last action.
         if self.own_entry(node).is_some() && self.own_entry_since(node, exited).is_none() {
             return self.task_waits(task, "has exited");
         }
         let end = report.failure.clone().map_or_else(RunEnd::succeeded, RunEnd::failed);
         let mut end = end.with_output(report.output.clone());
         let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| !report.no_restart_pending);
-        let pending = declared.filter(|r| self.is_restart_pending(task.hand, r));
+        let pending = declared.filter(|r| self.is_restart_pending(task.current, r));
         (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
-        // In the same append, since the machine may go down within a second.
-        let serving =
-            pending.filter(|r| self.needs_later_restart(task.hand, r)).and_then(|_| self.serving_since(node, exited));
+        // Record the serving process in the same append, because the machine may go down within a second.
+        let serving = pending
+            .filter(|r| self.needs_later_restart(task.current, r))
+            .and_then(|_| self.serving_since(node, exited));
         Decision::Record([self.task_ended(task, end)].into_iter().chain(serving.map(Into::into)).collect())
     }
 }

@@ -1,8 +1,10 @@
-//! The gates before a node: one ordered table. The first gate that blocks decides what happens instead of the selection.
+//! The gates that a node must pass before it is selected, as one ordered table. The first gate that blocks decides the
+//! next step.
 
 use std::time::Duration;
 
 use super::{Deciding, parked_at};
+use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::{Decision, GateName, Query};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
@@ -12,10 +14,10 @@ use crate::update::observed::Observed;
 use crate::update::react::{Next, held_by_checks_for, touches_a_node};
 use crate::update::state::{FROZEN, Step};
 
-/// `None`: the node passes.
+/// Returns `None` if the node passes, and otherwise the step to take instead of selecting it.
 type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
 
-/// Gates that only read come first. Capacity costs money and a drain takes a node out of use, so nothing else is in the way by then.
+/// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
 const GATES: [(GateName, GateCheck); 7] = [
     (GateName::Freeze, |d, _| d.freeze()),
     (GateName::Checks, |d, _| d.checks()),
@@ -26,16 +28,16 @@ const GATES: [(GateName, GateCheck); 7] = [
     (GateName::BeforeNode, |d, node| d.before_node(node)),
 ];
 
-/// A survey is unknown after this.
+/// A survey is stale after this time.
 const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// It is repeated at half that age, so that no node waits for it.
+/// The survey is repeated at half its maximum age, so that no node has to wait for it.
 const SURVEY_EVERY: Duration = Duration::from_secs(30);
 
-/// What was prepared for a node is undone when the node has not been ready for this long.
+/// A node's reservation and drain are undone when the node has not been ready for this long.
 pub(super) const PREPARED_FOR: Duration = Duration::from_secs(60);
 
-/// How far the proposed node has come through the gates.
+/// How far the proposed node got through the gates.
 pub(super) struct Gates<'a> {
     /// `None`: the lifecycle proposes no selection.
     pub node: Option<&'a NodeName>,
@@ -49,7 +51,7 @@ impl Gates<'_> {
         self.node.is_some() && self.blocked.as_ref().is_none_or(|(at, _)| position(*at) >= position(gate))
     }
 
-    /// Whether the node has passed them all.
+    /// Whether the node has passed every gate.
     pub fn are_open(&self) -> bool {
         self.node.is_some() && self.blocked.is_none()
     }
@@ -59,7 +61,7 @@ impl Gates<'_> {
         matches!(self.blocked, Some((GateName::Freeze, _))) && self.query().is_none()
     }
 
-    /// What the blocking gate has to read first.
+    /// The read that the blocking gate needs before it can decide.
     pub fn query(&self) -> Option<Query> {
         if let Some((_, Decision::Observe(query))) = &self.blocked { Some(query.clone()) } else { None }
     }
@@ -80,17 +82,17 @@ impl Deciding<'_> {
         self.update.overrides.has(gate)
     }
 
-    /// Whether what was prepared for this node, which is not selected, is to be undone.
+    /// Whether to undo the reservation and drain of this node, which has not been selected.
     pub(super) fn is_abandoned(&self, node: &NodeName, gates: &Gates<'_>) -> bool {
         let held_since = self.state.holder.as_ref().map_or(self.now, |holder| holder.seen);
         let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
         let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;
-        // The recorded wait for a window outlasts the window's opening, until a node is selected.
+        // The `windowClosed` delay stays recorded after the window opens, until a node is selected.
         let is_halted = gates.node.is_none() && self.state.stands_still() || gates.is_frozen();
         is_stale || is_halted || gates.node.is_some_and(|next| next != node)
     }
 
-    /// A freeze does not block a rollback: an operator has asked for that.
+    /// The freeze gate. It does not block a rollback, which an operator has requested explicitly.
     fn freeze(&self) -> Option<Decision> {
         if self.state.goes_back() || self.update.spec.rolls_back.is_some() {
             return None;
@@ -98,11 +100,7 @@ impl Deciding<'_> {
         let detail = match &self.signals.freeze {
             None => return Some(Decision::Observe(Query::Freeze)),
             Some(Err(error)) => {
-                return Some(self.wait(
-                    None,
-                    "storeAway",
-                    format!("whether the cluster is frozen cannot be read: {error}"),
-                ));
+                return Some(self.wait(None, STORE_AWAY, format!("cannot read the cluster's change freeze: {error}")));
             }
             Some(Ok(freeze)) => freeze.clone()?,
         };
@@ -135,17 +133,17 @@ impl Deciding<'_> {
         if touches_a_node(self.state, self.proposal) && !gates.is_frozen() {
             return Some(aged);
         }
-        let hand = self.state.in_hand.as_ref().filter(|hand| hand.step >= Step::Rejoined)?;
+        let current = self.state.in_hand.as_ref().filter(|current| current.step >= Step::Rejoined)?;
         if self.state.goes_back() || self.state.remaining().next().is_none() {
             return None;
         }
         let watch = self.observed.watch;
-        let is_level = watch.node(&hand.node).is_some_and(|track| {
+        let is_level = watch.node(&current.node).is_some_and(|track| {
             let level = level(track, watch.samples(), self.observed.policy.max_replication_delay, self.now);
             matches!(level, Ok(()) | Err(NotCaughtUp::Confirming { .. }))
         });
-        // Once when it is back, and again when it has caught up, if that took long.
-        let rejoined = (hand.step == Step::Rejoined).then_some(hand.step_seen);
+        // Survey once when the node rejoins, and again when it has caught up if that took long.
+        let rejoined = (current.step == Step::Rejoined).then_some(current.step_seen);
         rejoined.max(is_level.then_some(aged))
     }
 }

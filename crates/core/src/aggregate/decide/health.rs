@@ -1,4 +1,5 @@
-//! The `while_out` hook: a read-only health check that is polled during every operation. It never interrupts a node, and blocks the next one.
+//! The `while_out` hook: a read-only health check that is polled during every operation. A failure blocks the next
+//! node, and never interrupts the current one.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
 impl Deciding<'_> {
     pub(super) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {
         let (run, _) = self.signals.setup.hooks.get(&Hook::WhileOut)?;
-        let out = self.state.in_hand.as_ref().filter(|hand| hand.step.out_of_service()).map(|hand| &hand.node);
+        let out =
+            self.state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
         let node = out.or(gates.node.filter(|_| gates.reached(GateName::WhileOut)))?;
         Some(CommandJob { id: self.hook_run_id(Hook::WhileOut, node, 0), run: run.clone(), node: node.clone() })
     }
@@ -27,7 +29,7 @@ impl Deciding<'_> {
         (self.update.hooks.healthy != Some(healthy)).then(|| changed.into())
     }
 
-    /// The gate. It does not block a rollback.
+    /// The health gate. It does not block a rollback.
     pub(super) fn health(&self, node: &NodeName) -> Option<Decision> {
         let name = self.hook_name(Hook::WhileOut)?;
         if self.state.goes_back() || self.is_overridden(GateName::WhileOut) {
@@ -46,7 +48,7 @@ impl Deciding<'_> {
             return Some(self.delay(Some(node), HOOK_FAILED, found));
         }
         let remedy = format!(
-            "no node is down; fix the cause, and the update continues by itself; to select {node} although while_out fails: esdb-rollout retry {}",
+            "no node is down; fix the cause, and the update continues automatically; to select {node} although while_out fails: esdb-rollout retry {}",
             self.observed.update
         );
         Some(self.park(Some(GateName::WhileOut), HOOK_FAILED, found, remedy))

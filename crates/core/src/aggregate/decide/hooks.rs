@@ -41,7 +41,7 @@ fn backoff(hook: Hook, failures: u32) -> Duration {
 }
 
 impl HookAttempts {
-    /// When the last attempt failed, and in words why.
+    /// When the last attempt failed, and the failure message.
     fn failure(&self) -> Option<(Moment, String)> {
         let (at, ended) = self.last.as_ref().filter(|(_, ended)| ended.outcome == Outcome::Failed)?;
         let reason = with_last_line(ended.reason.as_deref().unwrap_or("no reason recorded"), &ended.output);
@@ -79,7 +79,7 @@ impl Deciding<'_> {
         hooks.filter(|hook| self.has_hook(*hook) && !self.signals.setup.hooks.contains_key(hook))
     }
 
-    /// The id of a hook's run: the same in every attempt, and another in the node's next cycle.
+    /// The run id of a hook. It is the same in every attempt, and differs in the node's next cycle.
     pub(super) fn hook_run_id(&self, hook: Hook, node: &NodeName, cycle: u32) -> Uuid {
         let cycle = if cycle == 0 { String::new() } else { format!("\n{cycle}") };
         Uuid::new_v5(&self.observed.update.0, format!("{node}\n{hook:?}{cycle}").as_bytes())
@@ -109,9 +109,9 @@ impl Deciding<'_> {
                 (Outcome::Failed, None, Some("the worker could not wait for its exit".to_owned()), vec![])
             }
             // A drain that outlives its worker could otherwise finish after the hook that undoes it.
-            EffectStatus::Foreign => {
-                self.foreign_command_exited(*announced, duration(*timeout_seconds)).ok()?;
-                unknown("the worker that announced it is gone")
+            EffectStatus::OtherProcess => {
+                self.orphaned_command_exited(*announced, duration(*timeout_seconds)).ok()?;
+                unknown("the worker that started it has exited")
             }
         };
         let (node, hook, command, run) = (node.clone(), *hook, command.clone(), *run);
@@ -122,12 +122,12 @@ impl Deciding<'_> {
     fn hook_is_running(&self) -> Option<Decision> {
         let (announced, started) = self.update.hooks.open_attempt()?;
         let (key, command, node) = (started.hook.key(), &started.command, &started.node);
-        if let EffectStatus::Foreign = self.status(*announced)
-            && let Err(until) = self.foreign_command_exited(*announced, duration(started.timeout_seconds))
+        if let EffectStatus::OtherProcess = self.status(*announced)
+            && let Err(until) = self.orphaned_command_exited(*announced, duration(started.timeout_seconds))
         {
             let until = until.strftime("%H:%M:%S");
             let detail = format!(
-                "a worker that is gone may have started {key} `{command}` for {node}, and it may run until {until} UTC"
+                "a previous worker may have started {key} `{command}` for {node}, and it may run until {until} UTC"
             );
             return Some(self.delay(Some(node), HOOK_RUNS, detail));
         }
@@ -193,7 +193,7 @@ impl Deciding<'_> {
                 0,
             );
         };
-        // A drain lasts until `after_node`. Without that hook it is a check, whose answer gets stale.
+        // A drain lasts until `after_node`. Without that hook, `before_node` is a check, and its result becomes stale.
         let is_valid = |at| self.has_hook(Hook::AfterNode) || self.now.since(at) <= PREPARED_FOR;
         if before.succeeded_at().is_some_and(is_valid) {
             return None;
@@ -203,7 +203,7 @@ impl Deciding<'_> {
             && (!self.is_parked(gate, HOOK_FAILED) || self.now.since(at) < backoff(Hook::BeforeNode, before.failures))
         {
             let remedy = format!(
-                "no node is down; fix the cause, and the update continues by itself; to select {node} without before_node: esdb-rollout retry {}",
+                "no node is down; fix the cause, and the update continues automatically; to select {node} without before_node: esdb-rollout retry {}",
                 self.observed.update
             );
             return Some(self.park(gate, HOOK_FAILED, found, remedy));
@@ -223,7 +223,7 @@ impl Deciding<'_> {
         skipped.map(|(hook, reason)| HookSkipped { node: node.clone(), hook, reason: reason.into() }.into()).collect()
     }
 
-    /// Whether the cycle is over: its node's turn has ended, or the node is not selected after all.
+    /// Whether the cycle is over: its node's update has ended, or the node will not be selected after all.
     fn is_over(&self, cycle: &HookCycle, gates: &Gates<'_>) -> bool {
         if self.ends_the_update() || cycle.after.started > 0 {
             return true;
@@ -247,7 +247,7 @@ impl Deciding<'_> {
         }
         let skip =
             |reason: String| Some(Decision::record(HookSkipped { node: node.clone(), hook: Hook::AfterNode, reason }));
-        // A cancelled or failed update ends without an operator. One that would complete does not.
+        // A cancelled or failed update may end without the hook. Completing without it needs an operator's decision.
         let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
         let gives_up = self.ends_the_update() && !completes;
         let blocks = gates.node.is_some() || self.ends_the_update();
@@ -268,7 +268,7 @@ impl Deciding<'_> {
             let may_park = self.state.parked.is_none() || !matches!(self.proposal, Next::Wait(_));
             if is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
                 let remedy = format!(
-                    "{node} may still be drained; fix the cause, and the update continues by itself; to continue without after_node: esdb-rollout retry {}",
+                    "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: esdb-rollout retry {}",
                     self.observed.update
                 );
                 return Some(self.park(gate, HOOK_FAILED, found, remedy));

@@ -1,9 +1,10 @@
-//! The life of an intent: its effect is executed by the process that appended it, once, within seconds, after an audit; or never.
+//! The execution of intents. Only the process that appended an intent executes its effect: at most once, within
+//! seconds, and after an audit.
 
 use std::time::Duration;
 
 use super::Deciding;
-use crate::aggregate::fold::Announcement;
+use crate::aggregate::fold::IntentRecord;
 use crate::aggregate::{Attempts, Decision, EffectReport, Execution, Inputs, SideEffect, Signals, Update};
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
@@ -18,19 +19,19 @@ const KILLED_WITHIN: Duration = Duration::from_secs(20);
 pub(super) enum EffectStatus<'a> {
     /// The store has not acknowledged the intent.
     Unacknowledged,
-    /// It may be executed until this moment.
+    /// The effect may be executed until this moment.
     Due(Moment),
-    /// It was not executed, and never will be.
+    /// The effect was not executed, and never will be.
     Expired,
     Running,
     Finished(Moment, &'a EffectReport),
     /// Another process appended the intent, and may have executed it.
-    Foreign,
+    OtherProcess,
 }
 
 impl Attempts {
     fn status(&self, intent: Revision, now: Moment) -> EffectStatus<'_> {
-        let Some(attempt) = self.0.get(&intent) else { return EffectStatus::Foreign };
+        let Some(attempt) = self.0.get(&intent) else { return EffectStatus::OtherProcess };
         let deadline = attempt.first_sent.after(ACT_WINDOW);
         match &attempt.report {
             Some((at, report)) => EffectStatus::Finished(*at, report),
@@ -52,16 +53,16 @@ impl Update {
         task.flatten().chain(hook).chain(requests).chain(release).map(|announced| announced.revision)
     }
 
-    /// Whether this process has a hook whose outcome it has yet to record. A successor would have to wait for the hook's time limit.
+    /// Whether this process has yet to record the outcome of a hook. Another worker would have to wait for its timeout.
     pub fn awaits_own_hook(&self, signals: &Signals, now: Moment) -> bool {
         let status = self.hooks.open_attempt().map(|(announced, _)| signals.attempts.status(announced.revision, now));
-        status.is_some_and(|status| !matches!(status, EffectStatus::Foreign))
+        status.is_some_and(|status| !matches!(status, EffectStatus::OtherProcess))
     }
 
     /// The last check before a call or effect, with the latest observations. It shares no rule with `decide`.
     ///
     /// # Errors
-    /// Every rule that it would break.
+    /// Returns every rule that the decision would violate.
     pub fn audit(&self, decision: &Decision, inputs: &Inputs<'_>, now: Moment) -> Result<(), Vec<Violation>> {
         let Inputs { observed, signals, .. } = inputs;
         match decision {
@@ -76,7 +77,7 @@ impl Update {
             Decision::Execute(execution) => {
                 let is_mine = self.state.holder.as_ref().is_some_and(|holder| holder.incarnation == observed.me);
                 let is_due = matches!(signals.attempts.status(execution.intent, now), EffectStatus::Due(_));
-                let found = "this worker does not hold the update, or the intent is not due".to_owned();
+                let found = "this worker does not hold the update's lease, or the intent is not due".to_owned();
                 if is_mine && is_due { Ok(()) } else { Err(vec![Violation { rule: "S4", found }]) }
             }
             Decision::Record(_) | Decision::Observe(_) | Decision::Wait(_) | Decision::Done(_) => Ok(()),
@@ -85,11 +86,11 @@ impl Update {
 }
 
 impl Deciding<'_> {
-    pub(super) fn status(&self, intent: Announcement) -> EffectStatus<'_> {
+    pub(super) fn status(&self, intent: IntentRecord) -> EffectStatus<'_> {
         self.signals.attempts.status(intent.revision, self.now)
     }
 
-    /// The effect that was announced just now.
+    /// The effect whose intent was just recorded.
     pub(super) fn due_effect(&self) -> Option<Execution> {
         let task = self.due_task().or_else(|| self.due_scavenge_stop());
         task.or_else(|| self.due_hook()).or_else(|| self.due_reservation()).or_else(|| self.due_release())
@@ -98,7 +99,7 @@ impl Deciding<'_> {
     /// The execution of an intent's effect, if that is due.
     pub(super) fn if_due(
         &self,
-        intent: Announcement,
+        intent: IntentRecord,
         node: &NodeName,
         effect: impl FnOnce() -> Option<SideEffect>,
     ) -> Option<Execution> {
@@ -106,10 +107,11 @@ impl Deciding<'_> {
         Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect: effect()? })
     }
 
-    /// When the command of another process's intent has certainly exited. `Err`: it may run until this time.
-    pub(super) fn foreign_command_exited(
+    /// The moment by which a command that another process started must have exited. `Err`: the time until which it may
+    /// still be running.
+    pub(super) fn orphaned_command_exited(
         &self,
-        intent: Announcement,
+        intent: IntentRecord,
         limit: Duration,
     ) -> Result<Moment, jiff::Timestamp> {
         let lifetime = ACT_WINDOW + limit + KILLED_WITHIN;

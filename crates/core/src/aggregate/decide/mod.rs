@@ -1,7 +1,7 @@
 //! The one decision function of an update.
 //!
-//! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] is the order of precedence between that proposal, announced effects, their
-//! outcomes, the cleanups, and the gates before a node.
+//! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] sets the precedence between that proposal,
+//! pending effects, their outcomes, the cleanups, and the gates before a node.
 
 mod capacity;
 mod command;
@@ -19,7 +19,7 @@ mod unresponsive;
 
 use std::time::Duration;
 
-use super::fold::ends_a_turn;
+use super::fold::ends_a_node_update;
 use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
@@ -47,7 +47,7 @@ impl Update {
             probe: deciding.probe_rate(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
         };
-        Directive { decision: deciding.reporting_a_node_that_is_down(deciding.decide(gates)), polls }
+        Directive { decision: deciding.with_unresponsive_current_node(deciding.decide(gates)), polls }
     }
 }
 
@@ -71,8 +71,8 @@ impl Deciding<'_> {
         if let Some(execution) = self.due_effect() {
             return Decision::Execute(execution);
         }
-        // Bringing a node back waits for nothing else.
-        let is_out = self.state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
+        // Returning a node to service takes precedence over everything else.
+        let is_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
         let records = matches!(self.proposal, Next::Record(_));
         let restart = self.outstanding_restart();
         if is_out && records && restart.is_none() && !self.ends_the_update() {
@@ -82,7 +82,7 @@ impl Deciding<'_> {
             return Decision::record(outcome);
         }
         match restart {
-            // The lifecycle answers no command while it has a node to bring back.
+            // The lifecycle does not process operators' commands while a node is out of service, so do that here.
             Some(waits @ Decision::Wait(_)) => {
                 return answer(self.state, &self.observed.update).map_or(waits, Decision::record_event);
             }
@@ -109,7 +109,8 @@ impl Deciding<'_> {
         blocker.or_else(|| self.task_step()).unwrap_or_else(|| self.lifecycle_step())
     }
 
-    /// An outcome or observation that belongs in the stream. An append to an unavailable store takes seconds, which a stopped node may need.
+    /// An outcome or observation that is not in the stream yet. `None` while the store is unavailable, because a failing
+    /// append takes seconds and would delay the start of a stopped node.
     fn unrecorded_outcome(&self) -> Option<NewEntry> {
         if self.observed.store.away_since.is_some() {
             return None;
@@ -128,31 +129,31 @@ impl Deciding<'_> {
         self.proposed().iter().find_map(|event| if let Event::NodeSelected(e) = event { Some(&e.node) } else { None })
     }
 
-    fn ends_the_turn(&self) -> bool {
-        self.proposed().iter().any(ends_a_turn)
+    fn ends_the_node_update(&self) -> bool {
+        self.proposed().iter().any(ends_a_node_update)
     }
 
     fn ends_the_update(&self) -> bool {
         self.proposed().iter().any(Event::ends_the_update) || self.ends_without_the_task()
     }
 
-    /// Whether the update is not to change any further node.
-    fn is_unwanted(&self) -> bool {
+    /// Whether the update is cancelled or being rolled back.
+    fn is_cancelled_or_rolling_back(&self) -> bool {
         self.state.cancelled.is_some() || self.state.rollback.is_some()
     }
 
-    /// What a node says of itself now.
+    /// The node's current entry in its own gossip.
     fn own_entry(&self, node: &NodeName) -> Option<&MemberEntry> {
         self.observed.watch.node(node)?.own(self.now)
     }
 
-    /// The same, if it has said so after that moment.
+    /// The node's own gossip entry, if it was received after `moment`.
     fn own_entry_since(&self, node: &NodeName, moment: Moment) -> Option<&MemberEntry> {
         let answered = self.observed.watch.node(node)?.last_view.as_ref()?.0;
         self.own_entry(node).filter(|_| answered > moment)
     }
 
-    /// Whether a call of the previous holder may still be on its way.
+    /// Whether a call from the previous lease holder may still be in flight.
     fn took_over_recently(&self) -> bool {
         self.observed.took_over_at.is_some_and(|at| self.now.since(at) < TAKE_OVER_QUIET)
     }
@@ -162,7 +163,7 @@ impl Deciding<'_> {
         Waiting { node: node.cloned().or(waiting.node), ..waiting }
     }
 
-    /// An ordinary wait.
+    /// A wait that is not recorded in the stream.
     fn wait(&self, node: Option<&NodeName>, code: &'static str, detail: String) -> Decision {
         Decision::Wait(self.waiting(node, code, detail, false))
     }
@@ -172,12 +173,12 @@ impl Deciding<'_> {
         Decision::Wait(self.waiting(node, code, detail, true))
     }
 
-    /// A wait for what this worker's configuration lacks. The update is offered to other workers.
+    /// A wait for a command or hook that this worker's configuration lacks. The update is offered to other workers.
     fn offer(&self, node: &NodeName, code: &'static str, detail: String) -> Decision {
         Decision::Wait(Waiting { for_another: true, ..self.waiting(Some(node), code, detail, true) })
     }
 
-    /// Whether the recorded delay has this code, and has lasted for that long.
+    /// Whether the recorded delay has this code and has lasted longer than `duration`.
     fn delayed_for(&self, code: &str, duration: Duration) -> bool {
         let is_recorded = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
         is_recorded && self.state.delayed_seen.is_some_and(|at| self.now.since(at) > duration)

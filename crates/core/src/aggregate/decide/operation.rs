@@ -1,7 +1,7 @@
 //! The adapter between an operation and the node lifecycle.
 //!
-//! The lifecycle knows that a node is taken out of service and comes back. Here its stop becomes the operation's task, and the end of its turn takes the
-//! task's outcome into account.
+//! The lifecycle only takes a node out of service and returns it. This module replaces the stop with the operation's
+//! task, and applies the task's outcome to the node's result.
 
 use super::Deciding;
 use crate::aggregate::codes::TASK_FAILED;
@@ -17,7 +17,7 @@ use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
 use crate::update::task::run_id;
 
 impl Deciding<'_> {
-    /// The proposal before there is a plan. The acceptance records the spec, and the plan the hooks and the estimate.
+    /// The decision before a plan exists. Adds the spec to `UpdateAccepted`, and hooks and estimate to `UpdatePlanned`.
     pub(super) fn accept(&self) -> Decision {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
@@ -40,7 +40,7 @@ impl Deciding<'_> {
     /// The lifecycle's proposal, as this operation and its options carry it out.
     pub(super) fn lifecycle_step(&self) -> Decision {
         let Next::Record(events) = self.proposal else { return self.proposal.clone().into() };
-        // The gates have made the checks for a selection.
+        // For a selection, the gates have already run the checks.
         if let Some(blocked) = self.selected_node().is_none().then(|| self.checks()).flatten() {
             return blocked;
         }
@@ -59,46 +59,46 @@ impl Deciding<'_> {
         Decision::Record(entries)
     }
 
-    /// `Err`: what happens instead.
+    /// Adapts one lifecycle event to the operation. `Err`: the step to take instead.
     fn adapt(&self, event: &Event) -> Result<NewEntry, Box<Decision>> {
-        let Some(hand) = &self.state.in_hand else { return Ok(event.clone().into()) };
+        let Some(current) = &self.state.in_hand else { return Ok(event.clone().into()) };
         let task = self.update.spec.operation.task_name();
-        let end = || self.is_turn_without_result(event).then(|| unwanted_end(self.state, self.observed, self.now))?;
+        let end = || self.hides_unfinished_task(event).then(|| unwanted_end(self.state, self.observed, self.now))?;
         Ok(match (end().unwrap_or_else(|| event.clone()), task) {
-            // A second stop only brings the node back.
-            (Event::InstanceStopRequested(stop), Some(task)) if hand.started_type.is_none() => {
-                if let Some(blocked) = self.command_is_configured(&hand.node) {
+            // Only the first stop becomes the task. A second stop is part of recovering the node.
+            (Event::InstanceStopRequested(stop), Some(task)) if current.started_type.is_none() => {
+                if let Some(blocked) = self.command_is_configured(&current.node) {
                     return Err(Box::new(blocked));
                 }
-                self.task_started(task, hand, stop)
+                self.task_started(task, current, stop)
             }
-            (Event::InstanceStopRequested(stop), None) if hand.started_type.is_none() => {
+            (Event::InstanceStopRequested(stop), None) if current.started_type.is_none() => {
                 Event::from(self.with_capacity(stop)?).into()
             }
-            (Event::NodeUpdated(updated), Some(task)) => self.turn_result(task, hand, updated).into(),
-            (event, Some(task)) => self.noting_unfinished_task(task, hand, event).into(),
+            (Event::NodeUpdated(updated), Some(task)) => self.node_result(task, current, updated).into(),
+            (event, Some(task)) => self.noting_unfinished_task(task, current, event).into(),
             (event, None) => event.into(),
         })
     }
 
-    fn task_started(&self, task: &str, hand: &InHand, stop: InstanceStopRequested) -> NewEntry {
+    fn task_started(&self, task: &str, current: &InHand, stop: InstanceStopRequested) -> NewEntry {
         let InstanceStopRequested { node, instance, baseline, process, observed, .. } = stop;
-        // A node that does not answer now may answer again as the same process, which is no restart.
+        // An unresponsive node may respond again with the same process, which must not count as a restart.
         let last_seen = || Some(self.observed.watch.node(&node)?.last_own()?.process);
         let process = process.or_else(last_seen);
-        let (attempt, run) = (hand.next_attempt(Step::Rebooting), run_id(self.observed.update, hand));
+        let (attempt, run) = (current.next_attempt(Step::Rebooting), run_id(self.observed.update, current));
         let started = TaskStarted { node, attempt, instance, task: task.to_owned(), run, baseline, process, observed };
         NewEntry::Released(Box::new(started.into()), self.configured_terms().map(Extension::TaskStarted))
     }
 
-    /// The last run of the current turn that may have started.
+    /// The current node's last run that may have started.
     fn last_run(&self) -> Option<&LastRun> {
-        let hand = self.state.in_hand.as_ref().filter(|_| self.update.task.may_have_run)?;
-        self.update.last_run(&hand.node)
+        let current = self.state.in_hand.as_ref().filter(|_| self.update.task.may_have_run)?;
+        self.update.last_run(&current.node)
     }
 
     /// Whether this event would call a node updated or unchanged, although its task may have run in part.
-    fn is_turn_without_result(&self, event: &Event) -> bool {
+    fn hides_unfinished_task(&self, event: &Event) -> bool {
         let claims = matches!(event, Event::NodeUpdated(_))
             || matches!(event, Event::NodeRolledBack(rolled_back) if rolled_back.code == ROLLED_BACK);
         claims && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
@@ -106,18 +106,18 @@ impl Deciding<'_> {
 
     /// Whether a cancelled update ends in place of such an event.
     pub(super) fn ends_without_the_task(&self) -> bool {
-        self.is_unwanted() && self.proposed().iter().any(|event| self.is_turn_without_result(event))
+        self.is_cancelled_or_rolling_back() && self.proposed().iter().any(|event| self.hides_unfinished_task(event))
     }
 
-    /// An end says of the current node that its task may have run.
-    fn noting_unfinished_task(&self, task: &str, hand: &InHand, mut event: Event) -> Event {
+    /// Notes in a final event that the current node's task may have run.
+    fn noting_unfinished_task(&self, task: &str, current: &InHand, mut event: Event) -> Event {
         if let Event::UpdateCancelled(UpdateCancelled { nodes, .. })
         | Event::UpdateSuperseded(UpdateSuperseded { nodes, .. }) = &mut event
             && let Some(run) = self.last_run()
-            && let Some(outcome) = nodes.iter_mut().find(|outcome| outcome.node == hand.node)
+            && let Some(outcome) = nodes.iter_mut().find(|outcome| outcome.node == current.node)
         {
             match run.outcome {
-                Outcome::Suspended => outcome.left_in = Some(format!("{task} stopped before its end")),
+                Outcome::Suspended => outcome.left_in = Some(format!("{task} stopped before finishing")),
                 Outcome::Unknown => outcome.left_in = Some(format!("outcome of {task} unknown")),
                 Outcome::Succeeded | Outcome::Failed | Outcome::NotStarted => {}
             }
@@ -125,21 +125,21 @@ impl Deciding<'_> {
         event
     }
 
-    /// The node has caught up. It is updated only if its task is known to have succeeded.
-    fn turn_result(&self, task: &str, hand: &InHand, updated: NodeUpdated) -> Event {
-        let (node, id) = (&hand.node, self.observed.update);
+    /// The result of a node that has caught up. It counts as updated only if its task is known to have succeeded.
+    fn node_result(&self, task: &str, current: &InHand, updated: NodeUpdated) -> Event {
+        let (node, id) = (&current.node, self.observed.update);
         let failed = |found: String, left_in: String| {
-            let remedy = format!("{found}, and the node serves; fix the cause, then retry: esdb-rollout retry {id}");
+            let remedy = format!("{found}; the node is in service; fix the cause, then retry: esdb-rollout retry {id}");
             let (node, observed) = (node.clone(), updated.observed.clone());
             Event::from(NodeFailed { node, attempt: 1, code: TASK_FAILED.into(), remedy, left_in, observed })
         };
         let failure = match self.last_run() {
-            Some(LastRun { outcome: Outcome::Succeeded, .. }) => self.missed_effect(hand),
+            Some(LastRun { outcome: Outcome::Succeeded, .. }) => self.missed_effect(current),
             Some(LastRun { outcome: Outcome::Failed, reason, output }) => {
                 Some(with_last_line(reason.as_deref().unwrap_or("no reason recorded"), output))
             }
             // The update pauses, and `resume` selects the node again.
-            _ if hand.marks.contains_key(&Step::Stopped) => {
+            _ if current.marks.contains_key(&Step::Stopped) => {
                 let NodeUpdated { node, attempt, instance_type, seconds, observed } = updated;
                 let remedy = format!(
                     "the instance was stopped during {task}, whose outcome is unknown; to run it again: esdb-rollout resume {id}; to end the \
@@ -160,17 +160,17 @@ impl Deciding<'_> {
         }
     }
 
-    /// What the node contradicts of a task that has reported success.
-    fn missed_effect(&self, hand: &InHand) -> Option<String> {
+    /// Why a task that reported success did not have its expected effect on the node, if it did not.
+    fn missed_effect(&self, current: &InHand) -> Option<String> {
         match &self.update.spec.operation {
-            Operation::Reboot => hand.ran_on().then(|| super::reboot::not_restarted(&hand.node)),
+            Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),
             Operation::Run(run) => {
                 let expected = run.expect_version.as_ref()?;
-                let own = self.observed.watch.node(&hand.node).and_then(|track| track.last_own());
-                let found = own.and_then(|own| own.version.as_deref()).unwrap_or("a version that it does not tell");
+                let own = self.observed.watch.node(&current.node).and_then(|track| track.last_own());
+                let found = own.and_then(|own| own.version.as_deref()).unwrap_or("an unreported version");
                 let mut parts = found.split(['.', '-']);
                 let is_expected = expected.split('.').all(|part| parts.next() == Some(part));
-                (!is_expected).then(|| format!("it runs {found}, and {expected} was expected"))
+                (!is_expected).then(|| format!("it runs {found}, but {expected} was expected"))
             }
             Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
         }

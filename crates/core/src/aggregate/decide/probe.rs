@@ -10,7 +10,7 @@ use crate::domain::time::lasting;
 use crate::update::event::WritesProbed;
 use crate::update::state::WRITE_GAP;
 
-/// A probe has its first write acknowledged within this, or something is wrong.
+/// The probe counts as failing if its first write is not acknowledged within this time.
 const FIRST_WRITE_WITHIN: Duration = Duration::from_secs(30);
 
 /// The probe stops when no node is selected for this long: a pause may last for days.
@@ -48,16 +48,16 @@ impl Deciding<'_> {
         (recorded.violation.is_none() || is_due && self.is_worse(probed)).then(|| self.unrecorded_writes())?
     }
 
-    /// The measurement that is recorded together with the proposal: at the end of each turn, and of the update.
+    /// The measurement to record together with the proposal, at the end of each node's update and of the whole update.
     pub(super) fn probe_measurement(&self) -> Option<NewEntry> {
         let probed = self.signals.probe.unrecorded.as_ref()?;
         let ends = self.ends_the_update() && (self.state.in_hand.is_some() || self.is_worse(probed));
-        // What an operator has overridden is recorded before the selection, so that it does not block the node after it.
+        // Record an overridden violation before the selection, so that it does not also block the following node.
         let is_overridden = self.selected_node().is_some() && self.is_overridden(GateName::WriteGap);
-        (ends || self.ends_the_turn() || is_overridden).then(|| self.unrecorded_writes())?
+        (ends || self.ends_the_node_update() || is_overridden).then(|| self.unrecorded_writes())?
     }
 
-    /// The gate. It does not block a rollback.
+    /// The write gap gate. It does not block a rollback.
     pub(super) fn write_gap(&self) -> Option<Decision> {
         self.update.spec.probe?.max_write_gap_seconds?;
         if self.state.goes_back() || self.is_overridden(GateName::WriteGap) {
@@ -82,7 +82,7 @@ impl Deciding<'_> {
         };
         let id = self.observed.update;
         let remedy = format!(
-            "no node is down; find out why, then take the next node: esdb-rollout retry {id}; or end the update: esdb-rollout cancel {id}"
+            "no node is down; find out why, then continue with the next node: esdb-rollout retry {id}; or end the update: esdb-rollout cancel {id}"
         );
         Some(self.park(Some(GateName::WriteGap), WRITE_GAP, found, remedy))
     }

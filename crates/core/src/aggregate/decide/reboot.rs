@@ -9,11 +9,12 @@ use crate::aggregate::{Decision, EffectReport};
 use crate::domain::ids::NodeName;
 use crate::update::action::{Again, CallOutcome};
 
-/// EC2 forces a reboot where the system has not shut down after four minutes. Until then a second call could reboot the node after its turn.
+/// EC2 forces a reboot if the system has not shut down after four minutes. Until then, a second call could reboot
+/// the node after its update has ended.
 const REBOOTS_WITHIN: Duration = Duration::from_secs(600);
 
 pub(super) fn not_restarted(node: &NodeName) -> String {
-    format!("EC2 took the call, and {node} did not restart")
+    format!("EC2 accepted the reboot, but {node} did not restart")
 }
 
 impl Deciding<'_> {
@@ -30,13 +31,13 @@ impl Deciding<'_> {
             }
             _ => (task.run.announced.seen, false),
         };
-        let node = &task.hand.node;
-        let end = if self.has_restarted(task.hand) {
+        let node = &task.current.node;
+        let end = if self.has_restarted(task.current) {
             RunEnd::succeeded()
         } else if self.now.since(called) < REBOOTS_WITHIN {
-            return self.task_waits(task, if accepted { "is under way" } else { "may be under way" });
+            return self.task_waits(task, if accepted { "is in progress" } else { "may be in progress" });
         } else if !accepted {
-            self.interrupted("it is unknown whether EC2 received the call, and no new process has answered")
+            self.interrupted("it is unknown whether EC2 received the call, and no new process has responded")
         } else if self.own_entry(node).is_some() {
             RunEnd::failed(not_restarted(node))
         } else {

@@ -1,10 +1,12 @@
-//! After a command that declares a restart, the node is out of service until that restart is seen, whatever the command's outcome.
+//! The wait for a declared restart. After a command that declares one, the node is out of service until the restart is
+//! seen, whatever the command's outcome.
 //!
-//! The node may serve meanwhile: `shutdown -r +1` returns at once. If its turn ended then, the next voter could be down at the same time.
+//! The node may serve meanwhile, because `shutdown -r +1` returns at once. If its update ended then, the next voter
+//! could be down at the same time.
 
 use super::Deciding;
 use crate::aggregate::codes::{RESTART_AWAITED, RESTART_NOT_SEEN};
-use crate::aggregate::fold::{PendingRestart, duration, ends_a_turn};
+use crate::aggregate::fold::{PendingRestart, duration, ends_a_node_update};
 use crate::aggregate::{
     Decision, DeclaredRestart, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
     RestartNotSeen, RestartSeen,
@@ -16,75 +18,77 @@ use crate::update::event::{Event, TagRequested};
 use crate::update::react::Next;
 use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
 
-/// Whether the event says that the node is back, or lets it go.
+/// Whether the event marks the node as back in service, or ends its update.
 fn releases_the_node(event: &Event) -> bool {
     match event {
         Event::NodeFailed(failed) => failed.code != INSTANCE_TERMINATED,
         Event::NodeRejoined(_) | Event::CaughtUp(_) | Event::TagRequested(TagRequested { remove: true, .. }) => true,
-        _ => ends_a_turn(event) || event.ends_the_update(),
+        _ => ends_a_node_update(event) || event.ends_the_update(),
     }
 }
 
 impl Deciding<'_> {
-    /// What happens instead of a proposal that releases the node, while its command may still be running or may still restart it.
+    /// The step that replaces the proposal while the node's command may still be running or may still restart it.
     pub(super) fn outstanding_restart(&self) -> Option<Decision> {
         let Operation::Run(command) = &self.update.spec.operation else { return None };
         if let Some(decision) = self.restart_before_rerun(&command.command) {
             return Some(decision);
         }
-        let hand = self.state.in_hand.as_ref().filter(|_| self.proposed().iter().any(releases_the_node))?;
+        let current = self.state.in_hand.as_ref().filter(|_| self.proposed().iter().any(releases_the_node))?;
         let mut exited = Moment::default();
         if let Some(run) = self.update.task.run.as_ref().filter(|run| run.ended == Some(Outcome::Unknown)) {
-            match self.command_exited(&command.command, &hand.node, run) {
+            match self.command_exited(&command.command, &current.node, run) {
                 Ok(at) => exited = at,
                 Err(waits) => return Some(*waits),
             }
         }
         let pending = self.update.task.restart.as_ref()?;
-        Some(self.await_restart(&command.command, hand, pending, exited.max(pending.since)))
+        Some(self.await_restart(&command.command, current, pending, exited.max(pending.since)))
     }
 
     /// Tracks the restart that an interrupted command may have scheduled, while its rerun is blocked, for example by a pause.
     fn restart_before_rerun(&self, task: &str) -> Option<Decision> {
-        let hand = self.state.in_hand.as_ref().filter(|hand| !hand.step.out_of_service())?;
+        let current = self.state.in_hand.as_ref().filter(|current| !current.step.out_of_service())?;
         let pending = self.update.task.restart.as_ref()?;
         if !matches!(self.proposal, Next::Wait(waiting) if !waiting.for_another) {
             return None;
         }
-        if self.own_entry(&hand.node).is_none() {
+        if self.own_entry(&current.node).is_none() {
             // The wait does not time out while the node is down.
-            let detail = format!("waiting for {} to restart after {task}", hand.node);
+            let detail = format!("waiting for {} to restart after {task}", current.node);
             return Some(self.delay(None, RESTART_AWAITED, detail));
         }
-        let decision = self.await_restart(task, hand, pending, pending.since);
+        let decision = self.await_restart(task, current, pending, pending.since);
         // Two reasons to park would replace each other without end.
         let parks =
             matches!(&decision, Decision::Record(entries) if entries.iter().any(|entry| entry.event().is_some()));
         (!parks || self.state.parked.is_none()).then_some(decision)
     }
 
-    /// Whether only a restart that begins after the command counts. A node that was down anyway comes back as a new process whatever the command does.
-    pub(super) fn needs_later_restart(&self, hand: &InHand, declared: &DeclaredRestart) -> bool {
-        let was_down = self.update.task.run.as_ref().is_some_and(|run| !run.node_answered);
-        declared.kind == RestartKind::Machine || was_down || hand.marks.contains_key(&Step::Stopped)
+    /// Whether only a restart that begins after the command counts. A node that was already down returns as a new
+    /// process regardless of the command.
+    pub(super) fn needs_later_restart(&self, current: &InHand, declared: &DeclaredRestart) -> bool {
+        let was_down = self.update.task.run.as_ref().is_some_and(|run| !run.node_responded);
+        declared.kind == RestartKind::Machine || was_down || current.marks.contains_key(&Step::Stopped)
     }
 
     /// Whether a declared restart is still to come when its command ends.
-    pub(super) fn is_restart_pending(&self, hand: &InHand, declared: &DeclaredRestart) -> bool {
-        self.needs_later_restart(hand, declared) || !self.has_restarted(hand)
+    pub(super) fn is_restart_pending(&self, current: &InHand, declared: &DeclaredRestart) -> bool {
+        self.needs_later_restart(current, declared) || !self.has_restarted(current)
     }
 
-    /// The process that serves after that moment. One that is still starting may exit by itself to truncate its log, which is not the restart.
+    /// The process that serves after `moment`. A process that is still starting does not count: it may exit by itself to
+    /// truncate its log, which is not the declared restart.
     pub(super) fn serving_since(&self, node: &NodeName, moment: Moment) -> Option<RestartAwaited> {
         let own = self.own_entry_since(node, moment)?;
         let serves = matches!(own.state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
         serves.then(|| RestartAwaited { node: node.clone(), process: own.process })
     }
 
-    fn await_restart(&self, task: &str, hand: &InHand, pending: &PendingRestart, since: Moment) -> Decision {
-        let (node, own) = (&hand.node, self.own_entry(&hand.node));
-        let restarted = match (self.needs_later_restart(hand, &pending.declared), pending.serving) {
-            (false, _) => own.filter(|_| self.has_restarted(hand)),
+    fn await_restart(&self, task: &str, current: &InHand, pending: &PendingRestart, since: Moment) -> Decision {
+        let (node, own) = (&current.node, self.own_entry(&current.node));
+        let restarted = match (self.needs_later_restart(current, &pending.declared), pending.serving) {
+            (false, _) => own.filter(|_| self.has_restarted(current)),
             (true, Some(before)) => own.filter(|own| own.process != before),
             (true, None) => match self.serving_since(node, since) {
                 Some(serving) => return Decision::record(serving),
@@ -109,7 +113,7 @@ impl Deciding<'_> {
         }
         let found = format!("the {what} of {node} has not restarted within {} after {task}", lasting(limit));
         let remedy = format!(
-            "the update continues by itself once it restarts; if no restart is scheduled on it, continue without one: esdb-rollout retry {}",
+            "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: esdb-rollout retry {}",
             self.observed.update
         );
         self.park(Some(GateName::Restart), RESTART_NOT_SEEN, found, remedy)

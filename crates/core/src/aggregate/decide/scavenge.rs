@@ -1,4 +1,5 @@
-//! A scavenge as the task of a node. It outlives the worker, so its id is recorded, and whichever worker holds the update polls it and stops it.
+//! A scavenge as the task of a node. It continues if the worker crashes, so its id is recorded, and the current lease
+//! holder polls and stops it.
 
 use std::time::Duration;
 
@@ -22,19 +23,19 @@ const POLL_EVERY: Duration = Duration::from_secs(5);
 /// The node writes the result a moment after the end, through the leader.
 const RESULT_WITHIN: Duration = Duration::from_secs(120);
 
-/// A scavenge that was told to stop ends within this, or has not received the call.
+/// A scavenge that still runs this long after a stop call has not received the call.
 const STOPS_WITHIN: Duration = Duration::from_secs(120);
 
 const STOP_ATTEMPTS_MAX: u32 = 5;
 
-/// Refusals that no retry cures: a missing permission, or a disabled admin endpoint.
+/// Errors that a retry cannot fix: a missing permission, or a disabled admin endpoint.
 const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
 
 impl Deciding<'_> {
     pub(super) fn due_scavenge_stop(&self) -> Option<Execution> {
-        let OpenTask { hand, run, .. } = self.open_task()?;
-        self.if_due(run.stop?.announced, &hand.node, || {
-            let node = self.state.member(&hand.node)?.address.clone();
+        let OpenTask { current, run, .. } = self.open_task()?;
+        self.if_due(run.stop?.announced, &current.node, || {
+            let node = self.state.member(&current.node)?.address.clone();
             Some(SideEffect::StopScavenge { node, id: run.scavenge_id.clone()? })
         })
     }
@@ -47,10 +48,10 @@ impl Deciding<'_> {
         step.unwrap_or_else(|waits| *waits)
     }
 
-    /// Finds the id. A scavenge that is running already is adopted: a lost call, or a previous worker, may have started it.
+    /// Finds the scavenge's id. A running scavenge is adopted, because a lost call or a previous worker may have started it.
     fn identify_scavenge(&self, task: OpenTask<'_>) -> Result<Decision, Box<Decision>> {
         let started = |id: &str, adopted| {
-            Decision::record(ScavengeStarted { node: task.hand.node.clone(), scavenge_id: id.to_owned(), adopted })
+            Decision::record(ScavengeStarted { node: task.current.node.clone(), scavenge_id: id.to_owned(), adopted })
         };
         let (refused_at, code, message) = match self.status(task.run.announced) {
             EffectStatus::Finished(_, EffectReport::Scavenge(id)) => return Ok(started(id, false)),
@@ -89,7 +90,7 @@ impl Deciding<'_> {
     }
 
     fn poll_scavenge(&self, task: OpenTask<'_>) -> Decision {
-        match self.state.member(&task.hand.node) {
+        match self.state.member(&task.current.node) {
             Some(member) => {
                 Decision::Observe(Query::Scavenge { node: member.address.clone(), id: task.run.scavenge_id.clone() })
             }
@@ -97,16 +98,16 @@ impl Deciding<'_> {
         }
     }
 
-    /// A fresh poll that was sent after that moment, and the scavenge that was running then. `Err`: what happens until there is one.
+    /// A fresh poll sent after `after`, and the scavenge that was running then. `Err`: the step to take until there is one.
     fn running_scavenge(
         &self,
         task: OpenTask<'_>,
         after: Moment,
     ) -> Result<(&ScavengePoll, Option<&str>), Box<Decision>> {
-        let node = &task.hand.node;
+        let node = &task.current.node;
         let poll = self.signals.scavenge.as_ref().filter(|poll| self.now.since(poll.returned) < POLL_EVERY);
         let waits = match poll.map(|poll| (poll, &poll.running)) {
-            // It may be cut off from this worker, and still be scavenging.
+            // The node may be unreachable from this worker and still be scavenging.
             _ if self.own_entry(node).is_none() => self.unresponsive(task),
             None => self.poll_scavenge(task),
             Some((poll, _)) if poll.asked < after => self.task_waits(task, "may be starting"),
@@ -121,11 +122,12 @@ impl Deciding<'_> {
     }
 
     fn unresponsive(&self, task: OpenTask<'_>) -> Decision {
-        let node = &task.hand.node;
+        let node = &task.current.node;
         let silent = self.observed.watch.polls_failed_for(node, self.now);
-        let found = format!("{node} does not answer during its scavenge");
+        let found = format!("{node} does not respond during its scavenge");
         if silent > DELAY_CALLS_AFTER {
-            let remedy = "check the node's log, and start its process if it has ended; the update continues by itself";
+            let remedy =
+                "check the node's log, and start its process if it has ended; the update continues automatically";
             return self.park(None, NODE_SILENT, format!("{found}, for {}", lasting(silent)), remedy.into());
         }
         Decision::Wait(self.waiting(None, NODE_SILENT, found, silent > SILENT_FOR))
@@ -135,7 +137,7 @@ impl Deciding<'_> {
         self.state.request.as_ref().and_then(|request| request.node_timeout_seconds).map_or(SCAVENGE_TIMEOUT, duration)
     }
 
-    /// The step that stops a running scavenge. `None`: it is to continue.
+    /// The step that stops a running scavenge. `None` if the scavenge should continue.
     fn stop_scavenge(&self, task: OpenTask<'_>, id: &str) -> Option<Decision> {
         let reason = if is_put_off(self.state, self.observed) {
             StopReason::Suspended
@@ -154,14 +156,14 @@ impl Deciding<'_> {
             return Some(self.task_waits(task, "is being stopped"));
         }
         let attempt = task.run.stop.map_or(1, |stop| stop.attempt.saturating_add(1));
-        // Only a call that was made, and did not help, is a reason to give up.
+        // Give up only after a stop call was actually sent and had no effect.
         let was_called =
             task.run.stop.is_some_and(|stop| matches!(self.status(stop.announced), EffectStatus::Finished(..)));
         if attempt > STOP_ATTEMPTS_MAX && was_called {
             let reason = format!("it could not be stopped, and is still running; stop it: DELETE /admin/scavenge/{id}");
             return Some(self.end_task(task, RunEnd::failed(reason)));
         }
-        let (node, scavenge_id) = (task.hand.node.clone(), id.to_owned());
+        let (node, scavenge_id) = (task.current.node.clone(), id.to_owned());
         Some(Decision::record(TaskStopRequested { node, attempt, scavenge_id, reason }))
     }
 
@@ -172,9 +174,11 @@ impl Deciding<'_> {
             (_, Some(StopReason::TimeLimit)) => {
                 RunEnd::failed(format!("its time limit of {} has passed", lasting(self.time_limit())))
             }
-            (Some(result), None) if result.result == "Stopped" => RunEnd::failed("somebody stopped it"),
+            (Some(result), None) if result.result == "Stopped" => RunEnd::failed("it was stopped externally"),
             (Some(result), None) => RunEnd::failed(result.error.as_ref().unwrap_or(&result.result)),
-            (None, None) => return RunEnd::unknown("the node does not say how its scavenge ended; its log does"),
+            (None, None) => {
+                return RunEnd::unknown("the node did not report the result of its scavenge; check its log");
+            }
         };
         end.result.bytes_freed = result.map(|result| result.space_saved);
         end.with_output(result.map(Scavenged::won).into_iter().collect())

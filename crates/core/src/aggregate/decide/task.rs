@@ -1,9 +1,11 @@
-//! What every task has in common, from `TaskStarted` to `TaskEnded`. `command.rs`, `reboot.rs` and `scavenge.rs` have the rest.
+//! The logic shared by all tasks, from `TaskStarted` to `TaskEnded`. See also `command.rs`, `reboot.rs` and
+//! `scavenge.rs`.
 
 use std::time::Duration;
 
 use super::Deciding;
 use super::intent::EffectStatus;
+use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::fold::TaskRun;
 use crate::aggregate::{
     CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
@@ -15,14 +17,14 @@ use crate::update::observed::InstanceSeen;
 use crate::update::react::{Next, is_put_off};
 use crate::update::state::{INTERRUPTED, InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
 
-/// Backoff before a task that was refused for now is announced again.
+/// Backoff before a task is retried after a transient refusal.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The current node's task, while it has not ended.
 #[derive(Clone, Copy)]
 pub(super) struct OpenTask<'a> {
     pub name: &'a str,
-    pub hand: &'a InHand,
+    pub current: &'a InHand,
     pub run: &'a TaskRun,
 }
 
@@ -48,7 +50,7 @@ impl RunEnd {
         Self::new(Outcome::Failed, Some(reason.into()))
     }
 
-    /// It continues when the update does.
+    /// The task was stopped, and resumes with the update.
     pub fn suspended() -> Self {
         Self::new(Outcome::Suspended, Some(PUT_OFF.into()))
     }
@@ -57,7 +59,7 @@ impl RunEnd {
         Self::new(Outcome::NotStarted, Some(NOT_BEGUN.into()))
     }
 
-    /// It is not run again in this turn.
+    /// The outcome is unknown, and the task is not run again during this update of the node.
     pub fn unknown(why: impl Into<String>) -> Self {
         Self::new(Outcome::Unknown, Some(OUTCOME_UNKNOWN.into())).with_output(vec![why.into()])
     }
@@ -69,18 +71,18 @@ impl RunEnd {
 
 impl Deciding<'_> {
     pub(super) fn open_task(&self) -> Option<OpenTask<'_>> {
-        let hand = self.state.in_hand.as_ref().filter(|hand| hand.has_a_task())?;
+        let current = self.state.in_hand.as_ref().filter(|current| current.has_a_task())?;
         let run = self.update.task.run.as_ref().filter(|run| run.ended.is_none())?;
-        Some(OpenTask { name: self.update.spec.operation.task_name()?, hand, run })
+        Some(OpenTask { name: self.update.spec.operation.task_name()?, current, run })
     }
 
-    /// The start of the task, unless the update has been paused or cancelled since it was announced.
+    /// The start of the task, unless the update was paused or cancelled after `TaskStarted`.
     pub(super) fn due_task(&self) -> Option<Execution> {
-        let OpenTask { hand, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
-        let node = &hand.node;
+        let OpenTask { current, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
+        let node = &current.node;
         self.if_due(run.announced, node, || match &self.update.spec.operation {
             Operation::Resize | Operation::Restart => None,
-            Operation::Reboot => Some(SideEffect::Reboot(hand.instance.clone())),
+            Operation::Reboot => Some(SideEffect::Reboot(current.instance.clone())),
             Operation::Run(command) => {
                 Some(SideEffect::RunTask(CommandJob { id: run.id, run: command.clone(), node: node.clone() }))
             }
@@ -99,11 +101,11 @@ impl Deciding<'_> {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) => {
                 return Some(self.task_waits(task, "has not started"));
             }
-            // The audit objected, the update was paused, or the store was too slow.
+            // The audit failed, the update was paused, or the store was too slow.
             EffectStatus::Expired => return Some(self.end_task(task, RunEnd::not_started())),
-            EffectStatus::Running | EffectStatus::Finished(..) | EffectStatus::Foreign => {}
+            EffectStatus::Running | EffectStatus::Finished(..) | EffectStatus::OtherProcess => {}
         }
-        Some(match (&self.update.spec.operation, self.stopped_instance(task.hand)) {
+        Some(match (&self.update.spec.operation, self.stopped_instance(task.current)) {
             (Operation::Run(_), stopped) => self.command_step(task, stopped),
             (_, Some(_)) => self.end_task(task, instance_was_stopped()),
             (Operation::Reboot, None) => self.reboot_step(task),
@@ -112,36 +114,36 @@ impl Deciding<'_> {
         })
     }
 
-    /// The node's instance, if EC2 has said twice that it is stopping or stopped. Once the task has ended, the lifecycle starts it.
-    fn stopped_instance(&self, hand: &InHand) -> Option<&InstanceSeen> {
-        let seen = self.observed.instances.get(&hand.instance).filter(|seen| seen.times >= 2)?;
+    /// The node's instance, if EC2 has reported it as stopping or stopped twice. The lifecycle starts it after the task.
+    fn stopped_instance(&self, current: &InHand) -> Option<&InstanceSeen> {
+        let seen = self.observed.instances.get(&current.instance).filter(|seen| seen.times >= 2)?;
         matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped).then_some(seen)
     }
 
-    /// An ordinary wait for the task. It is recorded only to replace a delay that is over.
+    /// A wait for the task. It is recorded only if it replaces a delay that is over.
     pub(super) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
-        let detail = format!("{} {how} on {}", task.name, task.hand.node);
-        let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != "storeAway");
+        let detail = format!("{} {how} on {}", task.name, task.current.node);
+        let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != STORE_AWAY);
         Decision::Wait(self.waiting(None, TASK_RUNS, detail, replaces))
     }
 
-    /// The call was refused for now: after a backoff the task is announced again, with every check.
+    /// Handles a transient refusal: after a backoff the task is started again, with all checks.
     pub(super) fn retry_later(&self, task: OpenTask<'_>, refused_at: Moment, why: &str) -> Decision {
         if self.now.since(refused_at) < REFUSAL_BACKOFF {
-            return self.task_waits(task, &format!("was refused for now ({why}), and is retried"));
+            return self.task_waits(task, &format!("was temporarily refused ({why}) and will be retried"));
         }
         self.end_task(task, RunEnd::not_started().with_output(vec![why.to_owned()]))
     }
 
     /// The outcome is unknown. The task is run again with the same id, unless the update is cancelled.
     pub(super) fn interrupted(&self, why: &str) -> RunEnd {
-        let code = if self.is_unwanted() { OUTCOME_UNKNOWN } else { INTERRUPTED };
+        let code = if self.is_cancelled_or_rolling_back() { OUTCOME_UNKNOWN } else { INTERRUPTED };
         RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
     }
 
-    /// Whether another process answers than before the task. Silence is no restart.
-    pub(super) fn has_restarted(&self, hand: &InHand) -> bool {
-        self.own_entry(&hand.node).is_some_and(|own| Some(own.process) != hand.process_before)
+    /// Whether the node responds with another process than before the task. Not responding does not count as a restart.
+    pub(super) fn has_restarted(&self, current: &InHand) -> bool {
+        self.own_entry(&current.node).is_some_and(|own| Some(own.process) != current.process_before)
     }
 
     pub(super) fn end_task(&self, task: OpenTask<'_>, end: RunEnd) -> Decision {
@@ -151,11 +153,11 @@ impl Deciding<'_> {
     pub(super) fn task_ended(&self, task: OpenTask<'_>, end: RunEnd) -> NewEntry {
         let line = |what| Evidence { what, by: task.name.to_owned(), age_seconds: 0.0 };
         let ended = TaskEnded {
-            node: task.hand.node.clone(),
-            attempt: task.hand.attempt,
+            node: task.current.node.clone(),
+            attempt: task.current.attempt,
             task: task.name.to_owned(),
             run: task.run.id,
-            restarted: self.has_restarted(task.hand),
+            restarted: self.has_restarted(task.current),
             code: end.code,
             observed: end.output.into_iter().map(line).collect(),
         };
@@ -165,5 +167,5 @@ impl Deciding<'_> {
 }
 
 pub(super) fn instance_was_stopped() -> RunEnd {
-    RunEnd::unknown("the instance was stopped meanwhile")
+    RunEnd::unknown("the instance was stopped during the task")
 }

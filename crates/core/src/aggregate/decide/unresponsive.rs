@@ -1,4 +1,4 @@
-//! Puts nodes that do not answer into the stream, so that readers need neither their own polls nor the text of a delay.
+//! Records unresponsive nodes in the stream, so that readers need neither their own polls nor the text of a delay.
 
 use super::Deciding;
 use crate::aggregate::codes::{NODE_SILENT, RESTART_AWAITED};
@@ -10,28 +10,31 @@ use crate::update::limits::SILENT_FOR;
 use crate::update::state::{Step, TASK_RUNS};
 
 impl Deciding<'_> {
-    /// A node may serve during and after its command, so an ordinary wait does not say that it is down. This records that as a delay.
-    pub(super) fn reporting_a_node_that_is_down(&self, decision: Decision) -> Decision {
-        let (Decision::Wait(waiting), Some(hand), Operation::Run(run)) =
+    /// Turns a wait into a recorded delay if the node is down. A node may serve during and after its command, so readers
+    /// cannot infer this from the step.
+    pub(super) fn with_unresponsive_current_node(&self, decision: Decision) -> Decision {
+        let (Decision::Wait(waiting), Some(current), Operation::Run(run)) =
             (&decision, &self.state.in_hand, &self.update.spec.operation)
         else {
             return decision;
         };
-        let is_ordinary = match hand.step {
+        let is_ordinary = match current.step {
             Step::Rebooting => waiting.code == TASK_RUNS,
-            Step::Started => !waiting.delay && !hand.marks.contains_key(&Step::Starting) && self.state.parked.is_none(),
+            Step::Started => {
+                !waiting.delay && !current.marks.contains_key(&Step::Starting) && self.state.parked.is_none()
+            }
             step => !step.out_of_service() && waiting.code == RESTART_AWAITED,
         };
-        if !is_ordinary || self.observed.watch.silent_for(&hand.node, self.now) <= SILENT_FOR {
+        if !is_ordinary || self.observed.watch.silent_for(&current.node, self.now) <= SILENT_FOR {
             return decision;
         }
-        let when = if hand.has_a_task() { "during" } else { "after" };
-        self.delay(None, NODE_SILENT, format!("{} does not answer {when} {}", hand.node, run.command))
+        let when = if current.has_a_task() { "during" } else { "after" };
+        self.delay(None, NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command))
     }
 }
 
 impl Update {
-    /// Adds to a delay, or to a park at no gate, the nodes beside the current one whose last poll failed.
+    /// Adds the other nodes whose last poll failed to a delay, or to a park without a gate.
     pub fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
         let NewEntry::Released(event, None) = entry else { return entry };
         let extension = match *event {
@@ -39,7 +42,7 @@ impl Update {
             Event::UpdateParked(_) => Extension::ParkedWithout,
             _ => return NewEntry::Released(event, None),
         };
-        let current = self.state.in_hand.as_ref().map(|hand| &hand.node);
+        let current = self.state.in_hand.as_ref().map(|current| &current.node);
         let silent = watch.nodes().filter(|(node, track)| track.silent_since.is_some() && Some(*node) != current);
         let unresponsive: Vec<NodeName> = silent.map(|(node, _)| node.clone()).collect();
         NewEntry::Released(event, (!unresponsive.is_empty()).then(|| extension(UnresponsiveNodes { unresponsive })))

@@ -1,6 +1,6 @@
 //! The capacity reservations that were requested, and not yet released. They are for one node at a time.
 
-use super::{Announcement, Folded};
+use super::{Folded, IntentRecord};
 use crate::aggregate::{CapacityReserved, Extension};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -10,18 +10,18 @@ use crate::update::event::{CapacityRequested, Event};
 pub(in crate::aggregate) struct CapacityState {
     /// `None`: nothing is reserved.
     pub node: Option<NodeName>,
-    /// Whether that node's turn has ended.
-    pub turn_ended: bool,
+    /// Whether the update of that node has ended.
+    pub node_finished: bool,
     pub requests: Vec<ReservationRequest>,
     /// The latest `CapacityReleaseRequested`, and its attempt.
-    pub release: Option<(Announcement, u32)>,
+    pub release: Option<(IntentRecord, u32)>,
 }
 
 #[derive(Clone, Debug)]
 pub(in crate::aggregate) struct ReservationRequest {
-    pub announced: Announcement,
+    pub announced: IntentRecord,
     pub event: CapacityRequested,
-    /// Its outcome, and when this process first saw that.
+    /// The outcome of the request, and when this process first saw it.
     pub result: Option<(Moment, CapacityReserved)>,
 }
 
@@ -29,9 +29,9 @@ impl CapacityState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         match (folded.event, folded.extension) {
             (Some(Event::CapacityRequested(e)), _) => {
-                (self.node, self.turn_ended) = (Some(e.node.clone()), false);
+                (self.node, self.node_finished) = (Some(e.node.clone()), false);
                 self.requests.push(ReservationRequest {
-                    announced: folded.announcement(),
+                    announced: folded.intent_record(),
                     event: e.clone(),
                     result: None,
                 });
@@ -41,9 +41,9 @@ impl CapacityState {
                     request.result = Some((folded.recorded.seen, e.clone()));
                 }
             }
-            (Some(Event::CapacityReleaseRequested(e)), _) => self.release = Some((folded.announcement(), e.attempt)),
+            (Some(Event::CapacityReleaseRequested(e)), _) => self.release = Some((folded.intent_record(), e.attempt)),
             (Some(Event::CapacityReleased(_)), _) => *self = Self::default(),
-            (Some(event), _) if super::ends_a_turn(event) => self.turn_ended = true,
+            (Some(event), _) if super::ends_a_node_update(event) => self.node_finished = true,
             _ => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Announcement, Folded};
+use super::{Folded, IntentRecord};
 use crate::aggregate::{Extension, Hook, HookEnded, HookNames, HookStarted, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -10,19 +10,19 @@ use crate::update::event::Event;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct HookState {
-    /// Those that the plan names.
+    /// The hooks that the plan requires.
     pub required: HookNames,
-    /// The cycle that `after_node` has not closed. Without that hook the next cycle replaces it.
+    /// The cycle that `after_node` has not closed yet. If that hook is not configured, the next cycle replaces it.
     pub cycle: Option<HookCycle>,
     /// How many cycles each node has had.
     pub cycles: BTreeMap<NodeName, u32>,
     /// Nodes for which `before_node` may have run.
     pub drained: BTreeSet<NodeName>,
-    /// The last recorded answer of `while_out`.
+    /// The last recorded result of `while_out`.
     pub healthy: Option<bool>,
 }
 
-/// The hooks around one turn of a node. It opens with `before_node`, or else with the node's selection.
+/// The hook runs for one update of a node. A cycle opens with `before_node`, or else when the node is selected.
 #[derive(Clone, Debug)]
 pub(in crate::aggregate) struct HookCycle {
     pub node: NodeName,
@@ -39,13 +39,13 @@ pub(in crate::aggregate) struct HookAttempts {
     pub started: u32,
     pub failures: u32,
     /// The attempt that has no outcome yet.
-    pub open: Option<(Announcement, HookStarted)>,
+    pub open: Option<(IntentRecord, HookStarted)>,
     /// The latest outcome, and when this process first saw it.
     pub last: Option<(Moment, HookEnded)>,
 }
 
 impl HookCycle {
-    /// Whether it is this node's, and the node may still be selected in it.
+    /// Whether this cycle belongs to `node`, and the node may still be selected in it.
     pub fn precedes(&self, node: &NodeName) -> bool {
         self.node == *node && !self.selected && self.after.started == 0
     }
@@ -67,7 +67,7 @@ impl HookState {
                 }
                 let Some(attempts) = self.cycle.as_mut().map(|cycle| cycle.attempts(e.hook)) else { return };
                 attempts.started = attempts.started.saturating_add(1);
-                attempts.open = Some((folded.announcement(), e.clone()));
+                attempts.open = Some((folded.intent_record(), e.clone()));
             }
             (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
                 self.cycle = None;
@@ -84,12 +84,12 @@ impl HookState {
     }
 
     /// The attempt that has no outcome yet. One hook runs at a time.
-    pub fn open_attempt(&self) -> Option<&(Announcement, HookStarted)> {
+    pub fn open_attempt(&self) -> Option<&(IntentRecord, HookStarted)> {
         let cycle = self.cycle.as_ref()?;
         cycle.before.open.as_ref().or(cycle.after.open.as_ref())
     }
 
-    /// The cycle that precedes this node's turn: a new one, unless it is open.
+    /// Returns the open cycle for this node's next update, or opens one.
     fn open(&mut self, node: &NodeName) -> &mut HookCycle {
         self.cycle.take_if(|cycle| !cycle.precedes(node));
         self.cycle.get_or_insert_with(|| {

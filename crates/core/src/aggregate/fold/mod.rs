@@ -1,4 +1,4 @@
-//! The parts of an update's state beside the node lifecycle. Each is a function of the stream alone.
+//! The parts of an update's state outside the node lifecycle. Each depends only on the stream.
 
 mod capacity;
 mod hooks;
@@ -20,7 +20,7 @@ use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::state::Recorded;
 
-/// No stored duration is longer. It keeps a forged number from overflowing a sum of times.
+/// Upper limit for stored durations, so that a forged number cannot overflow a sum of times.
 const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The event that is being folded.
@@ -33,27 +33,27 @@ pub(super) struct Folded<'a> {
 
 /// Where and when an intent was recorded.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Announcement {
+pub(super) struct IntentRecord {
     pub revision: Revision,
-    /// By this process's monotonic clock.
+    /// When this process first saw the intent, by its monotonic clock.
     pub seen: Moment,
-    /// By its writer's wall clock.
+    /// When the intent was written, by the writer's wall clock.
     pub at: jiff::Timestamp,
 }
 
 impl Folded<'_> {
-    fn announcement(&self) -> Announcement {
+    fn intent_record(&self) -> IntentRecord {
         let Recorded { revision, seen, at, .. } = *self.recorded;
-        Announcement { revision, seen, at }
+        IntentRecord { revision, seen, at }
     }
 }
 
-/// Whether an event ends the turn of a node.
-pub(super) fn ends_a_turn(event: &Event) -> bool {
+/// Whether an event ends the update of a node.
+pub(super) fn ends_a_node_update(event: &Event) -> bool {
     matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_))
 }
 
-/// A stored number of seconds.
+/// Converts stored seconds to a duration between zero and [`DURATION_MAX`].
 pub(super) fn duration(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds.max(0.0)).map_or(DURATION_MAX, |duration| duration.min(DURATION_MAX))
 }

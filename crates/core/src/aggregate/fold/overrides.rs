@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Folded, ends_a_turn};
+use super::{Folded, ends_a_node_update};
 use crate::aggregate::codes::HOOK_FAILED;
 use crate::aggregate::{Extension, GateName, Hook, Outcome};
 use crate::update::event::{Event, UpdateParked};
@@ -16,7 +16,7 @@ pub(in crate::aggregate) struct Overrides {
 }
 
 impl Overrides {
-    /// `state` has folded the event already.
+    /// Folds one event. `state` must already include it.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
         match (folded.event, folded.extension) {
             (_, Some(Extension::Parked(parked))) => self.parked_for = Some(parked.gate),
@@ -26,7 +26,9 @@ impl Overrides {
             {
                 self.granted.extend(self.parked_for);
             }
-            (Some(event), _) if ends_a_turn(event) || matches!(event, Event::NodeSelected(_)) => self.granted.clear(),
+            (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
+                self.granted.clear()
+            }
             // The cycle for which a hook was overridden is over.
             (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.revoke_hooks(),
             (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
@@ -46,7 +48,7 @@ impl Overrides {
     }
 }
 
-/// Older workers did not record the gate, and used one code for two hooks. Only their text tells those apart.
+/// Older workers did not record the gate, and used one code for two hooks. Only the message distinguishes them.
 fn gate_of_older_worker(parked: &UpdateParked) -> Option<GateName> {
     match parked.code.as_str() {
         WRITE_GAP => Some(GateName::WriteGap),

@@ -1,24 +1,24 @@
-//! What the probes have recorded, and for how much of the nodes' turns they have recorded nothing.
+//! The recorded measurements of the write probes, and the time of node updates that no measurement covers.
 
 use jiff::Timestamp;
 
-use super::{Folded, ends_a_turn};
+use super::{Folded, ends_a_node_update};
 use crate::aggregate::{Extension, ProbeResult};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::state::round_ms;
 
-/// A shorter gap between two intervals is the time of an append, seconds.
+/// A shorter gap between two measured intervals is only the time of an append, and is ignored.
 const GAP_MIN_SECONDS: f64 = 1.0;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct ProbeState {
     pub result: ProbeResult,
-    /// What exceeded the request's limit since the last node was selected.
+    /// The violation of the request's write gap limit since the last node was selected.
     pub violation: Option<String>,
     /// When this process first saw the last `WritesProbed`.
     pub recorded_at: Option<Moment>,
-    /// Up to when the current turn is accounted for.
+    /// The time up to which the current node's update has been counted as measured or unmeasured.
     covered_until: Option<Timestamp>,
 }
 
@@ -39,7 +39,7 @@ impl ProbeState {
                 }
                 self.covered_until = self.covered_until.map(|covered| covered.max(until));
             }
-            Some(event) if ends_a_turn(event) || event.ends_the_update() => {
+            Some(event) if ends_a_node_update(event) || event.ends_the_update() => {
                 self.unmeasured_until(at);
                 self.covered_until = None;
             }

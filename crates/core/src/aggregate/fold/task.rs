@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{Announcement, Folded, ends_a_turn};
+use super::{Folded, IntentRecord, ends_a_node_update};
 use crate::aggregate::{CommandTerms, DeclaredRestart, Extension, LastRun, Outcome, StopReason, TaskResult};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;
@@ -13,11 +13,11 @@ use crate::update::state::{NOT_BEGUN, PUT_OFF};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct TaskState {
-    /// The latest run of the current turn.
+    /// The latest run for the current node.
     pub run: Option<TaskRun>,
     /// The declared restart that is outstanding.
     pub restart: Option<PendingRestart>,
-    /// Whether a run of the current turn may have started.
+    /// Whether any run for the current node may have started.
     pub may_have_run: bool,
     pub last_runs: BTreeMap<NodeName, LastRun>,
 }
@@ -26,11 +26,11 @@ pub(in crate::aggregate) struct TaskState {
 #[derive(Clone, Debug)]
 pub(in crate::aggregate) struct TaskRun {
     pub id: Uuid,
-    pub announced: Announcement,
-    /// Absent where it is no command, or an older worker announced it.
+    pub announced: IntentRecord,
+    /// `None` if the task is not a command, or if an older worker started it.
     pub terms: Option<CommandTerms>,
-    /// Whether the node answered when it was announced.
-    pub node_answered: bool,
+    /// Whether the node was responding when `TaskStarted` was recorded.
+    pub node_responded: bool,
     pub scavenge_id: Option<String>,
     pub stop: Option<ScavengeStop>,
     pub ended: Option<Outcome>,
@@ -39,7 +39,7 @@ pub(in crate::aggregate) struct TaskRun {
 /// The latest `TaskStopRequested`.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::aggregate) struct ScavengeStop {
-    pub announced: Announcement,
+    pub announced: IntentRecord,
     pub attempt: u32,
     pub reason: StopReason,
 }
@@ -56,17 +56,17 @@ pub(in crate::aggregate) struct PendingRestart {
 impl TaskState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         match (folded.event, folded.extension, &mut self.run) {
-            (Some(event), ..) if ends_a_turn(event) || matches!(event, Event::NodeSelected(_)) => {
+            (Some(event), ..) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
                 (self.run, self.restart, self.may_have_run) = (None, None, false);
             }
             (Some(Event::TaskStarted(e)), extension, _) => {
                 let terms = if let Some(Extension::TaskStarted(terms)) = extension { Some(*terms) } else { None };
-                let announced = folded.announcement();
+                let announced = folded.intent_record();
                 self.run = Some(TaskRun {
                     id: e.run,
                     announced,
                     terms,
-                    node_answered: e.baseline.is_some(),
+                    node_responded: e.baseline.is_some(),
                     scavenge_id: None,
                     stop: None,
                     ended: None,
@@ -79,7 +79,7 @@ impl TaskState {
             (_, Some(Extension::ScavengeStarted(e)), Some(run)) => run.scavenge_id = Some(e.scavenge_id.clone()),
             (_, Some(Extension::TaskStopRequested(e)), Some(run)) => {
                 run.stop =
-                    Some(ScavengeStop { announced: folded.announcement(), attempt: e.attempt, reason: e.reason });
+                    Some(ScavengeStop { announced: folded.intent_record(), attempt: e.attempt, reason: e.reason });
             }
             (_, Some(Extension::RestartAwaited(e)), _) => {
                 self.restart.iter_mut().for_each(|pending| pending.serving = Some(e.process));
