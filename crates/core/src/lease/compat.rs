@@ -11,7 +11,8 @@ use crate::domain::time::Moment;
 /// latency. A larger difference indicates a clock step or a new leader.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
-/// Estimates the store's clock from a process's own heartbeats, to date events that were written before the process started.
+/// Estimates the event store's clock from a process's own heartbeats, to date events that were written before the
+/// process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreTime {
     /// The reference heartbeat: when the store wrote it, and when it was acknowledged.
@@ -40,7 +41,8 @@ impl StoreTime {
         Some(between(written, first.0) + now.since(first.1))
     }
 
-    /// The time from another worker's last heartbeat to this process's first. Unknown until a live worker would have sent its next one.
+    /// The time from another worker's last heartbeat to this process's first. Unknown until a live worker would have
+    /// sent its next one.
     pub fn silent_before(&self, last_beat: Timestamp) -> Option<Duration> {
         let first = self.first.filter(|first| self.last.since(first.1) >= HEARTBEAT_EVERY)?;
         Some(between(last_beat, first.0))
