@@ -12,7 +12,7 @@ use crate::update::state::State;
 use crate::views::why::{Why, awaiting_its_turn};
 use crate::worker::{Queue, read_all};
 
-/// The admissions of a cluster.
+/// Reads a cluster's admission stream, which lists its past updates and the active one.
 pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, Failure> {
     let events = read_all(log, &cluster.admission_stream(), Revision(0)).await;
     events
@@ -20,17 +20,17 @@ pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Adm
         .map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
 }
 
-/// The same as the store's nodes hold them, where it has no leader.
+/// Reads a cluster's admissions while the event store has no leader, from the node with the longest copy.
 pub(crate) async fn admissions_without_leader(log: &dyn EventLog, cluster: &ClusterName) -> Admissions {
     let copies = log.read_everywhere(&cluster.admission_stream()).await;
     let longest = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len);
     longest.map(|events| Admissions::fold(&events)).unwrap_or_default()
 }
 
-/// Failures in a row that are counted for people.
+/// Maximum number of consecutive failures that are counted for the status message.
 const FAILURES_SHOWN: usize = 20;
 
-/// Why an update that was admitted and that no worker has taken does not begin, as far as the streams say.
+/// Returns the reason why an admitted update has no worker yet: the concurrency limit, or consecutive failures.
 pub(crate) async fn queue_wait(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -46,7 +46,7 @@ pub(crate) async fn queue_wait(
     match queue.read(log, config.clusters.keys()).await {
         Ok(()) => {}
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
-            warn(&format!("what it waits for cannot be read: {error}"));
+            warn(&format!("cannot determine what the update is waiting for: {error}"));
             return Ok(None);
         }
         Err(error @ ReadError::Unavailable { .. }) => {
@@ -56,7 +56,7 @@ pub(crate) async fn queue_wait(
     queue_wait_in(&mut queue, log, clock, config, update).await
 }
 
-/// The same, by the admissions as they were last read.
+/// Returns the reason why `update` waits for a worker, according to a `queue` that has already been read.
 pub async fn queue_wait_in(
     queue: &mut Queue,
     log: &dyn EventLog,
@@ -70,22 +70,25 @@ pub async fn queue_wait_in(
     if ahead >= limit {
         return Ok(Some(Why {
             code: "waitsForRoom".into(),
-            detail: "other updates go first, and no more may run at a time (max_concurrent_updates)".into(),
+            detail: "queued behind other updates, because the concurrency limit (max_concurrent_updates) is reached"
+                .into(),
             numbers: vec![number("updates ahead", ahead), number("may run", limit)],
             remedy: None,
         }));
     }
     let failed = queue.failures_in_a_row(log, clock, FAILURES_SHOWN).await;
-    let failed = failed.map_err(|e| Failure::from(e).during("reading the updates before".to_owned()))?;
+    let failed = failed.map_err(|e| Failure::from(e).during("reading the previous updates".to_owned()))?;
     Ok((failed > 0).then(|| Why {
         code: "failuresInARow".into(),
-        detail: "no worker has taken it; the updates before it failed, and workers may begin no new one after that (--stop-after-failures)".into(),
+        detail: "no worker has picked up the update; the previous updates failed, and workers that run with \
+             --stop-after-failures start no new ones"
+            .into(),
         numbers: vec![number("failed", failed)],
-        remedy: Some("look at them with `list`, then: esdb-rollout resume --after-failures".into()),
+        remedy: Some("review the failures with `list`, then run: esdb-rollout resume --after-failures".into()),
     }))
 }
 
-/// What a request waits for that supersedes another update, as far as the streams say.
+/// For a request that supersedes another update, returns the reason why it cannot start yet.
 pub async fn supersede_wait(
     log: &dyn EventLog,
     clock: &dyn Clock,

@@ -16,21 +16,23 @@ use crate::update::react::verdict_word;
 use crate::update::state::State;
 use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 
-/// Sends of a command whose outcome is unknown, and tries where the store has no leader. Each takes up to 5 s: an election, or two.
+/// Maximum attempts when an append's outcome is unknown or the event store has no leader. Each attempt takes up to 5 s,
+/// so together they outlast one or two elections.
 const SENDS_MAX: u32 = 3;
 
-/// Conflicts after which a command is given up: somebody writes faster than we read.
+/// Maximum revision conflicts before a command fails. That many mean that another client writes faster than this one
+/// reads.
 const CONFLICTS_MAX: u32 = 20;
 
-/// Rest between two sends.
+/// Delay between two attempts.
 const SEND_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// Writes down that a person has looked at the updates that failed.
+/// Records that an operator has reviewed the failed updates, so that workers start new ones again.
 pub async fn review_failures(log: &dyn EventLog, clock: &dyn Clock, review: &FailuresReviewed) -> Result<(), Failure> {
     append_event(log, clock, &StreamName::from(REVIEW_STREAM), REVIEWED, review).await
 }
 
-/// Appends what a person says about more than one update, at the end of its stream.
+/// Appends an event to a stream that belongs to no single update, such as a cluster's freeze stream.
 pub(crate) async fn append_event(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -63,7 +65,7 @@ pub(crate) async fn append_event(
     }
 }
 
-/// Metadata of a command. Without an incarnation: that is what tells a worker's events apart.
+/// Builds the metadata of an operator's event. It has no incarnation, which distinguishes it from a worker's event.
 pub(super) fn command_metadata(update: UpdateId, at: jiff::Timestamp) -> Value {
     let mut map = Map::new();
     map.insert("$correlationId".into(), json!(update.0));
@@ -76,7 +78,7 @@ pub(crate) fn encode(command: &Event, update: UpdateId, clock: &dyn Clock) -> Re
     encode_command(command, fresh_id(), command_metadata(update, clock.wall())).map_err(Failure::other)
 }
 
-/// Sends one append until its outcome is known or patience ends; the events' ids make repeats harmless.
+/// Appends `events`, and retries while the outcome is unknown. The event ids make a retry idempotent.
 async fn send(
     log: &dyn EventLog,
     update: UpdateId,
@@ -100,11 +102,11 @@ async fn send(
 pub(crate) async fn append_request(log: &dyn EventLog, update: UpdateId, events: &[NewEvent]) -> Result<(), Failure> {
     match send(log, update, Expected::NoStream, events).await {
         Ok(_) => Ok(()),
-        Err(error) => Err(Failure::from(error).during(format!("asking for update {update}"))),
+        Err(error) => Err(Failure::from(error).during(format!("requesting update {update}"))),
     }
 }
 
-/// Appends a command to a running update, at exactly the revision that was read. Gives its revision.
+/// Appends a command to a running update at exactly the revision that was read, and returns the command's revision.
 pub async fn append_command(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -124,17 +126,20 @@ pub async fn append_command(
             Err(error) => return Err(Failure::from(error).during(format!("writing {name} to update {update}"))),
         }
         tracked.catch_up(log, clock).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
-        // An earlier send with an unknown outcome may have been written after all.
+        // An earlier attempt with an unknown outcome may have succeeded.
         if let Some(ours) = tracked.history.recorded().iter().find(|r| r.id == event.id) {
             return Ok(ours.revision);
         }
     }
     Err(Failure::other(anyhow::anyhow!(
-        "{name} could not be written to update {update}, because somebody else keeps writing there; try again"
+        "cannot write {name} to update {update} because of repeated conflicts with another writer; try again"
     )))
 }
 
 /// The error for a command to an update that has ended.
 pub(crate) fn already_ended(update: UpdateId, state: &State) -> Failure {
-    Failure::refused(format!("update {update} has ended ({}); start a new one", verdict_word(state)))
+    Failure::refused(format!(
+        "update {update} has already ended ({}); start a new one with `esdb-rollout start`",
+        verdict_word(state)
+    ))
 }

@@ -1,4 +1,4 @@
-//! How a command fails: with an exit code, and a chain of reasons that ends in a remedy.
+//! The error type of every use case: an exit code, and a chain of causes that ends with a remedy.
 
 use std::fmt;
 
@@ -6,45 +6,45 @@ use crate::config::ConfigError;
 use crate::exit::Exit;
 use crate::ports::{AppendError, ReadError};
 
-/// Why a command could not do what it was asked to.
+/// The reason why a command failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// Something failed.
+    /// An error to report on stderr.
     Error {
-        /// The exit code.
+        /// The process exit code for this failure.
         exit: Exit,
-        /// Why, innermost last.
+        /// The chain of causes, innermost last.
         error: anyhow::Error,
     },
-    /// Whoever read stdout has gone: nothing is wrong.
+    /// The reader of stdout has exited, as `head` does. This is not reported as an error.
     BrokenPipe,
 }
 
-const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, and that the \
-                            store has a leader; then try again";
+const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, and that the event \
+     store has a leader; then try again";
 
 impl Failure {
-    /// The command line or the configuration is wrong.
+    /// Creates an error for invalid arguments or an invalid configuration.
     pub fn usage(text: impl fmt::Display) -> Self {
         Self::Error { exit: Exit::Usage, error: anyhow::anyhow!("{text}") }
     }
 
-    /// Refused; nothing was done.
+    /// Creates an error for a request that was refused without changing anything.
     pub fn refused(text: impl fmt::Display) -> Self {
         Self::Error { exit: Exit::Refused, error: anyhow::anyhow!("{text}") }
     }
 
-    /// The store or AWS cannot be reached.
+    /// Creates an error for an event store or AWS endpoint that is unreachable.
     pub fn unreachable(text: impl fmt::Display) -> Self {
         Self::Error { exit: Exit::Unreachable, error: anyhow::anyhow!("{text}") }
     }
 
-    /// Anything else.
+    /// Creates an error that has no exit code of its own.
     pub fn other(error: impl Into<anyhow::Error>) -> Self {
         Self::Error { exit: Exit::Other, error: error.into() }
     }
 
-    /// Says what was being done.
+    /// Prefixes the error with the operation that failed.
     pub fn during(self, what: impl fmt::Display + Send + Sync + 'static) -> Self {
         match self {
             Self::Error { exit, error } => Self::Error { exit, error: error.context(what.to_string()) },
@@ -52,7 +52,7 @@ impl Failure {
         }
     }
 
-    /// The exit code.
+    /// The process exit code for this failure.
     pub fn exit(&self) -> Exit {
         match self {
             Self::Error { exit, .. } => *exit,
@@ -65,7 +65,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Error { error, .. } => write!(f, "{error:#}"),
-            Self::BrokenPipe => f.write_str("the reader of stdout has gone"),
+            Self::BrokenPipe => f.write_str("broken pipe on stdout"),
         }
     }
 }
@@ -80,7 +80,9 @@ impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Unavailable { .. } => Self::unreachable(format!("{error}; {STORE_REMEDY}")),
-            ReadError::Denied { .. } => Self::other(anyhow::anyhow!("{error}; check the rights of the store's user")),
+            ReadError::Denied { .. } => {
+                Self::other(anyhow::anyhow!("{error}; check the permissions of the event store user"))
+            }
             ReadError::Refused { .. } => Self::other(error),
         }
     }
@@ -91,12 +93,15 @@ impl From<AppendError> for Failure {
         match error {
             AppendError::Unavailable { .. } => Self::unreachable(format!("{error}; {STORE_REMEDY}")),
             AppendError::Unknown { .. } => Self::unreachable(format!(
-                "{error}; look with `esdb-rollout list` or `history` whether it was, before you try again"
+                "{error}; before you try again, check with `esdb-rollout list` or `history` whether the write \
+                 succeeded"
             )),
-            AppendError::Denied { .. } => Self::other(anyhow::anyhow!("{error}; check the rights of the store's user")),
+            AppendError::Denied { .. } => {
+                Self::other(anyhow::anyhow!("{error}; check the permissions of the event store user"))
+            }
             AppendError::Refused { .. } => Self::other(error),
             AppendError::Conflict { .. } => {
-                Self::other(anyhow::anyhow!("{error}, because somebody else keeps writing there; try again"))
+                Self::other(anyhow::anyhow!("{error}, because another client is writing to the same stream; try again"))
             }
         }
     }
@@ -109,13 +114,11 @@ mod tests {
     #[test]
     fn failures_have_their_codes_and_remedies() {
         let unavailable = ReadError::Unavailable { what: "x".into(), found: "nothing".into() };
+        let expected = format!("reading update 1: {unavailable}; check the connection string");
         let failure = Failure::from(unavailable).during("reading update 1");
         assert_eq!(failure.exit(), Exit::Unreachable);
         let text = failure.to_string();
-        assert!(
-            text.starts_with("reading update 1: the store does not answer the read of x: nothing; check"),
-            "{text}"
-        );
+        assert!(text.starts_with(&expected), "{text}");
         assert_eq!(Failure::BrokenPipe.exit(), Exit::Completed);
         assert_eq!(Failure::usage("x").exit(), Exit::Usage);
     }

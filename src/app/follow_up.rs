@@ -1,4 +1,4 @@
-//! The new update that `retry` or `rollback` requests for an earlier one. The command line and the API share it.
+//! Builds the request of the new update that retries or rolls back an earlier one.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,8 @@ impl FollowUp {
     }
 }
 
-/// The request of an update that has ended once more, without what belonged to its moment.
+/// Builds the request that retries an ended update. The plan digest, start time and superseded update do not carry
+/// over.
 pub(crate) fn retry_request(
     update: &Update,
     of: UpdateId,
@@ -34,7 +35,7 @@ pub(crate) fn retry_request(
     let (state, spec) = (update.state(), update.spec());
     let Some(request) = &state.request else {
         return Err(Failure::refused(format!(
-            "the request of update {of} cannot be read; ask anew with `esdb-rollout start`"
+            "cannot read the request of update {of}; start a new update with `esdb-rollout start`"
         )));
     };
     if matches!(state.end, Some(End::Completed(_))) {
@@ -42,7 +43,8 @@ pub(crate) fn retry_request(
     }
     let keeps_types = spec.operation != Operation::Resize;
     let mut resumes = request.resumes.clone().unwrap_or_default();
-    // A type tells that a node is done, and nothing that can be seen tells of any other operation.
+    // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
+    // request lists the finished nodes.
     let is_done = |outcome: &NodeOutcome| matches!(outcome.result, NodeResult::Updated | NodeResult::Skipped);
     for (node, _) in state.results.iter().filter(|(_, outcome)| keeps_types && is_done(outcome)) {
         match resumes.iter_mut().find(|resumed| resumed.node == *node) {
@@ -60,7 +62,7 @@ pub(crate) fn retry_request(
         not_before: None,
         supersedes: None,
         resumes: (!resumes.is_empty()).then_some(resumes),
-        // Older ones named some, which nobody would have tried.
+        // Older requests could list fallback types for operations that never use them.
         fallback_types: request.fallback_types.clone().filter(|_| !keeps_types),
         by,
         why: Some(why.unwrap_or_else(|| format!("retry of {of}"))),
@@ -69,7 +71,7 @@ pub(crate) fn retry_request(
     Ok(FollowUp { request, spec: spec.clone() })
 }
 
-/// The types that the nodes had before an update that has ended, as a request.
+/// Builds the request that returns the nodes of an ended update to their previous instance types.
 pub(crate) fn rollback_request(
     update: &Update,
     of: UpdateId,
@@ -96,7 +98,7 @@ fn rollback_request_for(
     let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(had).collect();
     let Some((request, old)) = state.request.as_ref().zip(wanted_text(&types)) else {
         return Err(Failure::refused(format!(
-            "update {of} left every node with the type it had before, so there is nothing to roll back"
+            "update {of} changed no node's instance type, so there is nothing to roll back"
         )));
     };
     let request = UpdateRequested {
@@ -115,7 +117,9 @@ fn rollback_request_for(
     Ok(FollowUp { request, spec })
 }
 
-/// The same in the window of the update, which is ended first where it runs. Older workers know such a request, and keep to its window as well.
+/// Builds a rollback request that keeps the update's maintenance window, and supersedes the update if it is running.
+///
+/// This is an ordinary request, so older workers also accept it and respect the window.
 pub(crate) fn rollback_request_in_window(
     update: &Update,
     of: UpdateId,
@@ -125,20 +129,22 @@ pub(crate) fn rollback_request_in_window(
     let state = update.state();
     let window = state.request.as_ref().and_then(|request| request.window.clone());
     if window.is_none() && update.spec().operation.is_reversible() {
-        return Err(Failure::usage(format!("update {of} has no window; leave out --in-window, and it begins at once")));
+        return Err(Failure::usage(format!(
+            "update {of} has no maintenance window; omit --in-window to roll back immediately"
+        )));
     }
     let is_running = state.end.is_none();
     let current = state.in_hand.iter().filter(|_| is_running).map(|hand| &hand.node);
     let mut changed: BTreeSet<&NodeName> = state.left_changed().chain(current).collect();
     if is_running && !changed.is_empty() {
-        // Others may have their new type by the time at which the update ends; those that do not are skipped.
+        // More nodes may be resized before the update ends. The rollback skips those that are not.
         changed.extend(state.remaining());
     }
     let FollowUp { request, spec } = rollback_request_for(changed, update, of, by, why)?;
     Ok(FollowUp { request: UpdateRequested { window, supersedes: is_running.then_some(of), ..request }, spec })
 }
 
-/// Says that a rollback undoes nothing, and which nodes stay changed. `None` where the operation can be rolled back.
+/// Explains that a rollback undoes nothing, and which nodes stay changed. Returns `None` for a reversible operation.
 pub(crate) fn irreversibility_notice(update: &Update) -> Option<String> {
     let operation = Some(&update.spec().operation).filter(|operation| !operation.is_reversible())?;
     let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();

@@ -6,15 +6,15 @@ use crate::app::failure::Failure;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 
-/// Names an update: its id, or its stream.
+/// Parses an update id, or the name of an update's stream.
 pub fn update_id(text: &str) -> Result<UpdateId, String> {
     Uuid::parse_str(text.strip_prefix(UPDATE_PREFIX).unwrap_or(text)).map(UpdateId).map_err(|_| {
-        "an id looks like 6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6; `esdb-rollout list` shows the updates with theirs"
-            .into()
+        "expected an update id such as 6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6; `esdb-rollout list` shows the ids".into()
     })
 }
 
-/// A cluster by the name that somebody typed: the one that is configured, if that differs in spaces and capital letters alone.
+/// Resolves a cluster name from user input. It matches a configured name regardless of case and surrounding spaces,
+/// unless that is ambiguous.
 pub(crate) fn cluster_named(typed: &str, config: &Config) -> ClusterName {
     let exact = ClusterName::from(typed.trim());
     let mut alike = config.clusters.keys().filter(|name| name.as_str().eq_ignore_ascii_case(exact.as_str()));
@@ -24,7 +24,7 @@ pub(crate) fn cluster_named(typed: &str, config: &Config) -> ClusterName {
     }
 }
 
-/// The cluster that a command is about: the one named, or the only one configured.
+/// Returns the named cluster, or the only configured one if no name is given.
 pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterName, Failure> {
     if let Some(name) = named {
         return Ok(cluster_named(name, config));
@@ -32,7 +32,7 @@ pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterNa
     let mut names = config.clusters.keys();
     match (names.next(), names.next()) {
         (Some(only), None) => Ok(only.clone()),
-        (None, _) => Err(Failure::usage("no cluster is named; add --cluster NAME")),
+        (None, _) => Err(Failure::usage("no cluster specified; add --cluster NAME")),
         (Some(_), Some(_)) => {
             let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
             Err(Failure::usage(format!(
@@ -43,7 +43,7 @@ pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterNa
     }
 }
 
-/// A fresh random id, for what people ask for: two may ask for the same.
+/// Generates a random id. Two operators can send identical requests, so the id cannot be derived from the content.
 #[expect(
     clippy::disallowed_methods,
     reason = "commands, updates and incarnations have no content to derive an id from"

@@ -12,10 +12,12 @@ use crate::update::plan::{Waiver, waiver_refusal};
 use crate::views::plan::{OperationPlan, PlannedFreeze};
 use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
 
-/// Code of a plan for which the store could not be read.
+/// The refusal code for a plan that could not read the event store.
 const STORE_NOT_READ: &str = "storeNotRead";
 
-/// Makes the plan that `plan` and the API show. `also_refused` is awaited while the cluster is observed.
+/// Builds the plan that `plan` and the API show.
+///
+/// `extra_check` runs while the cluster is observed, and can add one more reason to refuse the plan.
 pub(crate) async fn make_plan(
     Submission { request, waivers }: &Submission,
     spec: &Spec,
@@ -36,8 +38,8 @@ pub(crate) async fn make_plan(
     refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
     let freeze = freeze.unwrap_or_else(|error| {
         if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {
-            let remedy = "check the connection to the store and the user's permissions, and run `plan` again";
-            let wanted = format!("to know whether {name} is frozen");
+            let remedy = "check the connection to the event store and the user's permissions, then run `plan` again";
+            let wanted = format!("a readable change freeze status for {name}");
             refused.push(Reason {
                 code: STORE_NOT_READ.into(),
                 found: error.to_string(),

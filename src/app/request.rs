@@ -13,19 +13,19 @@ use crate::update::strategy::Strategy;
 use crate::update::task::Task;
 use crate::views::article;
 
-/// A check that is waived, for one node or all.
+/// A preflight check to waive, for one node or for all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waived {
     check: String,
     node: Option<NodeName>,
 }
 
-/// Reads a check that is waived: its code, and after an `@` the node.
+/// Parses `CODE` or `CODE@NODE`.
 pub(crate) fn parse_waiver(text: &str) -> Result<Waived, String> {
     let text = text.trim();
     let (check, node) = match text.split_once('@') {
         Some((check, node)) if !node.is_empty() => (check, Some(NodeName::from(node))),
-        Some(_) => return Err("write CODE or CODE@NODE, such as stopProtection@esdb-2".into()),
+        Some(_) => return Err("expected CODE or CODE@NODE, such as stopProtection@esdb-2".into()),
         None => (text, None),
     };
     Ok(Waived { check: check.to_owned(), node })
@@ -38,32 +38,32 @@ impl Waived {
     }
 }
 
-/// What is asked for.
+/// An update request with the waivers that are submitted along with it.
 #[derive(Clone, Debug)]
 pub struct Submission {
-    /// The request.
+    /// The first event of the update's stream.
     pub request: UpdateRequested,
-    /// The waivers that go with it.
+    /// The waivers, which are written in the same append.
     pub waivers: Vec<CheckWaived>,
 }
 
 /// Removes the operation and its options from a request document of either kind.
 pub(crate) fn take_spec(document: &mut Value) -> Result<Spec, Failure> {
     let spec = if article::Input::recognises(document) { article::take_spec(document) } else { Spec::take(document) };
-    // It exempts an update from a freeze, so it must not come along in a copied request.
+    // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
     let spec = spec.and_then(|spec| match spec.rolls_back {
         Some(undone) => {
             Err(format!("only a rollback sets `rollbackOf`; remove it, or run: esdb-rollout rollback {undone}"))
         }
         None => Ok(spec),
     });
-    spec.map_err(|found| Failure::usage(found).during("the request document"))
+    spec.map_err(|found| Failure::usage(found).during("invalid request document"))
 }
 
-/// Fields of a request document for the strategies `Command` and `Scavenge`, and for a probe.
+/// The document fields that configure a command, a scavenge or a write probe.
 pub(crate) const TASK_FIELDS: &[&str] = &["run", "scavenge", "probe"];
 
-/// Fields of a request document.
+/// The other fields of a request document.
 pub(crate) const FIELDS: &[&str] = &[
     "cluster",
     "strategy",
@@ -98,11 +98,11 @@ fn check_field(field: &str) -> Result<(), Failure> {
         "run" => needs(Task::COMMAND),
         "scavenge" => needs(Task::SCAVENGE),
         _ => format!(
-            "there is no field `{field}`; correct or remove it. Fields are {}",
+            "unknown field `{field}`; correct or remove it. Valid fields: {}",
             [FIELDS, TASK_FIELDS].concat().join(", ")
         ),
     };
-    Err(Failure::usage(message).during("the request document"))
+    Err(Failure::usage(message).during("invalid request document"))
 }
 
 /// Parses a request document, or builds the default request if there is none. `cluster` overrides the document's.
@@ -115,13 +115,16 @@ pub(crate) fn from_document(
         Some(Value::String(name)) => Some(name.as_str()),
         Some(Value::Null) | None => None,
         Some(other) => {
-            return Err(Failure::usage(format!("`cluster` is {other}; write a name")).during("the request document"));
+            return Err(
+                Failure::usage(format!("`cluster` is {other}; use a cluster name")).during("invalid request document")
+            );
         }
     };
     let cluster = cluster_or_only(cluster.or(named), config)?;
     let request = match document {
         Some(document) if article::Input::recognises(&document) => {
-            let input: article::Input = read_meant(document).map_err(unread("the article's document"))?;
+            let input: article::Input =
+                read_meant(document).map_err(unread("invalid document in the article's format"))?;
             input.into_request(cluster)
         }
         Some(mut document) => {
@@ -129,7 +132,7 @@ pub(crate) fn from_document(
                 map.keys().try_for_each(|field| check_field(field))?;
                 map.insert("cluster".into(), Value::String(cluster.0));
             }
-            read_meant(document).map_err(unread("the request document"))?
+            read_meant(document).map_err(unread("invalid request document"))?
         }
         None => article::Input {
             update_strategy: Strategy::default(),
@@ -152,7 +155,7 @@ pub(crate) fn finalize(
 ) -> Result<UpdateRequested, Failure> {
     request.by = request.by.or(by);
     request.why = why.or(request.why);
-    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(unread("the request"))
+    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(unread("invalid request"))
 }
 
 fn unread(what: &'static str) -> impl Fn(String) -> Failure {

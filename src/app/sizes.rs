@@ -1,4 +1,6 @@
-//! What each node uses now, beside what its type and the wanted one have. Whether that is enough is for whoever asks to say.
+//! Compares each node's current resource usage with its current and target instance types.
+//!
+//! The plan only shows these figures. The operator decides whether the target type is large enough.
 
 use serde::Serialize;
 
@@ -10,27 +12,26 @@ use crate::update::observed::Survey;
 use crate::views::columns;
 use crate::views::plan::{PlanView, PlannedStep};
 
-/// What a type has.
+/// The resources of an instance type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Has {
     #[serde(rename = "type")]
     instance_type: InstanceType,
-    /// Virtual processors.
     vcpus: Option<u32>,
     memory_bytes: Option<u64>,
-    /// Whether its processors earn and spend credits.
+    /// Whether the type uses CPU credits.
     burstable: Option<bool>,
 }
 
-/// A node that gets another type.
+/// The resource usage of a node that will be resized, with its current (`now`) and target (`then`) type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Size {
     node: NodeName,
-    /// Threads that ran or waited for a processor, on average of the last 15 minutes.
+    /// The 15-minute load average.
     load: Option<f64>,
-    /// Memory of the node's process.
+    /// Memory used by the server process.
     memory_bytes: Option<u64>,
     disk_free_bytes: Option<u64>,
     disk_bytes: Option<u64>,
@@ -50,7 +51,7 @@ fn has(survey: &Survey, instance_type: &InstanceType) -> Has {
     }
 }
 
-/// Asks the nodes that get another type. Who does not answer, or says nothing of that, is told with what EC2 says of the types alone.
+/// Queries each node that will be resized. For a node that reports no usage, only the figures from EC2 are filled in.
 pub(crate) async fn sizes(plan: &PlanView, survey: &Survey, admin: &dyn ClusterAdmin) -> Vec<Size> {
     let changes = |step: &&PlannedStep| step.already.is_none() && step.from_type != step.to_type;
     let mut sizes = Vec::new();
@@ -75,18 +76,18 @@ fn known<T>(value: Option<T>, tell: impl Fn(T) -> String) -> String {
     value.map_or_else(|| "?".to_owned(), tell)
 }
 
-/// `4 vCPUs, 16 GB`.
+/// Formats a type's resources, such as `4 vCPUs, 16 GB`.
 fn told(has: &Has) -> String {
     let credits = if has.burstable == Some(true) { ", burstable" } else { "" };
     format!("{}, {}{credits}", known(has.vcpus, |n| format!("{n} vCPUs")), known(has.memory_bytes, gigabytes))
 }
 
-/// The same as a table; nothing where no node gets another type.
+/// Formats the sizes as a table. Returns an empty string if no node will be resized.
 pub(crate) fn text(sizes: &[Size]) -> String {
     if sizes.is_empty() {
         return String::new();
     }
-    let titles = ["NODE", "LOAD, 15 MIN", "MEMORY IN USE", "DISK FREE", "HAS NOW", "WILL HAVE"];
+    let titles = ["NODE", "LOAD (15 MIN)", "MEMORY IN USE", "DISK FREE", "CURRENT SIZE", "TARGET SIZE"];
     let mut rows = vec![titles.map(str::to_owned).to_vec()];
     rows.extend(sizes.iter().map(|size| {
         let disk = size.disk_free_bytes.zip(size.disk_bytes);

@@ -55,8 +55,7 @@ pub(crate) async fn submit(
     Ok(update)
 }
 
-/// Awaits the answer to a request: that it is refused, that it is planned, or what it waits for. Gives the update as it is when that is known, or
-/// time ends.
+/// Waits until a request is rejected, planned or delayed, or until `timeout`. Returns the update as last read.
 pub(crate) async fn await_response(
     log: &dyn EventLog,
     clock: &dyn Clock,

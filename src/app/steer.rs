@@ -11,7 +11,7 @@ use crate::domain::ids::{Revision, UpdateId};
 use crate::update::event::*;
 use crate::update::state::State;
 
-/// What a person may ask of an update.
+/// An operator's command to an existing update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum SteeringCommand {

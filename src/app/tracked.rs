@@ -22,7 +22,7 @@ pub(crate) struct Tracked {
 }
 
 impl Tracked {
-    /// An update of which nothing has been read yet.
+    /// Creates a tracker that has read no events yet.
     pub fn empty(update: UpdateId) -> Self {
         Self { update, history: History::default() }
     }
@@ -54,7 +54,7 @@ impl Tracked {
         self.state().request.as_ref().is_some_and(|request| &request.cluster == cluster)
     }
 
-    /// Its status now, given what was observed beside its stream.
+    /// Builds the current status. `heard` holds observations from outside the update's stream, such as heartbeats.
     pub fn account(&self, heard: &Heard, clock: &dyn Clock) -> Account {
         Account::in_history(self.update, &self.history, heard, clock.wall())
     }
@@ -73,12 +73,17 @@ pub(crate) fn read_many(
     futures::stream::iter(updates).map(read).buffered(CONCURRENT_READS)
 }
 
-/// The failure for an update without events.
+/// The error for an update whose stream is empty.
 pub(crate) fn no_such_update(update: UpdateId) -> Failure {
-    Failure::other(anyhow::anyhow!("there is no update {update} in this store; `esdb-rollout list` shows the updates"))
+    Failure::other(anyhow::anyhow!(
+        "update {update} not found in this event store; `esdb-rollout list` shows the updates"
+    ))
 }
 
-/// Tells of what the store does not let be read; the others are told all the same.
+/// Warns that the event store denied or refused the read of `what`, so that the caller can continue without it.
+///
+/// # Errors
+/// The event store is unavailable.
 pub(crate) fn skip_unreadable(error: ReadError, what: String, warn: Warn) -> Result<(), Failure> {
     match error {
         ReadError::Denied { .. } | ReadError::Refused { .. } => {
@@ -89,7 +94,7 @@ pub(crate) fn skip_unreadable(error: ReadError, what: String, warn: Warn) -> Res
     }
 }
 
-/// An update by its whole history.
+/// Reads all events of an update, and returns them with the state that they fold to.
 pub async fn read_state(
     log: &dyn EventLog,
     clock: &dyn Clock,

@@ -1,4 +1,4 @@
-//! The validation that `plan`, `start` and the API make before a worker sees a request. The rules are the worker's own.
+//! Validates a request before a worker sees it, using the worker's own rules.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
 use crate::worker::{Commands, configured_hooks, resolve_spec, rollback_dropped};
 
-/// What this process knows of the worker's commands and hooks.
+/// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
 pub(crate) struct KnownCommands {
     commands: Arc<dyn Commands>,
-    /// The clusters whose commands it can check.
+    /// The clusters for which commands can be validated.
     clusters: BTreeSet<ClusterName>,
 }
 
-/// Nothing is known.
+/// Knows no commands, and therefore validates none.
 impl Default for KnownCommands {
     fn default() -> Self {
         Self::of_client(&Settings::default())
@@ -30,19 +30,19 @@ impl Default for KnownCommands {
 }
 
 impl KnownCommands {
-    /// Those of a worker's own configuration.
+    /// Uses a worker's own configuration, which is authoritative.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub fn of_worker(settings: &Settings) -> Self {
         Self { clusters: settings.config.clusters.keys().cloned().collect(), ..Self::of_client(settings) }
     }
 
-    /// Those of the command line's configuration. One without `[commands]` says nothing about the worker's.
+    /// Uses a client's configuration. If it has no `[commands]`, the worker's commands count as unknown.
     pub fn of_client(settings: &Settings) -> Self {
         let clusters = settings.config.clusters.keys().filter(|_| !settings.commands.is_empty());
         Self { commands: Arc::new(Configured::of(settings)), clusters: clusters.cloned().collect() }
     }
 
-    /// Looks the spec's command up, if that is possible here.
+    /// Resolves the spec's command, if the cluster's commands are known.
     pub fn resolve(&self, spec: &Spec, cluster: &ClusterName) -> ResolvedSpec {
         if self.clusters.contains(cluster) { resolve_spec(spec, cluster, &*self.commands) } else { spec.clone().into() }
     }
@@ -52,7 +52,7 @@ impl KnownCommands {
     }
 }
 
-/// Why no worker would run the request, as far as that is known without observing the cluster.
+/// Returns the reasons why a worker would reject the request, as far as they are known without observing the cluster.
 pub(crate) async fn validate(
     submission: &Submission,
     spec: &Spec,

@@ -1,5 +1,7 @@
-//! Requests that no worker has taken, and those that were refused at once. They stand in no admission stream, and only the whole log tells of
-//! them. And whether a worker is there that would take one.
+//! Finds requests that have no worker: those still waiting, and those rejected before a worker was assigned. Also
+//! checks whether a worker is running.
+//!
+//! No admission stream lists such requests, so they can be found only by reading `$all`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,32 +21,34 @@ use crate::update::state::State;
 use crate::views::why::Why;
 use crate::worker::checkpoint;
 
-/// So long the log is read. A worker moves the checkpoint on, so that little is left to read where one runs.
+/// Time limit for reading `$all` from the checkpoint. A running worker advances the checkpoint, so there is usually
+/// little to read.
 const LOOK_FOR: Duration = Duration::from_secs(5);
 
-/// What is looked for, as people are told.
-const WHAT: &str = "requests that no worker has taken";
+/// The name of waiting requests in warnings.
+const WHAT: &str = "requests that are waiting for a worker";
 
-/// Requests that are looked at, the latest.
+/// Maximum number of waiting requests to read. The newest are kept.
 const LOOKED_AT_MAX: usize = 100;
 
-/// Events at the end of the log among which requests are looked for that are not waited for any more.
+/// Number of events at the end of `$all` that are searched for recent updates.
 const LOOKED_BACK: usize = 10_000;
 
-/// For so long a worker's heartbeat is awaited: two of them, and the time that an append may take.
+/// Time to wait for a heartbeat: two intervals, plus the time that an append can take.
 const HEARD_WITHIN: Duration = HEARTBEAT_EVERY.saturating_mul(2).saturating_add(Duration::from_secs(2));
 
-/// The updates of which the last events of the log tell, the newest first; none where they may not be read.
+/// Returns the updates that have events near the end of `$all`, newest first. The list is empty if the user cannot read
+/// `$all`.
 pub(crate) async fn recent_updates(log: &dyn EventLog) -> Result<Vec<UpdateId>, Failure> {
     let told = lately_told(log, |_| true).await;
-    told.map_err(|error| Failure::from(error).during("reading the last events of the store"))
+    told.map_err(|error| Failure::from(error).during("reading the most recent events of the event store"))
 }
 
 async fn lately_told(log: &dyn EventLog, counts: impl Fn(&str) -> bool) -> Result<Vec<UpdateId>, ReadError> {
     let events = match log.read_back(&[UPDATE_PREFIX], LOOKED_BACK, LOOKED_BACK).await {
         Ok((events, _)) => events,
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
-            tracing::debug!(%error, "the last events cannot be read");
+            tracing::debug!(%error, "cannot read the most recent events");
             return Ok(Vec::new());
         }
         Err(error @ ReadError::Unavailable { .. }) => return Err(error),
@@ -54,16 +58,14 @@ async fn lately_told(log: &dyn EventLog, counts: impl Fn(&str) -> bool) -> Resul
     Ok(told.filter_map(|event| UpdateId::from_stream(&event.stream)).filter(|update| seen.insert(*update)).collect())
 }
 
-/// Whether an event of this type can end a request that no worker has taken.
+/// Whether an event of this type can end a request that has no worker.
 pub(crate) fn can_end_unassigned(event_type: &str) -> bool {
     ["UpdateRejected", "UpdateCancelled", "UpdateSuperseded"].contains(&event_type)
 }
 
-/// What is looked for then, as people are told.
-const REFUSED: &str = "requests that were refused";
+/// The name of rejected requests in warnings and errors.
+const REFUSED: &str = "rejected requests";
 
-/// The requests of these clusters that were refused or cancelled before any worker had taken them, the newest first, as far as the last events of the log tell of
-/// them. At most so many.
 pub(crate) async fn rejected_requests(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -76,7 +78,7 @@ pub(crate) async fn rejected_requests(
     rejected_among(told, log, clock, clusters, most, warn).await
 }
 
-/// Those of these updates of which that is so.
+/// Reads `candidates`, and returns up to `most` that belong to `clusters` and were never assigned to a worker.
 pub(crate) async fn rejected_among(
     told: Vec<UpdateId>,
     log: &dyn EventLog,
@@ -104,7 +106,9 @@ pub(crate) async fn rejected_among(
     Ok(found)
 }
 
-/// Why nobody would take a request for this cluster now; none where a worker is heard that would, or where nothing can be heard.
+/// Returns the reason why no worker would pick up a request for `cluster` now.
+///
+/// Returns `None` if a worker that has the cluster sends a heartbeat, or if heartbeats cannot be read.
 pub(crate) async fn missing_worker(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -112,7 +116,7 @@ pub(crate) async fn missing_worker(
     warn: Warn,
 ) -> Option<Reason> {
     let unheard = |why: &dyn std::fmt::Display| {
-        warn(&format!("whether a worker runs cannot be heard: {why}; see for yourself that one does"));
+        warn(&format!("cannot check whether a worker is running: {why}; verify that one is"));
         None
     };
     let end = match log.end_of_log().await {
@@ -142,24 +146,22 @@ pub(crate) async fn missing_worker(
         return unheard(&why);
     }
     let reason = |code: &str, found: String, remedy: String| {
-        let wanted = format!("a worker that runs and has {cluster} in its configuration");
+        let wanted = format!("a running worker that has {cluster} in its configuration");
         Some(Reason { code: code.into(), found, wanted, remedy })
     };
     if let Ok((_, None)) = checkpoint(log).await {
         let remedy = "run `esdb-rollout init`, then start a worker: `esdb-rollout worker`";
-        return reason("storeNotInitialised", "this store is not prepared for updates".into(), remedy.into());
+        return reason("storeNotInitialised", "the event store is not initialized".into(), remedy.into());
     }
     if others.is_empty() {
-        let found = format!("no worker was heard for {} s", HEARD_WITHIN.as_secs());
-        return reason("noWorker", found, "start one where it belongs: `esdb-rollout worker`".into());
+        let found = format!("no worker heartbeat in {} s", HEARD_WITHIN.as_secs());
+        return reason("noWorker", found, "start a worker: `esdb-rollout worker`".into());
     }
     let others: Vec<&str> = others.iter().map(WorkerName::as_str).collect();
-    let found = format!("nobody but {}, where {cluster} is not configured", others.join(", "));
+    let found = format!("no running worker has {cluster} in its configuration (running: {})", others.join(", "));
     reason("noWorker", found, format!("add [clusters.{cluster}] to the worker's configuration, and restart it"))
 }
 
-/// The requests of these clusters that stand after the checkpoint and that no worker has taken or answered, the oldest first. Among
-/// them are those that were admitted and wait for their turn.
 pub(crate) async fn unassigned_requests(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -168,7 +170,7 @@ pub(crate) async fn unassigned_requests(
 ) -> Result<Vec<Tracked>, Failure> {
     let from = match checkpoint(log).await {
         Ok((_, Some(from))) => from,
-        // Without a checkpoint nothing is obeyed, and `init` lists what stands in the log.
+        // Without a checkpoint, workers process no request. `init` lists the requests that are already in the log.
         Ok((_, None)) => return Ok(Vec::new()),
         Err(error) => return skip_unreadable(error, format!("{WHAT}: the checkpoint"), warn).map(|()| Vec::new()),
     };
@@ -178,7 +180,7 @@ pub(crate) async fn unassigned_requests(
     let unsaid = loop {
         match tokio::time::timeout(until.since(clock.now()), feed.recv()).await {
             Ok(Some(Feed::Event(event))) => {
-                // What stands further on in a stream was asked for at its beginning.
+                // Only the first event of a stream is a request.
                 let update = UpdateId::from_stream(&event.stream).filter(|_| event.revision == Revision(0));
                 asked.extend(update);
                 if asked.len() > LOOKED_AT_MAX {
@@ -189,7 +191,7 @@ pub(crate) async fn unassigned_requests(
             Ok(Some(Feed::CaughtUp)) => break None,
             Ok(Some(Feed::Reconnecting(why))) => break Some(why),
             Ok(None) => break Some("the subscription ended".to_owned()),
-            Err(_) => break Some(format!("the log could not be read to its end within {} s", LOOK_FOR.as_secs())),
+            Err(_) => break Some(format!("reading the log timed out after {} s", LOOK_FOR.as_secs())),
         }
     };
     if let Some(why) = unsaid {
@@ -213,22 +215,23 @@ pub(crate) async fn unassigned_requests(
     Ok(found)
 }
 
-/// The same, and says whether a worker may obey.
+/// Returns whether `init` has been run on the event store, and warns if not. If the read fails, it assumes so.
 pub(crate) async fn is_initialized(log: &dyn EventLog, warn: Warn) -> bool {
     match checkpoint(log).await {
         Ok((_, Some(_))) => {}
         Ok((_, None)) => {
             warn(
-                "this store is not prepared: no worker obeys what is asked for before `esdb-rollout init`. Run that first",
+                "the event store is not initialized, so workers will ignore this request. Run `esdb-rollout init` \
+                 first",
             );
             return false;
         }
-        Err(error) => tracing::debug!(%error, "whether the store was initialised cannot be read"),
+        Err(error) => tracing::debug!(%error, "cannot check whether the event store is initialized"),
     }
     true
 }
 
-/// Why no worker will ever obey a request, as the checkpoint says; none where one may.
+/// Returns the reason why no worker will ever process a request, or `None` if one still can.
 pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &State) -> Result<Option<Why>, Failure> {
     let Some(request) = state.request.as_ref() else { return Ok(None) };
     if state.holder.is_some() || state.end.is_some() {
@@ -238,7 +241,7 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     let checkpoint = match checkpoint(log).await {
         Ok((_, checkpoint)) => checkpoint,
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
-            tracing::debug!(%error, "whether it will be obeyed cannot be read");
+            tracing::debug!(%error, "cannot check whether a worker will process the request");
             return Ok(None);
         }
         Err(error @ ReadError::Unavailable { .. }) => {
@@ -248,8 +251,8 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     let Some(checkpoint) = checkpoint else {
         return why(
             "storeNotInitialised",
-            "the store is not prepared, so no worker will obey this",
-            "run `esdb-rollout init`, start a worker, and ask again",
+            "the event store is not initialized, so no worker will process this request",
+            "run `esdb-rollout init`, start a worker, and submit the request again",
         );
     };
     if admissions(log, &request.cluster).await?.ever.contains(&update) {
@@ -261,10 +264,11 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
         return why(
             "askedTooEarly",
             &format!(
-                "no worker will obey it: it was asked for before `esdb-rollout init`, or while no running worker had {} in its configuration",
+                "no worker will process this request, because it was submitted before `esdb-rollout init` or while \
+                 no running worker had {} in its configuration",
                 request.cluster
             ),
-            "start a worker that has it, and ask again",
+            "start a worker that has this cluster, and submit the request again",
         );
     }
     Ok(None)

@@ -1,5 +1,6 @@
-//! `pause`, `resume`, `cancel`, `retry`, `rollback`, `approve`: commands to a running update; `retry` and `rollback` of one that has ended ask
-//! for a new update.
+//! The steering subcommands: `pause`, `resume`, `cancel`, `retry`, `rollback` and `approve`.
+//!
+//! Each appends a command to a running update. For an update that has ended, `retry` and `rollback` start a new one.
 
 use std::time::Duration;
 
@@ -31,23 +32,23 @@ use crate::views::progress::Progress;
 use crate::views::why::held_by_a_person;
 use crate::worker::FailuresReviewed;
 
-// As it was released.
+// The released name of this type.
 #[doc(hidden)]
 pub use self::ByAndWhy as Asked;
 
-/// For so long the worker's answer is awaited. A worker answers when it next looks, a second at most, unless the store is away.
+/// Time to wait for the worker's response. It normally takes at most a second, unless the event store is unavailable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// Rest between two looks for the answer.
+/// Interval between polls for the response.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// Who asks, and why.
+/// The requester and the reason, which are recorded with a command.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ByAndWhy {
-    /// Who asks
+    /// Name to record as the requester
     #[arg(long, value_name = "WHO", env = "USER", hide_env_values = true)]
     pub by: Option<String>,
-    /// Why, for whoever reads the history
+    /// Reason to record in the update's history
     #[arg(long, value_name = "TEXT")]
     pub why: Option<String>,
 }
@@ -55,15 +56,16 @@ pub struct ByAndWhy {
 /// Options of `pause`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-It prints the revision of the command, and waits up to 10 s for the worker's answer. Exit code 3 if that is a refusal.
+Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+refuses the command.
 
 Example:
   esdb-rollout pause ID --why 'month-end run'")]
 pub struct PauseArgs {
-    /// The update
+    /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-    /// Who and why.
+    /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
@@ -71,19 +73,19 @@ pub struct PauseArgs {
 /// Options of `cancel`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-It prints the revision of the command, and does not wait: the update ends once every node runs. `watch` follows it. Exit code 3 if the
-update has ended already.
+Prints the revision of the command, and returns without waiting. The update ends once every node is running; use
+`watch` to follow it. Exits with code 3 if the update has already ended.
 
-To put another update in its place, do not cancel it: `start --supersede ID`. A request that was to supersede another update can be cancelled
-too, but that other one ends all the same.
+To replace an update with another, use `start --supersede ID` instead. If you cancel a superseding request, the update
+that it was to replace still ends.
 
 Example:
   esdb-rollout cancel ID --why 'the wrong type'")]
 pub struct CancelArgs {
-    /// The update
+    /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-    /// Who and why.
+    /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
@@ -91,22 +93,23 @@ pub struct CancelArgs {
 /// Options of `resume`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-It prints the revision of the command, and waits up to 10 s for the worker's answer. Exit code 3 if that is a refusal.
+Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+refuses the command.
 
---after-failures takes no ID. It is for workers that were started with --stop-after-failures: they begin no new update after so many failures,
-until you say that you have looked at them.
+--after-failures takes no ID. Workers that run with --stop-after-failures start no new updates after that many
+consecutive failures. Use this option to confirm that you have reviewed the failures.
 
 Examples:
   esdb-rollout resume ID
   esdb-rollout resume --after-failures --why 'the image was broken'")]
 pub struct ResumeArgs {
-    /// The update
+    /// Update ID
     #[arg(value_name = "ID", value_parser = update_id, required_unless_present = "after_failures")]
     pub id: Option<UpdateId>,
-    /// Let workers begin new updates again, after several failed
+    /// Allow workers to start new updates again after consecutive failures
     #[arg(long, conflicts_with = "id")]
     pub after_failures: bool,
-    /// Who and why.
+    /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
@@ -114,21 +117,23 @@ pub struct ResumeArgs {
 /// Options of `approve`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-`status` shows what the update waits for, and the command to grant it. The revision in --answers names the question, so that you never grant
-another one than you have read. Without it nothing is granted: the command to type is printed, with exit code 2.
+`status` shows the pending approval and the command that grants it. --answers identifies the approval request by its
+revision, so that you approve only what you have reviewed. Without --answers, nothing is approved: the full command is
+printed, and the exit code is 2.
 
-It prints the revision of the command, and waits up to 10 s for the worker's answer. Exit code 3 if that is a refusal.
+Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+refuses the command.
 
 Example:
   esdb-rollout approve ID --answers 42")]
 pub struct ApproveArgs {
-    /// The update
+    /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-    /// Revision of the question, as `status` shows it
+    /// Revision of the approval request, as shown by `status`
     #[arg(long, value_name = "REVISION")]
     pub answers: Option<u64>,
-    /// Who and why.
+    /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
@@ -138,12 +143,12 @@ pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     steer(&Tracked::read(log, clock, args.id).await?, SteeringCommand::Pause, None, args.asked, log, clock).await
 }
 
-/// Lets an update go on, or new ones begin.
+/// Resumes a paused update, or allows workers to start new updates after consecutive failures.
 pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let Some(id) = args.id else {
         let ByAndWhy { by, why } = args.asked;
         review_failures(log, clock, &FailuresReviewed { by, why }).await?;
-        note("workers begin new updates again");
+        note("workers can start new updates again");
         return Ok(Exit::Completed);
     };
     steer(&Tracked::read(log, clock, id).await?, SteeringCommand::Resume, None, args.asked, log, clock).await
@@ -158,7 +163,9 @@ pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
 async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
     ignore_broken_pipe(print(&revision.to_string()))?;
-    note(&format!("asked to end; it does so once every node runs. Follow it with: esdb-rollout watch {}", update));
+    note(&format!(
+        "cancellation requested; the update ends once every node is running. Follow it with: esdb-rollout watch {update}"
+    ));
     match Tracked::read(log, clock, update).await {
         Ok(followed) => {
             if let Some(left) = left_by_the_rollback(update, followed.state()) {
@@ -170,35 +177,39 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
                 note(&silence);
             }
         }
-        // The command is written; only whether somebody is there to obey it is not seen.
-        Err(error) => tracing::debug!(%error, "whether its worker is heard cannot be read"),
+        // The command is stored. Only the check of the worker's heartbeat failed.
+        Err(error) => tracing::debug!(%error, "cannot read the worker's heartbeat"),
     }
     Ok(Exit::Completed)
 }
 
-/// What is said of `retry` in its help text.
+/// The text after the options in the help of `retry`.
 pub(super) const RETRY_HELP: &str = "\
-If the update is parked, the step that failed begins anew. If it waits after a failure (`--on-failure hold`), it takes that node again. It prints
-the revision of the command, and waits up to 10 s for the worker's answer. Exit code 3 if that is a refusal.
+If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
+failed node is updated again. Prints the revision of the command, and waits up to 10 s for the worker's response.
+Exits with code 3 if the worker refuses the command.
 
-If the update has ended, a new one is asked for, with the same request, and its id is printed. Nodes that are done are skipped.
+If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
+are skipped.
 
 Example:
   esdb-rollout retry ID --why 'quota raised'";
 
-/// What is said of `rollback` in its help text.
+/// The text after the options in the help of `rollback`.
 pub(super) const ROLLBACK_HELP: &str = "\
-If the update runs, every node done so far gets its old type back, one at a time and with the same care. The update then ends as cancelled. It
-prints the revision of the command, and waits up to 10 s for the worker's answer. Exit code 3 if that is a refusal.
+If the update is running, each updated node returns to its previous type, one at a time and with the same safety
+checks. The update then ends as cancelled. Prints the revision of the command, and waits up to 10 s for the worker's
+response. Exits with code 3 if the worker refuses the command.
 
-This begins at once, also where the update is paused or its window is closed. To have it wait for the window, use --in-window: the update then ends
-with every node running, and a new one, whose id is printed, gives the nodes their old type back in the same window.
+The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
+the update instead ends with every node running, and a new update rolls the nodes back during the same window. The new
+update's id is printed.
 
-If the update has ended, a new one is asked for, with the types that the nodes had before, and its id is printed. It keeps --hold-capacity and
---max-write-gap, and a freeze does not block it.
+If the update has ended, starts a new update to the previous types and prints its id. The new update keeps
+--hold-capacity and --max-write-gap, and a change freeze does not block it.
 
-A restart, reboot, command or scavenge cannot be undone. `rollback` then names the nodes that stay changed, and only ends the update. Exit code 3 if
-it has ended already.
+A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
+that stay changed. It exits with code 3 if the update has already ended.
 
 Examples:
   esdb-rollout rollback ID --why 'slower than before'
@@ -207,37 +218,38 @@ Examples:
 /// Options of `retry` and `rollback`.
 #[derive(Args, Debug)]
 pub struct AgainArgs {
-    /// The update
+    /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-    /// Who and why.
+    /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
 
-/// When a rollback may stop nodes.
+/// Options that control when a rollback may stop nodes.
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct RollbackArgs {
-    /// Stop nodes only in the window of the update, instead of at once
+    /// Stop nodes only during the update's maintenance window, instead of immediately
     #[arg(long)]
     pub in_window: bool,
 }
 
-/// Tries again what an update waits at; of one that has ended, asks for the same in a new one.
+/// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
 pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let tracked = Tracked::read(log, clock, args.id).await?;
     let state = tracked.state();
     if state.end.is_none() && state.cancelled.is_some() {
         return Err(Failure::refused(format!(
-            "update {} is being cancelled, and ends by itself once every node runs; see what it waits for: esdb-rollout status {}",
+            "update {} is being cancelled, and ends once every node is running; check its status: esdb-rollout \
+             status {}",
             args.id, args.id
         )));
     }
     steer(&tracked, SteeringCommand::Retry, retryable_revision(state), args.asked, log, clock).await
 }
 
-/// Brings back what an update has done, at once or in its window; of one that has ended, by a new one.
+/// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so.
 pub async fn rollback_when(
     args: AgainArgs,
     added: RollbackArgs,
@@ -254,7 +266,8 @@ pub async fn rollback_when(
     let closed = window.and_then(|window| closed(window, clock.wall()));
     if let Some(closed) = closed.filter(|_| state.end.is_none() && state.to_roll_back().next().is_some()) {
         note(&format!(
-            "{closed}; the rollback does not wait for that, and stops nodes now. To have it wait: esdb-rollout rollback {id} --in-window"
+            "{closed}; the rollback ignores the window and stops nodes now. To wait for the window: esdb-rollout \
+             rollback {id} --in-window"
         ));
     }
     steer(&tracked, SteeringCommand::Rollback, None, args.asked, log, clock).await
@@ -285,16 +298,19 @@ fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) ->
         (SteeringError::Ended, _) => already_ended(id, state),
         (SteeringError::NoFollowUp(failure), _) => failure,
         _ if command == SteeringCommand::Retry => Failure::refused(format!(
-            "update {id} has not failed, so there is nothing to retry; see what it does: esdb-rollout status {id}"
+            "update {id} has not failed, so there is nothing to retry; check its status: esdb-rollout status {id}"
         )),
         (SteeringError::WrongRevision(revision), Some(awaited)) => {
-            let node = awaited.node.as_ref().map(|n| format!(", for {n}")).unwrap_or_default();
+            let node = awaited.node.as_ref().map(|n| format!(" for {n}")).unwrap_or_default();
             Failure::usage(format!(
-                "nothing was granted: update {id} waits for the approval {}{node}; to grant it: esdb-rollout approve {id} --answers {revision}",
+                "nothing was approved: update {id} is waiting at approval gate {}{node}; to approve: esdb-rollout \
+                 approve {id} --answers {revision}",
                 awaited.gate
             ))
         }
-        _ => Failure::refused(format!("update {id} waits for no approval; see what it does: esdb-rollout status {id}")),
+        _ => Failure::refused(format!(
+            "update {id} is not waiting for approval; check its status: esdb-rollout status {id}"
+        )),
     }
 }
 
@@ -307,8 +323,8 @@ async fn start_follow_up(
     let (submission, spec) = follow_up.into_parts();
     let request = &submission.request;
     let before = match request.supersedes {
-        Some(_) => format!("update {of} ends first, with every node running; this new one then takes its place"),
-        None => format!("update {of} has ended, so this is a new one"),
+        Some(_) => format!("update {of} ends first, with every node running; the new update then replaces it"),
+        None => format!("update {of} has ended, so a new update was requested"),
     };
     let later = not_yet(request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
     let update = submit(&submission, &spec, log, clock).await?;
@@ -324,7 +340,7 @@ pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -
     steer(&tracked, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await
 }
 
-/// Appends a command, prints its revision, and waits a while for its answer.
+/// Appends a command, prints its revision, and waits for the worker's response.
 async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
     ignore_broken_pipe(print(&revision.to_string()))?;
@@ -344,7 +360,8 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
         if followed.state().end.is_some() {
             let verdict = verdict_word(followed.state());
             return Err(Failure::refused(format!(
-                "update {update} has ended meanwhile ({verdict}); see how: esdb-rollout status {update}"
+                "update {update} ended before the command took effect ({verdict}); for details: esdb-rollout status \
+                 {update}"
             )));
         }
         if clock.now().since(began) >= ANSWER_WITHIN {
@@ -354,20 +371,22 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                 note(&text);
             }
             note(&format!(
-                "no worker has answered within {} s. The command is stored, and a worker obeys it when it looks; see that one runs",
+                "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
+                 check that a worker is running",
                 ANSWER_WITHIN.as_secs()
             ));
             return Ok(Exit::Completed);
         }
         tokio::time::sleep(LOOK_EVERY).await;
         if let Err(error) = followed.catch_up(log, clock).await {
-            // The command is written; only its answer is not seen.
-            tracing::debug!(%error, "the answer cannot be read yet");
+            // The command is stored. Only reading the response failed.
+            tracing::debug!(%error, "cannot read the response yet");
         }
     }
 }
 
-/// Whether a command took hold. The end alone answers a rollback; the fold says sooner whether it is under way.
+/// Whether a command has taken effect. A worker responds to a rollback only when the update ends, so for a rollback
+/// this checks whether it has started.
 fn obeyed(state: &State, revision: Revision, command: &Event) -> bool {
     match command {
         Event::RollbackRequested(asked) => state.rollback.as_ref() == Some(asked),
@@ -390,19 +409,23 @@ fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
                 && state.in_hand.as_ref().is_some_and(|h| h.step == Step::Started) =>
         {
             format!(
-                "it waits for the node once more. If that stays silent, have it started with its old type: esdb-rollout rollback {update}"
+                "waiting for the node again. If it stays unresponsive, start it with its previous type: esdb-rollout \
+                 rollback {update}"
             )
         }
         Event::PauseRequested(_) if folded.spec().operation.leaves_the_node_serving() => {
-            format!("a running scavenge is stopped, and continues when you run: esdb-rollout resume {update}")
+            format!("pausing: a running scavenge is stopped. To continue: esdb-rollout resume {update}")
         }
         Event::PauseRequested(_) => {
-            format!("the node in hand is finished, and no other is stopped until you run: esdb-rollout resume {update}")
+            format!(
+                "pausing: the current node is finished first, and no other node is stopped. To continue: \
+                 esdb-rollout resume {update}"
+            )
         }
         Event::ResumeRequested(_) | Event::ApprovalGranted(_) | Event::RetryRequested(_) => {
-            "the update goes on".to_owned()
+            "the update continues".to_owned()
         }
-        _ => format!("{} was obeyed", command.type_name()),
+        _ => format!("{} was accepted", command.type_name()),
     }
 }
 
@@ -417,21 +440,23 @@ fn when_cancelled(update: &Update) -> String {
     }
 }
 
-/// What a person has to say besides, where a command is obeyed and the update stands still all the same.
+/// Describes the operator action that the update still needs after a command was accepted.
 fn held_all_the_same(update: UpdateId, state: &State, command: &Event) -> Option<String> {
     if matches!(command, Event::PauseRequested(_)) {
         return None;
     }
-    held_by_a_person(update, state).map(|why| format!("taken, but the update still waits: {}", plain(&why.line())))
+    held_by_a_person(update, state)
+        .map(|why| format!("accepted, but the update is still waiting: {}", plain(&why.line())))
 }
 
-/// The nodes that a rollback was to bring back, where it is given up by a cancellation.
+/// Lists the nodes that keep the new type because a cancellation interrupts their rollback.
 fn left_by_the_rollback(update: UpdateId, state: &State) -> Option<String> {
     let left: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
     let nodes = left.join(", ");
     (!left.is_empty()).then(|| {
         format!(
-            "the rollback stops here, and {nodes} keep the new type. To change them back once it has ended: esdb-rollout rollback {update}"
+            "the rollback stops, which leaves {nodes} on the new type. To roll back after the update has ended: \
+             esdb-rollout rollback {update}"
         )
     })
 }

@@ -17,42 +17,44 @@ use crate::update::strategy::Strategy;
 use crate::update::task::Run;
 
 const SCAVENGE_OPTIONS: &str =
-    "--throttle and --threshold say how to scavenge; add --strategy Scavenge, or leave them out";
+    "--throttle and --threshold apply only to a scavenge; add --strategy scavenge, or omit them";
 
-/// Options of `start` and `plan` that select the operation on each node, and what happens beside it.
+/// The options of `start` and `plan` that select and configure the operation.
 #[derive(Args, Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct TaskArgs {
-    /// Run this command of the worker's configuration for each node, instead of changing its type
+    /// Run this command from the worker's configuration for each node, instead of resizing it
     #[arg(long, value_name = "NAME", conflicts_with_all = ["strategy", "target_type", "fallback_types"])]
     pub run: Option<String>,
-    /// An argument of that command, such as version=24.10.14
+    /// Argument for the --run command, such as version=24.10.14. Can be repeated
     #[arg(long = "argument", value_name = "NAME=VALUE", requires = "run", value_parser = argument)]
     pub arguments: Vec<(String, String)>,
-    /// With --run: the version that each server has afterwards, such as 24.10.14. The update ends at a node that has another one
+    /// With --run, the server version to expect afterwards, such as 24.10.14. The update stops at a node that reports a
+    /// different version
     #[arg(long, value_name = "VERSION", requires = "run", value_parser = version)]
     pub expect_version: Option<String>,
-    /// With `--strategy Scavenge`: for how much of its time a node works at it, from 1 to 100 percent
+    /// With --strategy scavenge, the percentage of time that a node spends scavenging (1 to 100)
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
     pub throttle: Option<u32>,
-    /// With `--strategy Scavenge`: leave files as they are that have fewer events to remove than half of this
+    /// With --strategy scavenge, skip chunk files with fewer removable events than half of this weight
     #[arg(long, value_name = "WEIGHT")]
     pub threshold: Option<u32>,
-    /// Stop a node only while EC2 holds capacity for its new type and for its way back. It costs money: docs/capacity.md
+    /// Reserve EC2 capacity for the target type and for a rollback before stopping each node. Reservations are billed;
+    /// see docs/capacity.md
     #[arg(long, conflicts_with = "run")]
     pub hold_capacity: bool,
-    /// Have a client write to the cluster meanwhile, to see what the update costs those who write
+    /// Run a write probe during the update to measure write availability
     #[arg(long)]
     pub probe: bool,
-    /// Take no further node after a write waited for longer than this, such as 5s, before you say so; includes --probe
+    /// Wait for an operator before the next node if a write took longer than this, such as 5s. Implies --probe
     #[arg(long, value_name = "TIME", value_parser = gap)]
     pub max_write_gap: Option<Duration>,
-    /// The operation that `--strategy` names, where [`Strategy`] cannot hold it.
+    /// The operation that `--strategy` selects, if [`Strategy`] has no variant for it.
     #[arg(skip)]
     pub(super) named: Option<Operation>,
 }
 
-/// Reads how long a write may wait.
+/// Parses the value of `--max-write-gap`.
 pub(crate) fn gap(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let gap = match text.strip_suffix("ms") {
@@ -60,18 +62,18 @@ pub(crate) fn gap(text: &str) -> Result<Duration, String> {
         None => duration(text).ok(),
     };
     let may_be = Duration::from_millis(100)..=Duration::from_secs(3600);
-    gap.filter(|gap| may_be.contains(gap)).ok_or_else(|| "write a time from 100ms to 1h, such as 5s".to_owned())
+    gap.filter(|gap| may_be.contains(gap)).ok_or_else(|| "expected a duration from 100ms to 1h, such as 5s".to_owned())
 }
 
 fn argument(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as version=24.10.14")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as version=24.10.14")?;
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 fn version(text: &str) -> Result<String, String> {
     let version = text.trim().trim_start_matches(['v', 'V']);
     let is_one = version.split('.').all(|part| part.parse::<u32>().is_ok());
-    if is_one { Ok(version.to_owned()) } else { Err("write a version, such as 24.10.14 or 24.10".into()) }
+    if is_one { Ok(version.to_owned()) } else { Err("expected a version such as 24.10.14 or 24.10".into()) }
 }
 
 /// Lists the operations that `--strategy` can select.
@@ -106,7 +108,7 @@ pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     strategy.value_parser(strategy_parser(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart)).help(help)
 }
 
-/// The operation that `--strategy` names, where [`Strategy`] cannot hold it.
+/// The operation that `--strategy` selects, if [`Strategy`] has no variant for it.
 pub(super) fn named_operation(options: &ArgMatches) -> Option<Operation> {
     let name = options.get_raw("strategy")?.next()?.to_str()?;
     find_operation(name).filter(|operation| !operation.stops_the_instance())
@@ -114,16 +116,16 @@ pub(super) fn named_operation(options: &ArgMatches) -> Option<Operation> {
 
 fn no_capacity_to_hold(operation: &Operation) -> String {
     format!(
-        "{} stops no instance, so that there is no capacity to hold; leave out --hold-capacity",
+        "{} does not stop instances, so there is no capacity to reserve; omit --hold-capacity",
         operation.strategy_name()
     )
 }
 
 impl TaskArgs {
-    /// Reads `--strategy`, which the released struct declares.
+    /// Reads `--strategy`, which the released [`RequestArgs`] declares.
     ///
     /// # Errors
-    /// Options that do not apply to the operation. With `--from`, [`Self::spec`] checks that once the document is read.
+    /// An option does not apply to the operation. With `--from`, [`Self::spec`] checks this after the document is read.
     pub(super) fn read_strategy(&mut self, options: &ArgMatches) -> Result<(), clap::Error> {
         self.named = named_operation(options);
         if options.contains_id("from") {
@@ -140,7 +142,7 @@ impl TaskArgs {
         let command = self.run.as_ref().map(|name| Operation::Run(Run::of(name.trim())));
         let named = command.or_else(|| self.named.clone()).or(strategy.map(|strategy| Spec::from(strategy).operation));
         let identity = |operation: &Operation| (operation.name(), operation.task_name().map(str::to_owned));
-        // The document's arguments stay only with the operation that they belong to.
+        // Selecting a different operation discards the document's arguments.
         if let Some(named) = named.filter(|named| identity(named) != identity(&spec.operation)) {
             spec.operation = named;
         }
@@ -168,17 +170,17 @@ impl TaskArgs {
         Ok(spec)
     }
 
-    /// The request that the command line and its document make together.
+    /// Combines the options and the `--from` document into a request and its spec.
     ///
     /// # Errors
-    /// A document that cannot be read, a waiver that is not allowed, and an option that does not apply to the operation.
+    /// The document is unreadable, a waiver is not allowed, or an option does not apply to the operation.
     pub(super) fn request(&self, args: &RequestArgs, config: &Config) -> Result<(Submission, Spec), Failure> {
         let (mut submission, of_document) = args.read(config)?;
         let held_capacity = of_document.hold_capacity;
         let spec = self.spec(args.strategy, of_document).map_err(Failure::usage)?;
         if held_capacity && !spec.hold_capacity {
             note(&format!(
-                "the document holds capacity, but {} stops no instance: none is held",
+                "the document requests a capacity reservation, but {} does not stop instances, so none is made",
                 spec.operation.strategy_name()
             ));
         }

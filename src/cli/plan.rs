@@ -1,4 +1,4 @@
-//! `plan`: looks at everything, and does nothing.
+//! `plan`: runs the preflight checks and shows what an update would do, without changing anything.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,65 +26,70 @@ use crate::views::plan::{OperationPlan, not_yet};
 use crate::views::quoted;
 use crate::worker::{ClusterHandle, Neighbours};
 
-/// A cluster that answers has been seen within this time.
+/// Interval between progress messages. Observing a responsive cluster takes less time than this.
 const SAY_EVERY: Duration = Duration::from_secs(10);
 
 /// Options of `plan`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-Run it where the worker runs: it looks at the cluster and at EC2 with the configuration and the credentials that are there. It changes nothing.
-It says first whether the update can begin; then what refuses it or should be known, each with what to do; then the steps in order, with
-their elections and the time out of service that past updates foretell; and what each node uses now, by its own word, beside what its new
-type has. --verbose shows every check, those that passed as well:
-docs/checks.md lists them.
+Run this command on the worker's host, because it inspects the cluster and EC2 with the local configuration and
+credentials. It changes nothing.
 
-A cluster that does not answer in full is looked at for up to 60 s. An update begins only where a worker runs: without one, or before `init`,
-the plan is not ready. Nor is it while the cluster is frozen. A command and its arguments are checked against [commands] of this
-configuration; if it has none, the plan warns that it could not check them.
+The output shows whether the update can start, then any errors and warnings with their remedies. It lists the steps in
+order, with expected leader elections and the time out of service estimated from past updates, and compares each
+node's reported resource usage with the target type. --verbose also shows the checks that passed. docs/checks.md lists
+all checks.
 
-The last line starts exactly this plan. With its --plan-digest, `start` is refused if the operation or its arguments differ, or if members,
-roles, types or what is wrong have changed since.
+If some nodes do not respond, the command retries for up to 60 s. The plan is refused if no worker is running, if
+`init` has not been run, or during a change freeze. A --run command and its arguments are validated against [commands]
+in this configuration. If that section is missing, the plan warns that they were not validated.
+
+The last line is the command that starts exactly this plan. Its --plan-digest makes `start` fail if the operation or
+its arguments differ, or if members, roles, instance types or check findings have changed.
 
 {FROM_HELP}
 
---output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType, digest, voters,
-spec (operation, holdCapacity, probe), nodeSteps[], hooks (beforeNode, afterNode, whileOut), freeze (until, message),
-steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already), elections, exposureSeconds,
-reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed, failed or unknown, severity: refuse, warn or info,
-node, wanted, remedy, waivedBy, why, until) and sizes[] (node, load, memoryBytes, diskFreeBytes, diskBytes, and of both types, now and then:
-type, vcpus, memoryBytes, burstable). What is not known is null or absent.
+--output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType,
+digest, voters, spec (operation, holdCapacity, probe), nodeSteps[], hooks (beforeNode, afterNode, whileOut), freeze
+(until, message), steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds,
+already), elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
+failed or unknown, severity: refuse, warn or info, node, wanted, remedy, waivedBy, why, until) and sizes[] (node,
+load, memoryBytes, diskFreeBytes, diskBytes, and the current and target types as now and then: type, vcpus,
+memoryBytes, burstable). Unknown values are null or absent.
 
 Exit codes:
-  0 ready, with or without warnings   3 refused; with --strict, warnings too
-  2 usage or configuration            1 anything else
+  0  ready, with or without warnings
+  1  other error
+  2  invalid usage or configuration
+  3  refused, or warnings with --strict
 
 Examples:
   esdb-rollout plan --cluster prod --target-type m6i.xlarge
-  esdb-rollout plan --strategy Scavenge
+  esdb-rollout plan --strategy scavenge
   esdb-rollout plan --target-type m6i.xlarge --output json | jq -r .digest
   esdb-rollout plan --target-type m6i.xlarge \\
     --waive stopProtection@esdb-2 --why 'lifted at noon'"))]
 pub struct PlanArgs {
-    /// What would be asked for.
+    /// The request to plan.
     #[command(flatten)]
     pub request: RequestArgs,
-    /// End with 3 if there are warnings that are not waived
+    /// Exit with code 3 if any warning is not waived
     #[arg(long)]
     pub strict: bool,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// How much of a plan is shown.
+/// Options that control how much of a plan is shown.
 #[derive(Args, Debug, Default)]
 pub struct AddedArgs {
-    /// Show every check, those that passed as well
+    /// Show all checks, including those that passed
     #[arg(long)]
     pub verbose: bool,
 }
 
-/// The object that is printed.
+/// The JSON output.
 #[derive(Serialize)]
 struct Printed<'a> {
     #[serde(flatten)]
@@ -92,10 +97,10 @@ struct Printed<'a> {
     sizes: Vec<sizes::Size>,
 }
 
-/// What else bears on how a plan is shown.
+/// The inputs of `plan` that the released [`PlanArgs`] cannot hold.
 pub(crate) struct PlanContext<'a> {
     pub verbose: bool,
-    /// The command line.
+    /// The process arguments, from which the matching `start` command is built.
     pub typed: &'a [String],
     pub spec: Spec,
     pub commands: KnownCommands,
@@ -124,7 +129,7 @@ pub(crate) async fn show(
             text.extend(later.map(|when| format!("{when}\n")));
             let digest = view.digest.as_ref().filter(|_| view.verdict != "refused" && view.has_work());
             if let Some(line) = digest.and_then(|digest| start_line(typed, digest)) {
-                text.push_str(&format!("\nto start exactly this:\n  {line}\n"));
+                text.push_str(&format!("\nTo start exactly this plan:\n  {line}\n"));
             }
             text
         }
@@ -138,7 +143,7 @@ pub(crate) async fn show(
     })
 }
 
-/// The command line that starts what the typed one showed.
+/// Turns the arguments of `plan` into the `start` command that runs exactly that plan.
 fn start_line(typed: &[String], digest: &str) -> Option<String> {
     let valued = |word: &String| ["--config", "--store"].contains(&word.as_str());
     let verb = typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !valued(&typed[at - 1]))?;
@@ -153,7 +158,7 @@ fn start_line(typed: &[String], digest: &str) -> Option<String> {
                     words.next();
                 }
             }
-            // It may hold a password.
+            // The connection string can contain a password.
             "--store" => match word.split_once('=') {
                 Some((_, store)) => line.push(format!("--store={}", without_password(store))),
                 None => {
@@ -168,25 +173,25 @@ fn start_line(typed: &[String], digest: &str) -> Option<String> {
     Some(line.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "))
 }
 
-/// Says on stderr, while it lasts, that a cluster has not been seen in full.
+/// Awaits `planning`, and prints a progress message on stderr at regular intervals.
 async fn patiently<T>(mut looking: impl Future<Output = T> + Unpin, cluster: &ClusterName) -> T {
     loop {
         match tokio::time::timeout(SAY_EVERY, &mut looking).await {
             Ok(found) => return found,
             Err(_) => note(&format!(
-                "still waiting for the nodes of {cluster} or for a worker; trying for up to {} s",
+                "still waiting for the nodes of {cluster} or for a worker (timeout: {} s)",
                 SURVEY_TIMEOUT.as_secs()
             )),
         }
     }
 }
 
-/// The configured cluster that a wish is about.
+/// Returns the configuration of the cluster that a request names.
 pub fn cluster_of<'a>(submission: &Submission, config: &'a Config) -> Result<&'a crate::config::Cluster, Failure> {
     let name = &submission.request.cluster;
     config.clusters.get(name).ok_or_else(|| {
         Failure::usage(format!(
-            "there is no cluster {name} in this configuration; run `plan` where the worker runs, or add [clusters.{name}]"
+            "cluster {name} is not in this configuration; run `plan` on the worker's host, or add [clusters.{name}]"
         ))
     })
 }

@@ -1,4 +1,4 @@
-//! The request that the command line and a document make together: what `start` and `plan` share.
+//! The options that `start` and `plan` share, and how they combine with a `--from` document into a request.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -23,108 +23,111 @@ use crate::update::plan::waiver_refusal;
 use crate::update::strategy::Strategy;
 use crate::update::window::check;
 
-/// What is said of `--from` in help texts.
+/// The description of `--from` in the help of `start` and `plan`.
 pub const FROM_HELP: &str = "\
---from reads the request from a JSON file of at most 1 MiB; options on the command line outrank it. Its fields are cluster, strategy, targetInstanceType, nodes,
-fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds, acceptDowntime,
-supersedes, resumes, by, why, run, scavenge and probe. An option replaces only the field that it names.
+--from reads the request from a JSON file of at most 1 MiB. Its fields are cluster, strategy, targetInstanceType,
+nodes, fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds,
+acceptDowntime, supersedes, resumes, by, why, run, scavenge and probe. A command-line option overrides only the
+corresponding field.
 
---from also takes the documents of the article \"Scaling up/down EventStoreDB without downtime\": the input document (UpdateStrategy,
-TargetInstanceType, MaxNumberOfIterationsPerNodeUpdate, each of which allows a node 5 s), and the status document, as `status --output article`
-prints it. From a status document a new update goes on where that one was.";
+--from also accepts the two documents from the article \"Scaling up/down EventStoreDB without downtime\". The input
+document has UpdateStrategy, TargetInstanceType and MaxNumberOfIterationsPerNodeUpdate (5 s per iteration). The status
+document is what `status --output article` prints; an update started from it continues where the previous one stopped.";
 
 /// Size limit of a request document, in MiB. A real one, even a status document, has a few KiB.
 const MAX_DOCUMENT_MIB: u64 = 1;
 
-/// Above groups of options, in help texts.
-const WHEN: &str = "When";
-const FAILURES: &str = "If something fails";
-const CHECKS: &str = "Checks before it begins";
+/// Headings of option groups in the help.
+const WHEN: &str = "Scheduling";
+const FAILURES: &str = "Failure handling";
+const CHECKS: &str = "Preflight checks";
 
-/// Options that make a request.
+/// The options that define an update request.
 #[derive(Args, Debug, Default)]
 pub struct RequestArgs {
-    /// The cluster, by its name in the configuration [default: the only one configured]
+    /// Name of the cluster [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// What to do with each node: change its type, or only restart it [default: Ec2InstanceTypeUpdate]
+    /// Operation to run on each node: resize or restart [default: Ec2InstanceTypeUpdate]
     #[arg(long, value_parser = word::<Strategy>(Strategy::NAMES))]
     pub strategy: Option<Strategy>,
-    /// The instance type that every node is to have, such as m6i.xlarge; or m6i.xlarge,esdb-4=m6i.large where one is to have another
+    /// Target instance type, such as m6i.xlarge. To override it for one node: m6i.xlarge,esdb-4=m6i.large
     #[arg(long, value_name = "TYPE")]
     pub target_type: Option<String>,
     /// Update only these nodes
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     pub nodes: Vec<String>,
-    /// Types to try, in this order, if EC2 does not start the wanted one
+    /// Instance types to try, in order, if EC2 cannot start the target type
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',', help_heading = FAILURES)]
     pub fallback_types: Vec<String>,
-    /// What to do when a node cannot be updated: bring it back and stop there, bring back all, or wait for you [default: rollBackNode]
+    /// Action when a node fails to update: roll back that node and stop, roll back all nodes, or wait for an operator
+    /// [default: rollBackNode]
     #[arg(long, value_parser = word::<OnFailure>(&["rollBackNode", "rollBackAll", "hold"]), help_heading = FAILURES)]
     pub on_failure: Option<OnFailure>,
-    /// What to do when an instance runs and its node stays silent: wait for you, or reboot it once [default: hold]
+    /// Action when an instance is running but its node is unresponsive: wait for an operator, or reboot it once
+    /// [default: hold]
     #[arg(long, value_parser = word::<OnSilentNode>(&["hold", "reboot"]), help_heading = FAILURES)]
     pub on_silent_node: Option<OnSilentNode>,
-    /// Stop nodes only in this window: when it opens (cron), for how many minutes, and the time zone, such as '0 2 * * SAT/180/Europe/Madrid'
+    /// Maintenance window in which nodes may be stopped: start (cron), length in minutes and time zone, such as '0 2 *
+    /// * SAT/180/Europe/Madrid'
     #[arg(long, value_name = "CRON/MINUTES/ZONE", value_parser = window, help_heading = WHEN)]
     pub window: Option<Window>,
-    /// Wait for an approval there
+    /// Wait for approval at these gates
     #[arg(long, value_name = "GATE,…", value_delimiter = ',', value_parser = word::<Gate>(&["beforeLeader", "afterFirst", "eachNode"]), help_heading = WHEN)]
     pub gates: Vec<Gate>,
-    /// Begin no earlier, such as 2026-01-31T02:00:00Z
+    /// Earliest start time, such as 2026-01-31T02:00:00Z
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = WHEN)]
     pub not_before: Option<jiff::Timestamp>,
-    /// Seconds to wait between two nodes
+    /// Delay between nodes, in seconds
     #[arg(long, value_name = "SECONDS", help_heading = WHEN)]
     pub dwell_seconds: Option<f64>,
-    /// Seconds that each node may take
+    /// Timeout for each node, in seconds
     #[arg(long, value_name = "SECONDS", help_heading = FAILURES)]
     pub node_timeout_seconds: Option<f64>,
-    /// Accept that a cluster of one or two voters is down meanwhile
+    /// Accept the downtime that updating a cluster with one or two voters causes
     #[arg(long, help_heading = CHECKS)]
     pub accept_downtime: bool,
-    /// Begin only if the plan is still the one that `esdb-rollout plan` showed with this digest
+    /// Start only if the plan still matches this digest from `esdb-rollout plan`
     #[arg(long, value_name = "DIGEST", help_heading = CHECKS)]
     pub plan_digest: Option<String>,
-    /// Replace the active update of the cluster, which ends first, with every node running
+    /// Replace this active update. It ends first, with every node running
     #[arg(long, value_name = "ID", value_parser = update_id)]
     pub supersede: Option<UpdateId>,
-    /// Accept what a check objects to, for one node or all; needs --why
+    /// Waive these preflight checks, for one node or all nodes. Requires --why
     #[arg(long, value_name = "CODE[@NODE],…", value_delimiter = ',', requires = "why", value_parser = parse_waiver, help_heading = CHECKS)]
     pub waive: Vec<Waived>,
-    /// When --waive ends, such as 2026-01-31T06:00:00Z
+    /// Time at which the waivers expire, such as 2026-01-31T06:00:00Z
     #[arg(long, value_name = "TIME", value_parser = moment, requires = "waive", help_heading = CHECKS)]
     pub waive_until: Option<jiff::Timestamp>,
-    /// Who and why.
+    /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
-    /// Read the request from this JSON file, or from stdin (-)
+    /// Read the request from this JSON file, or from stdin if FILE is -
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
 }
 
 pub(super) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
     text.parse().map_err(|_| {
-        "write date, time and offset to UTC, such as 2026-01-31T02:00:00Z or 2026-01-31T03:00:00+01:00".into()
+        "expected a date, time and UTC offset, such as 2026-01-31T02:00:00Z or 2026-01-31T03:00:00+01:00".into()
     })
 }
 
 fn window(text: &str) -> Result<Window, String> {
-    // Cron patterns have slashes of their own, and so have time zones: the minutes stand between.
+    // Cron expressions and time zones can both contain slashes, so look for the minutes after five cron fields.
     let parts: Vec<&str> = text.split('/').collect();
     let minutes = (1..parts.len()).find_map(|at| {
         Some((at, parts.get(at)?.parse().ok()?)).filter(|_| parts[..at].join("/").split_whitespace().count() == 5)
     });
     let Some((at, minutes)) = minutes else {
-        return Err("write CRON/MINUTES/ZONE, such as '0 2 * * SAT/180/Europe/Madrid'".into());
+        return Err("expected CRON/MINUTES/ZONE, such as '0 2 * * SAT/180/Europe/Madrid'".into());
     };
     let window = Window { cron: parts[..at].join("/"), minutes, time_zone: parts[at + 1..].join("/") };
-    let reasons: Vec<String> =
-        check(&window).iter().map(|r| format!("{}, but it must be {}", r.found, r.wanted)).collect();
+    let reasons: Vec<String> = check(&window).iter().map(|r| format!("{}, expected {}", r.found, r.wanted)).collect();
     if reasons.is_empty() { Ok(window) } else { Err(reasons.join("; ")) }
 }
 
-/// A parser of the stored words of an enum. They may be typed in capital letters where the option ignores case.
+/// Parses an enum from its serialized names, in any case if the option ignores case.
 pub(super) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
     words: &'static [&'static str],
 ) -> impl TypedValueParser<Value = T> {
@@ -135,10 +138,10 @@ pub(super) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
 }
 
 impl RequestArgs {
-    /// The request with its document read, and the spec of that document.
+    /// Reads the `--from` document, and returns the combined request with the document's spec.
     ///
     /// # Errors
-    /// A document that cannot be read or understood, and a waiver of what may not be waived.
+    /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
     pub(super) fn read(&self, config: &Config) -> Result<(Submission, Spec), Failure> {
         let mut document = self.from.as_ref().map(read_document).transpose()?;
         let spec = document.as_mut().map(take_spec).transpose()?.unwrap_or_default();
@@ -173,18 +176,20 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
     let text = text::decode(bytes)
         .map_err(|found| Failure::usage(format!("cannot read {name}: found {found}; {}", text::REMEDY)))?;
     let value: Value =
-        serde_json::from_str(&text).with_context(|| format!("{name} is no JSON object; correct it")).map_err(usage)?;
+        serde_json::from_str(&text).with_context(|| format!("{name} is not valid JSON; correct it")).map_err(usage)?;
     if value.is_object() {
         Ok(value)
     } else {
-        Err(Failure::usage(format!("{name} is no JSON object; write {{\"targetInstanceType\": …}}")))
+        Err(Failure::usage(format!(
+            "{name} is not a JSON object; use a document such as {{\"targetInstanceType\": …}}"
+        )))
     }
 }
 
-/// The request: the document's, with what the command line says.
+/// Builds a request from `document`, and overrides its fields with the options in `args`.
 ///
 /// # Errors
-/// A document that cannot be understood, and a cluster that is not configured.
+/// The document is invalid, or the cluster cannot be determined.
 pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<UpdateRequested, Failure> {
     let mut request = from_document(args.cluster.as_deref(), document, config)?;
     if let Some(strategy) = args.strategy {
@@ -228,7 +233,7 @@ mod tests {
     fn args(line: &[&str]) -> RequestArgs {
         let line = ["esdb-rollout", "start"].iter().chain(line);
         let cli = CommandLine::read_from(line).unwrap_or_else(|e| panic!("{e}"));
-        let CliCommand::Start { args, .. } = cli.command else { panic!("no start command") };
+        let CliCommand::Start { args, .. } = cli.command else { panic!("expected the start subcommand") };
         args.request
     }
 
@@ -337,8 +342,8 @@ mod tests {
             failure.to_string()
         };
         assert!(failure(&[], json!({ "targetInstanceType": "x" })).contains("--cluster"));
-        assert!(failure(&["--cluster", "p"], json!({ "cluster": 7 })).contains("`cluster` is 7; write a name"));
-        assert!(failure(&[], json!({ "cluster": "p", "targetType": "x" })).contains("no field `targetType`"));
+        assert!(failure(&["--cluster", "p"], json!({ "cluster": 7 })).contains("`cluster` is 7; use a cluster name"));
+        assert!(failure(&[], json!({ "cluster": "p", "targetType": "x" })).contains("unknown field `targetType`"));
         assert!(failure(&[], json!({ "cluster": "p", "gates": ["never"] })).contains("beforeLeader"));
         let soon = failure(&[], json!({ "cluster": "p", "dwellSeconds": "soon" }));
         assert!(soon.ends_with("`dwellSeconds` is \"soon\": expected a number; correct it"), "{soon}");

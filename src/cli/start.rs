@@ -1,4 +1,4 @@
-//! `start`: asks for an update.
+//! `start`: submits an update request, and reports the worker's response.
 
 use std::time::Duration;
 
@@ -29,24 +29,26 @@ use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
 use crate::worker::frozen;
 
-/// For so long the answer to a request is awaited. A worker tells at once that another update is active; the checks of the cluster take some seconds.
+/// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
+/// preflight checks take a few seconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// By then it is known whether a request waits for its turn.
+/// Time after which a request without a response is checked for being queued.
 const TURN_KNOWN_WITHIN: Duration = Duration::from_secs(2);
 
 /// Options of `start`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-Run `esdb-rollout plan` with the same options first: it shows what will happen, and what would refuse it.
+Run `esdb-rollout plan` with the same options first, to preview the update and run the preflight checks.
 
-This command only asks. A worker that has the cluster in its configuration does the work. The id of the update is printed; `watch ID` follows it,
-and so does --wait. Ctrl-C ends the watching, not the update.
+This command submits a request and prints the update's id. A worker that has the cluster in its configuration carries
+out the update. Follow it with `watch ID` or --wait. Ctrl-C stops following, but does not stop the update.
 
-Without --wait it waits up to 10 s for the worker's answer. Exit code 3 if that is a refusal, such as when another update of the cluster is active.
+Without --wait, the command waits up to 10 s for the worker's response. It exits with code 3 if the worker refuses the
+request, for example because the cluster has another active update.
 
-One update of a cluster runs at a time. To put this one in the place of the active one, use --supersede ID: that one ends first, as `cancel` would
-end it, and then this one begins.
+A cluster runs one update at a time. To replace the active update, use --supersede ID. That update ends first, as with
+`cancel`, and then the new one starts.
 
 {FROM_HELP}
 
@@ -57,31 +59,31 @@ end it, and then this one begins.
 Examples:
   esdb-rollout start --target-type m6i.xlarge --why 'more memory' --wait
   esdb-rollout start --target-type m7i.large --gates beforeLeader
-  esdb-rollout start --strategy Ec2InstanceReboot --nodes esdb-2,esdb-3
+  esdb-rollout start --strategy reboot --nodes esdb-2,esdb-3
   esdb-rollout start --run upgrade --argument version=24.10.14
-  esdb-rollout start --strategy Scavenge --throttle 50
+  esdb-rollout start --strategy scavenge --throttle 50
   esdb-rollout start --target-type m7i.large --max-write-gap 5s
   esdb-rollout start --target-type m7i.large --supersede ID
   esdb-rollout start --from input.json --wait --timeout 3h --output json", exit::HELP))]
 pub struct StartArgs {
-    /// What is asked for.
+    /// The request to submit.
     #[command(flatten)]
     pub request: RequestArgs,
-    /// Follow the update, and end with its exit code
+    /// Follow the update until it ends, and exit with its exit code
     #[arg(long)]
     pub wait: bool,
-    /// With --wait: stop waiting after this long, such as 90, 15m or 2h
+    /// With --wait, stop waiting after this duration, such as 90, 15m or 2h
     #[arg(long, requires = "wait", value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// With --wait: keep waiting when the update needs a person, instead of ending with 7
+    /// With --wait, keep waiting when the update needs attention, instead of exiting with code 7
     #[arg(long, requires = "wait")]
     pub stay: bool,
-    /// table: print the id; json: print the update as an object
+    /// Output format: `table` prints the id, and `json` prints the update's status
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// Asks for an update.
+/// Validates and submits the request, then follows it or reports the worker's response.
 pub(super) async fn execute(
     args: StartArgs,
     operation: &TaskArgs,
@@ -100,7 +102,8 @@ pub(super) async fn execute(
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
         let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
         note(&format!(
-            "there is no cluster {cluster} in this configuration, only {}; a worker must have it in its own, or no worker takes the update",
+            "cluster {cluster} is not in this configuration (configured: {}); the update starts only if a worker has \
+             that cluster in its configuration",
             known.join(", ")
         ));
         if let Some(reason) = unattended(log, clock, &cluster).await {
@@ -117,7 +120,7 @@ pub(super) async fn execute(
         note(&when);
     }
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await {
-        note(&format!("no node is taken yet: {}", freeze.told(&cluster, clock.wall())));
+        note(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall())));
     }
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;
@@ -126,7 +129,7 @@ pub(super) async fn execute(
     let answer = if is_prepared {
         report_response(log, clock, config, update).await
     } else {
-        note(&format!("asked for. Follow it with: esdb-rollout watch {update}"));
+        note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
         Ok(())
     };
     if args.output == Output::Json {
@@ -136,10 +139,10 @@ pub(super) async fn execute(
     answer.map(|()| Exit::Completed)
 }
 
-/// Says what has become of a request, and to what command to turn.
+/// Waits for the worker's response to a request, and prints it with the command to run next.
 ///
 /// # Errors
-/// It was refused.
+/// The request was rejected.
 pub(super) async fn report_response(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -149,14 +152,14 @@ pub(super) async fn report_response(
     let follow = format!("Follow it with: esdb-rollout watch {update}");
     let mut left = ANSWER_WITHIN;
     let (tracked, waits) = loop {
-        // One that waits for its turn gets no answer: what it waits for stands in other streams.
+        // A queued request gets no response. The reason for the wait is in other streams.
         let within = left.min(TURN_KNOWN_WITHIN);
         left -= within;
         let tracked = match await_response(log, clock, update, within).await {
             Ok(tracked) => tracked,
             Err(_) if !left.is_zero() => continue,
             Err(error) => {
-                note(&format!("asked for. Whether a worker has taken it cannot be read: {error}. {follow}"));
+                note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
                 return Ok(());
             }
         };
@@ -166,9 +169,9 @@ pub(super) async fn report_response(
                 found => Ok(found),
             }
         };
-        // The request stands, whatever cannot be read of others.
+        // The request is stored, so a failure to read other streams is not an error.
         let waits = waits.await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "what it waits for cannot be read");
+            tracing::debug!(%error, "cannot determine what the update is waiting for");
             None
         });
         let waits = waits.filter(|why| why.code != NO_WORKER);
@@ -184,12 +187,12 @@ pub(super) async fn report_response(
     let progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
     let waits = waits.or(progress.waiting).filter(|_| !begun).map(|why| plain(&why.line()));
     note(&match (&tracked.state().holder, waits) {
-        (Some(holder), None) => format!("worker {} has taken it. {follow}", holder.worker),
+        (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
         (Some(holder), Some(waits)) => {
-            format!("worker {} has taken it, and it waits: {waits}. {follow}", holder.worker)
+            format!("worker {} picked up the update, which is waiting: {waits}. {follow}", holder.worker)
         }
-        (None, Some(waits)) => format!("asked for, and it waits: {waits}. {follow}"),
-        (None, None) => format!("asked for. {follow}"),
+        (None, Some(waits)) => format!("update requested and waiting: {waits}. {follow}"),
+        (None, None) => format!("update requested. {follow}"),
     });
     Ok(())
 }

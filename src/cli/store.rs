@@ -14,24 +14,24 @@ use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::read_update;
 
-/// An update as it was read.
+/// The events of an update that have been read so far, and the state that they fold to.
 #[derive(Clone, Debug)]
 pub struct Followed {
-    /// Which.
+    /// The update's id.
     pub update: UpdateId,
-    /// Its history.
+    /// The events, oldest first.
     pub history: Vec<Recorded>,
-    /// What it folds to.
+    /// The state after the last event.
     pub state: State,
 }
 
 impl Followed {
-    /// An update of which nothing has been read yet.
+    /// Creates an instance that has read no events yet.
     pub fn unread(update: UpdateId) -> Self {
         Self { update, history: Vec::new(), state: State::default() }
     }
 
-    /// Reads an update; an update without events is none.
+    /// Reads an update. It is an error if the update does not exist.
     pub async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
         let mut followed = Self::unread(update);
         followed.read_on(log, clock).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
@@ -41,7 +41,7 @@ impl Followed {
         Ok(followed)
     }
 
-    /// Reads what has come since, and says how many events that is.
+    /// Reads the events that have been appended since the last read, and returns their number.
     pub async fn read_on(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<usize, crate::ports::ReadError> {
         let news = read_update(log, self.update, self.next(), clock.now()).await?;
         let count = news.len();
@@ -49,28 +49,26 @@ impl Followed {
         Ok(count)
     }
 
-    /// The revision from which to read on.
     fn next(&self) -> Revision {
         self.state.last_revision().map_or(Revision(0), Revision::next)
     }
 
-    /// Adds what was read from there.
     fn add(&mut self, news: Vec<Recorded>) {
         news.iter().for_each(|recorded| self.state.evolve(recorded));
         self.history.extend(news);
     }
 
-    /// Whether it was asked for of this cluster.
+    /// Whether the update was requested for `cluster`.
     pub fn is_of(&self, cluster: &ClusterName) -> bool {
         self.state.request.as_ref().is_some_and(|request| &request.cluster == cluster)
     }
 
-    /// How it is told of now, by what was heard beside its history.
+    /// Builds the current status. `heard` holds observations from outside the update's stream, such as heartbeats.
     pub fn account(&self, heard: &Heard, clock: &dyn Clock) -> Account {
         Account::of(self.update, &self.state, &self.history, heard, clock.wall())
     }
 
-    /// Where it is now.
+    /// Returns the update's current progress.
     pub fn progress(&self, clock: &dyn Clock) -> Progress {
         Progress::of(self.update, &self.state, &self.history, clock.wall())
     }

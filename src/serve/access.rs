@@ -1,7 +1,8 @@
-//! Who is let in, and with which rights.
+//! Authenticates API requests.
 //!
-//! With a file of tokens each request needs one, in a header: no other site can make a browser send that. Without one only this machine is
-//! answered, and may look alone; and a name that leads here by somebody else's doing (DNS rebinding) is refused.
+//! With a token file, every request needs a bearer token. It goes in a header, which another site cannot make a browser
+//! send. Without a token file, the server listens only on loopback and is read-only. It then also refuses any other
+//! host name, to prevent DNS rebinding.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -20,20 +21,20 @@ use super::problem::ApiProblem;
 use super::rights::{Caller, Permission};
 use crate::config::text;
 
-/// The shortest token that nobody guesses: 16 characters at random.
+/// Minimum token length. Sixteen random characters cannot be guessed.
 const TOKEN_LEAST: usize = 16;
 
-/// What to write into the file.
-const EXAMPLE: &str = "write, for example: ada steer,start TOKEN";
+/// The remedy for an invalid token file.
+const EXAMPLE: &str = "use lines such as: ada steer,start TOKEN";
 
-/// Who is let in.
+/// The tokens that the server accepts, each with a name and permissions.
 #[derive(Debug, Default)]
 pub struct Access {
-    /// None: nobody needs one.
+    /// Empty if no token is required.
     tokens: Vec<Token>,
 }
 
-/// A token by its digest: how long a comparison takes tells nothing of it.
+/// A token, stored as a digest so that the time a comparison takes reveals nothing about it.
 #[derive(Debug, PartialEq, Eq)]
 struct Token {
     digest: [u8; 32],
@@ -45,32 +46,36 @@ fn digest(token: &str) -> [u8; 32] {
 }
 
 impl Access {
-    /// Who may look at a page that is served at `listen`.
+    /// Loads the access rules for a server that listens on `listen`.
     ///
     /// # Errors
-    /// What is wrong with the file of tokens, or that there must be one; and what to do.
+    /// The token file is invalid, or it is missing although `listen` is not a loopback address. The message includes a
+    /// remedy.
     pub fn new(listen: SocketAddr, tokens: Option<&Path>) -> Result<Self, String> {
         let Some(path) = tokens else {
             return if listen.ip().is_loopback() {
                 Ok(Self::default())
             } else {
                 Err(format!(
-                    "--listen {listen}: other machines reach this address, and nothing says who may look; give --tokens FILE, or listen on \
-                     127.0.0.1:{}",
+                    "--listen {listen}: this address is reachable from other hosts, so it requires authentication; \
+                     add --tokens FILE, or listen on 127.0.0.1:{}",
                     listen.port()
                 ))
             };
         };
         let shown = path.display();
         let bytes = text::read(path).map_err(|e| {
-            format!("--tokens {shown}: it cannot be read: {e}; create it, readable by the worker's user only")
+            format!(
+                "--tokens {shown}: cannot read the file: {e}; provide a token file that only the worker's user can \
+                 read"
+            )
         })?;
         let text = text::decode(bytes).map_err(|found| format!("--tokens {shown}: {found}; {}", text::REMEDY))?;
         let tokens = read(&text).map_err(|wrong| format!("--tokens {shown}: {wrong}"))?;
         Ok(Self { tokens })
     }
 
-    /// Access for one person, who may do everything.
+    /// Creates access rules for a single user who has every permission.
     pub fn for_one(name: &str, token: &str) -> Self {
         let caller = Caller::new(Some(name), Permission::ALL);
         Self { tokens: vec![Token { digest: digest(token), caller }] }
@@ -84,17 +89,14 @@ impl Access {
         let token = said.and_then(|said| said.split_once(' ')).filter(|(how, _)| how.eq_ignore_ascii_case("bearer"));
         let Some((_, token)) = token else {
             return Err(refused(
-                "this needs a token",
-                "send one of the worker's --tokens file: `Authorization: Bearer TOKEN`",
+                "authentication required",
+                "send a token from the worker's --tokens file: `Authorization: Bearer TOKEN`",
             ));
         };
         let digest = digest(token.trim());
         let known = self.tokens.iter().find(|known| known.digest == digest).map(|known| known.caller.clone());
         known.ok_or_else(|| {
-            refused(
-                "nobody has this token",
-                "use one of the worker's --tokens file, which is read when the worker starts",
-            )
+            refused("invalid token", "use a token from the worker's --tokens file, which is read only at startup")
         })
     }
 }
@@ -103,11 +105,11 @@ fn refused(error: &str, remedy: &str) -> ApiProblem {
     ApiProblem::new(StatusCode::UNAUTHORIZED, error, remedy)
 }
 
-/// What people write between two rights.
+/// The separators that are accepted between permissions.
 const BETWEEN_RIGHTS: [char; 6] = [',', ';', '/', '|', '+', '&'];
 
-/// Reads a file of tokens: a line each, with a name, rights, and the token. What is wrong is told without the words of the line: one of them is
-/// a token.
+/// Parses a token file. Each line has a name, permissions and a token. Errors never quote a line, because it contains a
+/// secret.
 fn read(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -116,33 +118,34 @@ fn read(text: &str) -> Result<Vec<Token>, String> {
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         let [name, given @ .., token] = words.as_slice() else {
-            return Err(format!("line {number} is not a name, rights, and a token; {EXAMPLE}"));
+            return Err(format!("line {number} does not have a name, permissions and a token; {EXAMPLE}"));
         };
         let given = given.iter().flat_map(|word| word.split(BETWEEN_RIGHTS)).filter(|word| !word.is_empty());
         let rights =
             given.map(Permission::read).collect::<Option<BTreeSet<Permission>>>().filter(|rights| !rights.is_empty());
         let Some(rights) = rights else {
             let all = Permission::ALL.map(Permission::name).join(", ");
-            return Err(format!("line {number} has no rights between name and token, or others than {all}; {EXAMPLE}"));
+            return Err(format!("line {number} has missing or unknown permissions (valid: {all}); {EXAMPLE}"));
         };
         if token.len() < TOKEN_LEAST {
             return Err(format!(
-                "the token in line {number} is shorter than {TOKEN_LEAST} characters; make one with: openssl rand -hex 16"
+                "the token on line {number} is shorter than {TOKEN_LEAST} characters; generate one with: openssl \
+                 rand -hex 16"
             ));
         }
         let digest = digest(token);
         if tokens.iter().any(|other| other.digest == digest) {
-            return Err(format!("the token in line {number} stands there twice; give each person their own"));
+            return Err(format!("the token on line {number} is a duplicate; give each user a separate token"));
         }
         tokens.push(Token { digest, caller: Caller::new(Some(name), rights) });
     }
     if tokens.is_empty() {
-        return Err(format!("it holds no token; {EXAMPLE}"));
+        return Err(format!("the file contains no tokens; {EXAMPLE}"));
     }
     Ok(tokens)
 }
 
-/// Lets a request through with its [`Caller`], or says why not.
+/// Middleware that attaches the [`Caller`] to a request, or responds with 401.
 pub(super) async fn known(State(access): State<Arc<Access>>, mut request: Request, next: Next) -> Response {
     match access.caller(request.headers()) {
         Ok(caller) => {
@@ -153,8 +156,8 @@ pub(super) async fn known(State(access): State<Arc<Access>>, mut request: Reques
     }
 }
 
-/// Refuses names that lead to this machine by somebody else's doing: a page of theirs could read what is here. Whoever has a token is asked for
-/// that instead, and may come by any name.
+/// Middleware that refuses a non-local `Host` header, because a site whose name resolves to this machine could
+/// otherwise read the API. If tokens are required, any host name is accepted.
 pub(super) async fn by_own_name(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if !access.tokens.is_empty() || is_this_machine(host) {
@@ -162,8 +165,8 @@ pub(super) async fn by_own_name(State(access): State<Arc<Access>>, request: Requ
     }
     ApiProblem::new(
         StatusCode::FORBIDDEN,
-        format!("this answers to localhost and 127.0.0.1 only, and was asked for as `{host}`"),
-        "open it as http://localhost with its port; for another name start the worker with --tokens FILE",
+        format!("host `{host}` is not allowed: this server accepts only localhost and 127.0.0.1"),
+        "use http://localhost with the same port, or start the worker with --tokens FILE to allow other host names",
     )
     .into_response()
 }
@@ -198,12 +201,12 @@ mod tests {
     fn what_is_wrong_with_it_is_said_with_a_remedy_and_without_the_token() {
         let table = [
             ("", "no token"),
-            ("0123456789abcdef", "line 1 is not a name"),
-            ("ada 0123456789abcdef", "line 1 has no rights"),
-            ("ada steer,admin 0123456789abcdef", "line 1 has no rights"),
-            ("ada 0123456789abcdef steer", "line 1 has no rights"),
+            ("0123456789abcdef", "line 1 does not have a name"),
+            ("ada 0123456789abcdef", "line 1 has missing or unknown permissions"),
+            ("ada steer,admin 0123456789abcdef", "line 1 has missing or unknown permissions"),
+            ("ada 0123456789abcdef steer", "line 1 has missing or unknown permissions"),
             ("\nada steer short", "line 2 is shorter"),
-            ("ada steer 0123456789abcdef\nbob look 0123456789abcdef", "line 2 stands there twice"),
+            ("ada steer 0123456789abcdef\nbob look 0123456789abcdef", "line 2 is a duplicate"),
         ];
         for (text, said) in table {
             let wrong = read(text).unwrap_err();
@@ -222,7 +225,7 @@ mod tests {
         let open = |listen: &str| Access::new(listen.parse().unwrap(), None);
         assert!(open("127.0.0.1:2120").is_ok() && open("[::1]:2120").is_ok());
         for listen in ["0.0.0.0:2120", "[::]:2120", "10.0.1.5:2120"] {
-            assert!(open(listen).unwrap_err().contains("give --tokens FILE"), "{listen}");
+            assert!(open(listen).unwrap_err().contains("add --tokens FILE"), "{listen}");
         }
     }
 

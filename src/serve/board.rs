@@ -1,7 +1,7 @@
-//! The updates of the configured clusters, read while somebody looks.
+//! Caches the updates of the configured clusters. The cache is refreshed only while clients request it.
 //!
-//! An update that has not ended is read on, and the last one of each cluster is kept whole. Of the others, which never change any more, a summary is
-//! kept.
+//! Running updates and each cluster's latest update are kept with their full history, and read incrementally. Older
+//! updates never change, so only their summaries are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,32 +27,33 @@ use crate::worker::{
     AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, listen, read_all, read_entries, read_without_leader,
 };
 
-/// Rest between two looks, however many ask.
+/// Minimum interval between refreshes, regardless of the number of clients.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
-/// For so long what was read counts as now: whoever asks every second waits for nothing, and sees what was found for the one before.
+/// Maximum age of a snapshot that is served without waiting. A client that polls every second gets the snapshot that
+/// its previous request triggered.
 const FRESH: Duration = Duration::from_secs(2);
 
-/// So long whoever asks waits for the store; then the last look is shown, and how old it is.
+/// Time that a request waits for a refresh. After that it gets the last snapshot, with its age.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Rest between two looks at what holds back those that no worker has taken.
+/// Interval between checks of why queued updates have no worker.
 const QUEUE_EVERY: Duration = Duration::from_secs(10);
 
-/// Summaries after which those that run are looked at again.
+/// Number of ended updates that are read before the running ones are refreshed again.
 const A_TURN: usize = 200;
 
-/// Verdict of an update whose stream the store refuses.
+/// The verdict of an update whose stream the event store refuses to read.
 const UNREADABLE: &str = "unreadable";
 
-/// An update in a few words.
+/// One entry in the list of updates.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Summary {
     pub update: UpdateId,
     pub cluster: ClusterName,
     pub verdict: &'static str,
-    /// The same for people, as `list` says it: `rolled back` where the verdict is `cancelled`.
+    /// The verdict as `list` displays it, such as `rolled back` for a `cancelled` verdict after a rollback.
     pub standing: &'static str,
     pub strategy: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,7 +67,7 @@ pub(super) struct Summary {
     pub seconds: f64,
     pub elections: u32,
     pub not_running: Vec<NodeName>,
-    /// Why it was refused.
+    /// The reasons for a rejection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<Reason>,
 }
@@ -97,28 +98,28 @@ impl Summary {
     }
 }
 
-/// An update with its history, and what only other streams tell of it.
+/// An update with its full history, and observations from other streams.
 #[derive(Clone, Debug)]
 pub(super) struct WholeUpdate {
     pub followed: Arc<Tracked>,
-    /// Listens to the worker that holds it.
+    /// Monitors the heartbeats of the lease holder.
     hearing: Option<Hearing>,
-    /// What other streams tell of it: of the worker that holds it, and of what keeps workers from taking it.
+    /// The lease holder's liveness, and the reason why no worker has picked up the update.
     pub heard: Heard,
 }
 
 impl WholeUpdate {
-    /// An update of which nothing was heard beside its history.
+    /// Wraps an update that has no observations yet.
     pub fn of(followed: Tracked) -> Self {
         Self { followed: Arc::new(followed), hearing: None, heard: Heard::default() }
     }
 
-    /// Whether it is still to be taken by a worker.
+    /// Whether the update is still waiting for a worker.
     fn is_untaken(&self) -> bool {
         self.followed.state().holder.is_none() && self.followed.state().end.is_none()
     }
 
-    /// How it is told of.
+    /// Builds the update's current status.
     pub fn account(&self, clock: &dyn Clock) -> Account {
         self.followed.account(&self.heard, clock)
     }
@@ -127,31 +128,31 @@ impl WholeUpdate {
 /// The updates of one cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Updates {
-    /// All that were admitted, and the one that waits for the active one to end, the oldest first.
+    /// Every admitted update, oldest first, followed by the one that is waiting to supersede the active update.
     pub order: Vec<UpdateId>,
-    /// The one that holds the cluster.
+    /// The active update.
     pub active: Option<UpdateId>,
-    /// Those that have not ended, and the last one.
+    /// The running updates and the latest update.
     pub whole: BTreeMap<UpdateId, WholeUpdate>,
-    /// The others, as far as they have been read.
+    /// Summaries of the older updates that have been read so far.
     pub ended: BTreeMap<UpdateId, Arc<Summary>>,
-    /// Whether no further node is taken, by whose wish, and until when.
+    /// The change freeze that is in effect.
     pub frozen: Option<Freeze>,
-    /// What AWS will do to its machines.
+    /// AWS scheduled events for the cluster's instances.
     pub announced: Vec<AwsEvent>,
-    /// Why they cannot be read now.
+    /// The error of the last refresh, if it failed.
     pub trouble: Option<String>,
     /// Whether the last attempt to read the ended updates failed.
     pub ended_unreadable: bool,
 }
 
 impl Updates {
-    /// The active one, else the last.
+    /// Returns the active update, or else the latest.
     pub fn foremost(&self) -> Option<&WholeUpdate> {
         self.active.as_ref().or(self.order.last()).and_then(|id| self.whole.get(id))
     }
 
-    /// Whether each is there.
+    /// Whether every update has been read.
     pub fn are_complete(&self) -> bool {
         self.order.len() == self.whole.len() + self.ended.len()
     }
@@ -161,7 +162,7 @@ impl Updates {
         !self.are_complete() && self.trouble.is_none() && !self.ended_unreadable
     }
 
-    /// The newest first, as far as they have been read.
+    /// Returns summaries of the updates that have been read, newest first.
     pub fn summaries<'a>(
         &'a self,
         cluster: &'a ClusterName,
@@ -174,32 +175,32 @@ impl Updates {
     }
 }
 
-/// All that is shown of the store.
+/// A snapshot of everything that the server reads from the event store.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Board {
     pub clusters: BTreeMap<ClusterName, Updates>,
-    /// When each worker wrote its last heartbeat: this one, and those that hold an update.
+    /// The last heartbeat of this worker and of each lease holder.
     pub beats: BTreeMap<WorkerName, jiff::Timestamp>,
-    /// When everything could last be read.
+    /// The start of the last successful refresh, for the cluster where that is oldest.
     pub read: Option<Moment>,
 }
 
 impl Board {
-    /// An update that is held with its history.
+    /// Returns an update if its full history is cached.
     pub fn whole(&self, update: UpdateId) -> Option<&WholeUpdate> {
         self.clusters.values().find_map(|updates| updates.whole.get(&update))
     }
 }
 
-/// Who reads the store for the board.
+/// The background task that refreshes the cache.
 struct BoardReader {
     ways: Ways,
     clusters: Vec<ClusterReader>,
-    /// The admissions of all clusters, and when they were read.
+    /// The admissions of all clusters, and the time at which they were read.
     queue: (Queue, Option<Moment>),
 }
 
-/// What it takes to read.
+/// The dependencies that every read needs.
 struct Ways {
     config: Config,
     me: WorkerName,
@@ -211,13 +212,13 @@ struct ClusterReader {
     name: ClusterName,
     admissions: Admissions,
     updates: Updates,
-    /// When the last look began that succeeded.
+    /// The start of the last successful refresh.
     read: Option<Moment>,
-    /// When the first look began that failed since.
+    /// The start of the first refresh that has failed since then.
     unread: Option<Moment>,
 }
 
-/// The board of the configured clusters. Nothing is read before somebody asks for it.
+/// Starts the task that refreshes the cache. It reads nothing until a client requests a snapshot.
 pub(super) fn board(config: Config, me: WorkerName, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>) -> OnDemand<Board> {
     let (looker, board) = on_demand(AGAIN_AFTER, FRESH, clock.clone());
     let of = |name: &ClusterName| ClusterReader {
@@ -248,7 +249,7 @@ impl BoardReader {
         }
     }
 
-    /// Reads on in what has not ended, all at once.
+    /// Reads the new events of all running updates, concurrently.
     async fn read_board(&mut self) -> Board {
         let Self { ways, clusters, queue } = self;
         let workers = holders(clusters).chain([ways.me.clone()]).collect::<BTreeSet<_>>();
@@ -285,20 +286,20 @@ impl BoardReader {
     }
 }
 
-/// The workers that hold an update, as of the last look.
+/// Returns the lease holders as of the last refresh.
 fn holders(clusters: &[ClusterReader]) -> impl Iterator<Item = WorkerName> {
     let states = clusters.iter().flat_map(|c| c.updates.whole.values()).map(|whole| whole.followed.state());
     states.filter(|state| state.end.is_none()).filter_map(|state| Some(state.holder.as_ref()?.worker.clone()))
 }
 
 impl Ways {
-    /// When a worker wrote its last heartbeat, if that can be read.
+    /// Returns the time of a worker's last heartbeat, if it can be read.
     async fn beat(&self, worker: WorkerName) -> Option<(WorkerName, jiff::Timestamp)> {
         let last = self.log.read_last(&worker.stream()).await.ok().flatten()?;
         Some((worker, written_at(&last)))
     }
 
-    /// Reads on in an update, and listens to the worker that holds it.
+    /// Reads the new events of an update, and checks its lease holder's heartbeat.
     async fn read_on(&self, mut whole: WholeUpdate) -> Result<WholeUpdate, ReadError> {
         let (log, clock) = (&*self.log, &*self.clock);
         let news =
@@ -320,20 +321,22 @@ impl Ways {
         if holder.worker == self.me
             && let Some(silent) = whole.heard.silent.take()
         {
-            // Whoever answers here lives: it is the store that takes none of its heartbeats.
+            // This worker is evidently alive, so its heartbeats are missing because the event store does not accept
+            // them.
             whole.heard = Heard::with_store_away(Duration::from_secs_f64(silent));
         }
         whole.hearing = Some(hearing);
         Ok(whole)
     }
 
-    /// Finds out what updates wait for that no worker has taken. It stands in the streams of other clusters, and changes seldom.
+    /// Determines why queued updates have no worker. This reads other clusters' streams and rarely changes, so it is
+    /// rate-limited.
     async fn say_what_holds_back(&self, untaken: Vec<&mut WholeUpdate>, (queue, read): &mut (Queue, Option<Moment>)) {
         let now = self.clock.now();
         if untaken.is_empty() || read.is_some_and(|read| now.since(read) < QUEUE_EVERY) {
             return;
         }
-        // What cannot be read now is read at the next look.
+        // The next refresh retries a failed read.
         if queue.read(&*self.log, self.config.clusters.keys()).await.is_err() {
             return;
         }
@@ -359,11 +362,11 @@ impl ClusterReader {
         self.admissions.read_on(&admitted?);
         read?;
         self.updates.frozen = frozen?;
-        // Who may not read that sees the updates all the same.
+        // A user who cannot read the AWS events can still see the updates.
         self.updates.announced = announced.unwrap_or_default();
         let Admissions { active, ever, .. } = &self.admissions;
         let heir = match active.and_then(|active| self.updates.whole.get(&active)) {
-            // Only a request to end in favour of another one makes room for it.
+            // A superseding update exists only if the active one was cancelled in its favour.
             Some(whole) if whole.followed.state().cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
                 let heir = heir(&*ways.log, &*ways.clock, whole.followed.update, &self.name).await?;
                 heir.filter(|heir| !ever.contains(heir))
@@ -386,10 +389,10 @@ impl ClusterReader {
         self.read_on(new, ways).await
     }
 
-    /// Looks at what the store's nodes hold of the updates under way, where it has had no leader for so long.
+    /// Reads the running updates from individual nodes, while the event store has had no leader for `away`.
     async fn look_without_leader(&mut self, away: Duration, ways: &Ways) {
         if self.read.is_none() && self.updates.whole.is_empty() {
-            // Nobody has looked before: whoever is called at night opens the page then.
+            // The cache is empty if the page is first opened during the outage, as happens after an alert.
             let Admissions { active, ever, .. } = admissions_without_leader(&*ways.log, &self.name).await;
             (self.updates.active, self.updates.order) = (active, ever);
             self.updates.whole =
@@ -402,7 +405,7 @@ impl ClusterReader {
                 whole.heard = Heard::with_store_away(away);
                 return;
             };
-            // Those that answer may lag behind what was read before.
+            // The nodes that respond can lag behind what has already been read.
             if history.next_revision() >= whole.followed.history.next_revision() {
                 whole.followed = Arc::new(Tracked { update, history });
             }

@@ -1,4 +1,4 @@
-//! Calls to the store, to EC2 and to nodes, counted on their way: ports around ports.
+//! Measures calls to the event store, EC2 and the nodes, by wrapping each port.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,24 +22,24 @@ use crate::domain::usage::Usage;
 use crate::ports::*;
 use crate::worker::{ClusterHandle, Worker};
 
-/// Upper bounds in seconds: from a read on the same network to the slowest call that anybody waits for.
+/// Histogram buckets in seconds, from a read on the local network to the longest timeout.
 const BUCKETS: [f64; 10] = [0.002, 0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 3.0, 10.0];
 
-/// What tells the calls to one port apart. Both are words of this file, so that there are few series.
+/// The labels of a call. Both values are constants from this file, which bounds the number of series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct CallLabels {
     call: &'static str,
     outcome: &'static str,
 }
 
-/// How long the calls to one port took.
+/// The call durations of one port.
 pub(super) type Durations = Family<CallLabels, Histogram>;
 
 fn durations() -> Durations {
     Family::new_with_constructor(|| Histogram::new(BUCKETS))
 }
 
-/// The calls of one worker.
+/// The call durations of one worker, by port.
 #[derive(Clone, Debug)]
 pub(super) struct CallMetrics {
     pub store: Durations,
@@ -54,7 +54,7 @@ impl Default for CallMetrics {
 }
 
 impl CallMetrics {
-    /// The worker whose calls are counted from now on, and where.
+    /// Wraps a worker's ports. Returns the instrumented worker and its metrics.
     pub fn of(worker: Worker) -> (Worker, CallMetrics) {
         let calls = CallMetrics::default();
         let clock = &worker.clock;
@@ -69,14 +69,14 @@ impl CallMetrics {
     }
 }
 
-/// A port whose calls are counted.
+/// A port that records the duration and outcome of each call.
 struct Counted<P: ?Sized> {
     inner: Arc<P>,
     durations: Durations,
     clock: Arc<dyn Clock>,
 }
 
-/// A call under way. One that nobody waits for any more is dropped, and counts all the same.
+/// Records a call when it is dropped, so that an abandoned call is also counted.
 struct UnderWay<'a> {
     durations: &'a Durations,
     clock: &'a dyn Clock,
@@ -182,7 +182,7 @@ impl EventLog for Counted<dyn EventLog> {
         self.count("read_back", read, self.inner.read_back(p, max, look)).await
     }
     async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
-        // It lasts as long as the worker, and makes itself anew.
+        // A subscription is not measured, because it lasts as long as the worker and reconnects automatically.
         self.inner.subscribe(from, p).await
     }
     async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {

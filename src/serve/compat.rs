@@ -7,9 +7,9 @@ use crate::app::validation::KnownCommands;
 use crate::config::Config;
 use crate::worker::Worker;
 
-/// Serves the page, the API and metrics beside a worker. Returns the worker to run, whose calls are counted.
+/// Serves the page, the API and metrics alongside a worker. Returns the worker to run, instrumented for metrics.
 ///
-/// An address that cannot be bound now is retried in the background.
+/// If the address cannot be bound, binding is retried in the background.
 pub fn beside(worker: Worker, config: &Config, listen: SocketAddr, access: Access) -> Worker {
     beside_with(worker, config, KnownCommands::default(), listen, access)
 }

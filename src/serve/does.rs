@@ -1,4 +1,4 @@
-//! What a command does now, to which nodes: told before anybody gives it.
+//! Describes the effect that each steering command would have now, for the page's confirmation dialogs.
 
 use super::steer::SteeringCommand;
 use crate::aggregate::Operation;
@@ -8,31 +8,30 @@ use crate::update::state::{InHand, State, Step};
 use crate::views::gate::Override;
 use crate::views::operation::with_arguments;
 
-/// What a change of leader costs: recorded on clusters of three voters.
-const NO_WRITES: &str = "no writes for 1 to 2 s";
+/// The impact of a leader election, as measured on clusters with three voters.
+const NO_WRITES: &str = "writes pause for 1 to 2 s";
 
-/// What there is to know beside an update's state.
+/// The facts that a description needs in addition to the update's state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now<'a> {
-    /// The node that leads, as far as it is known.
+    /// The leader, if known.
     pub leader: Option<&'a NodeName>,
-    /// What is done to each node.
     pub operation: &'a Operation,
     /// The gate that `retry` would skip.
     pub skipped: Option<&'a Override>,
 }
 
-/// `a, b and c`.
+/// Formats nodes as `a, b and c`.
 fn list(nodes: &[&NodeName]) -> String {
     crate::report::list(&nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>())
 }
 
-/// The verb for so many.
+/// Selects the singular or plural form for `nodes`.
 fn verb<'a>(nodes: &[&NodeName], one: &'a str, more: &'a str) -> &'a str {
     if nodes.len() == 1 { one } else { more }
 }
 
-/// What becomes of the node that is taken next: `esdb-1 hands the lead over (no writes for 1 to 2 s), and is then resized to m6i.xlarge.`
+/// Describes the update of one node, such as `esdb-2 is resized to m6i.xlarge.`
 fn turn(state: &State, node: &NodeName, now: Now<'_>) -> String {
     let member = state.member(node);
     let to = member.map(|member| if state.goes_back() { &member.old_type } else { &member.new_type });
@@ -44,26 +43,26 @@ fn turn(state: &State, node: &NodeName, now: Now<'_>) -> String {
         (operation, _) => format!("runs the {}", with_arguments(operation)),
     };
     if now.leader == Some(node) {
-        format!("{node} hands the lead over ({NO_WRITES}), and then {done}.")
+        format!("{node} resigns as leader ({NO_WRITES}), and then {done}.")
     } else {
         format!("{node} {done}.")
     }
 }
 
-/// The node that would be taken next, or is in hand and still serves.
+/// Returns the current node if it has not been stopped yet, or else the next node.
 fn next(state: &State) -> Option<&NodeName> {
     let hand = state.in_hand.as_ref().filter(|hand| hand.step < Step::Stopping).map(|hand| &hand.node);
     hand.or_else(|| if state.goes_back() { state.to_roll_back().next() } else { state.remaining().next() })
 }
 
-/// What becomes of the node in hand where nobody wants its change any more.
+/// Describes what happens to the current node when its update is abandoned.
 fn let_go(hand: &InHand, operation: &Operation) -> String {
     let node = &hand.node;
     match hand.step {
-        step if step < Step::Stopping => format!("{node} serves, and stays as it is. "),
+        step if step < Step::Stopping => format!("{node} is in service and stays unchanged. "),
         _ if hand.has_a_task() && operation.leaves_the_node_serving() => format!("The scavenge of {node} is stopped. "),
         step if step < Step::Starting => format!("{node} is started again as {} first. ", hand.old_type),
-        _ => format!("{node} is brought back into service first. "),
+        _ => format!("{node} is returned to service first. "),
     }
 }
 
@@ -73,11 +72,11 @@ fn paused(state: &State, now: Now<'_>) -> String {
             format!("The scavenge of {} is suspended. ", hand.node)
         }
         Some(hand) if hand.step >= Step::Stopping => format!("{} is finished first. ", hand.node),
-        Some(hand) => format!("{} serves, and is not stopped. ", hand.node),
+        Some(hand) => format!("{} is in service and is not stopped. ", hand.node),
         None => String::new(),
     };
     let next = next(state).filter(|_| state.in_hand.is_none()).map(|next| format!(" {next} would be next."));
-    format!("{first}No other node is touched until somebody resumes.{}", next.unwrap_or_default())
+    format!("{first}No other node is changed until the update is resumed.{}", next.unwrap_or_default())
 }
 
 fn rolled_back(state: &State, now: Now<'_>) -> String {
@@ -89,24 +88,24 @@ fn rolled_back(state: &State, now: Now<'_>) -> String {
     let first = hand.map(|hand| let_go(hand, now.operation)).unwrap_or_default();
     let mut types: Vec<&InstanceType> = nodes.iter().filter_map(|node| Some(&state.member(node)?.old_type)).collect();
     types.dedup();
-    let back = if let [one] = types.as_slice() { one.as_str() } else { "their old type" };
+    let back = if let [one] = types.as_slice() { one.as_str() } else { "their previous types" };
     let back = match nodes.as_slice() {
         [] => String::new(),
-        [one] => format!("{one} gets {back} back. "),
-        some => format!("{} get {back} back, one after the other. ", list(some)),
+        [one] => format!("{one} is rolled back to {back}. "),
+        some => format!("{} are rolled back to {back}, one at a time. ", list(some)),
     };
     let leader = now.leader.filter(|leader| nodes.contains(leader));
     let leader =
-        leader.map(|leader| format!("{leader} leads, and hands over before ({NO_WRITES}). ")).unwrap_or_default();
+        leader.map(|leader| format!("{leader} is the leader and resigns first ({NO_WRITES}). ")).unwrap_or_default();
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
-    let window = if has_window { "That waits for no window. " } else { "" };
-    let end = if is_over { "A new update does that." } else { "Then the update ends." };
+    let window = if has_window { "The rollback ignores the maintenance window. " } else { "" };
+    let end = if is_over { "This starts a new update." } else { "Then the update ends." };
     format!("{first}{back}{leader}{window}{end}")
 }
 
 fn cancelled(state: &State, now: Now<'_>) -> String {
     if state.plan.is_none() {
-        return "The update ends before it has begun.".to_owned();
+        return "The update is cancelled before it starts.".to_owned();
     }
     let changed: Vec<&NodeName> = state.left_changed().collect();
     let untouched: Vec<&NodeName> = state.remaining().collect();
@@ -118,13 +117,13 @@ fn cancelled(state: &State, now: Now<'_>) -> String {
         "{}{}{}Then the update ends.",
         state.in_hand.as_ref().map(|hand| let_go(hand, now.operation)).unwrap_or_default(),
         so(&changed, "keeps the new type", "keep the new type"),
-        so(&untouched, "stays as it is", "stay as they are")
+        so(&untouched, "stays unchanged", "stay unchanged")
     )
 }
 
 fn tried_again(state: &State) -> String {
     if state.end.is_some() && state.plan.is_none() {
-        return "The same is asked for once more.".to_owned();
+        return "The same request is submitted again.".to_owned();
     }
     let of = |results: &[NodeResult]| {
         let has = |node: &&NodeName| state.results.get(*node).is_some_and(|found| results.contains(&found.result));
@@ -137,37 +136,42 @@ fn tried_again(state: &State) -> String {
         let done = if done.is_empty() {
             String::new()
         } else {
-            format!(" {} {} done, and {} skipped.", list(&done), verb(&done, "is", "are"), verb(&done, "is", "are"))
+            format!(
+                " {} {} already updated and {} skipped.",
+                list(&done),
+                verb(&done, "is", "are"),
+                verb(&done, "is", "are")
+            )
         };
-        return format!("A new update takes {}.{done}", list(&left));
+        return format!("A new update continues with {}.{done}", list(&left));
     }
     match &state.in_hand {
-        Some(hand) => format!("{} is tried again from where it stands.", hand.node),
-        None if failed.is_empty() => "The update tries again from where it stands.".to_owned(),
-        None => format!("{} {} taken once more. Then the update goes on.", list(&failed), verb(&failed, "is", "are")),
+        Some(hand) => format!("The current step is retried on {}.", hand.node),
+        None if failed.is_empty() => "The current step is retried.".to_owned(),
+        None => format!("{} {} retried. Then the update continues.", list(&failed), verb(&failed, "is", "are")),
     }
 }
 
-/// What the command does now.
+/// Describes what `command` would do in the update's current state.
 pub(super) fn does(command: SteeringCommand, state: &State, now: Now<'_>) -> String {
     let goes_on =
-        |node: Option<&NodeName>, now| node.map_or("The update goes on.".to_owned(), |node| turn(state, node, now));
+        |node: Option<&NodeName>, now| node.map_or("The update continues.".to_owned(), |node| turn(state, node, now));
     match command {
         SteeringCommand::Pause => paused(state, now),
         SteeringCommand::Resume => {
             let accepts =
-                state.foreign.as_ref().map(|change| format!("What was changed on {} is accepted. ", change.node));
+                state.foreign.as_ref().map(|change| format!("The external change to {} is accepted. ", change.node));
             format!("{}{}", accepts.unwrap_or_default(), goes_on(next(state), now))
         }
         SteeringCommand::Approve => {
             let awaited = state.awaited.as_ref();
             let node = awaited.and_then(|awaited| awaited.node.as_ref()).or(next(state));
             let gate = awaited.map(|awaited| awaited.gate);
-            // That it leads is why it waits.
+            // This gate applies only to the leader.
             let leader = if gate == Some(Gate::BeforeLeader) { node } else { now.leader };
             let doubted: Vec<&NodeName> = state.data_unknown.iter().map(|(_, node)| node).collect();
             let doubt = if gate == Some(Gate::DataUnknown) {
-                format!("{} {} taken to have the data. ", list(&doubted), verb(&doubted, "is", "are"))
+                format!("{} {} assumed to have intact data. ", list(&doubted), verb(&doubted, "is", "are"))
             } else {
                 String::new()
             };

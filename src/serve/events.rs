@@ -1,4 +1,4 @@
-//! The events of an update as they happen: server-sent events.
+//! Streams the events of an update as server-sent events.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -16,13 +16,13 @@ use super::problem::ApiProblem;
 use super::view::Fact;
 use crate::domain::ids::{Revision, UpdateId};
 
-/// Rest between two looks. All who follow share them.
+/// Interval between polls of the update cache, which all subscribers share.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Something is sent at least this often, so that a connection that is gone is noticed.
+/// Keep-alive interval. Regular writes reveal a connection that has been lost.
 const ALIVE_EVERY: Duration = Duration::from_secs(15);
 
-/// Tells nginx, and others that have learned it from there, to hand each event on as it comes.
+/// Disables response buffering in nginx and compatible proxies.
 const UNBUFFERED: (&str, &str) = ("x-accel-buffering", "no");
 
 struct Following {
@@ -34,8 +34,9 @@ struct Following {
     ended: bool,
 }
 
-/// The events after the last one that the client has seen, and then each as it comes. Ends with the update; whoever asks for more then is told that there
-/// is nothing, so that they stop asking.
+/// Sends the events after `Last-Event-ID`, then each new event, until the update ends.
+///
+/// A client that already has the final event gets 204, which stops it from reconnecting.
 pub(super) async fn follow(shown: Arc<Shown>, update: UpdateId, headers: &HeaderMap) -> Result<Response, ApiProblem> {
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(|id| id.parse().ok());
     let next = seen.map_or(Revision(0), |revision| Revision(revision).next());
@@ -54,7 +55,7 @@ impl Following {
         unfold(self, |mut following| async move {
             let fact = following.next_fact().await?;
             let event = Event::default().id(fact.revision.to_string()).event("fact");
-            // What was read from JSON can be written as such.
+            // The event was parsed from JSON, so serializing it cannot fail.
             let event = event.json_data(&fact).ok()?;
             Some((Ok(event), following))
         })
@@ -69,7 +70,7 @@ impl Following {
             if self.ended {
                 return None;
             }
-            // What cannot be read now is read at the next look.
+            // The next poll retries a failed read.
             if let Ok(whole) = self.shown.update(self.update).await {
                 let history = &whole.followed.history;
                 let news = history.recorded().iter().filter(|recorded| recorded.revision >= self.next);

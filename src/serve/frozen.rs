@@ -1,4 +1,4 @@
-//! Freezing a cluster over the API, and ending that: the same events as the command line writes.
+//! The API endpoints that set and lift a change freeze.
 
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -15,18 +15,18 @@ use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::ClusterName;
 use crate::worker::{Freeze, Thaw};
 
-/// What is asked for.
+/// The body of a freeze or thaw request.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct FreezeBody {
-    /// Until when the cluster is frozen; missing where that is to end now.
+    /// The end of the freeze. A thaw request omits it.
     until: Option<Timestamp>,
-    /// Why, for whoever has to wait.
+    /// The reason, which is shown for every update that the freeze blocks.
     #[serde(default)]
     why: String,
 }
 
-/// Freezes a cluster, or ends that.
+/// Sets a change freeze if `freezes` is true, and lifts it otherwise.
 pub(super) async fn steer(
     shown: &Shown,
     caller: &Caller,
@@ -39,7 +39,7 @@ pub(super) async fn steer(
     if !shown.config.clusters.contains_key(&cluster) {
         return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
-            format!("there is no cluster `{cluster}`"),
+            format!("unknown cluster `{cluster}`"),
             known(&shown.config),
         ));
     }
@@ -53,9 +53,9 @@ pub(super) async fn steer(
         lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
         return Ok(Json(json!({ "frozen": null })));
     }
-    let Some(until) = asked.until else { return Err(unfit("it is not said until when".into(), example)) };
+    let Some(until) = asked.until else { return Err(unfit("`until` is missing".into(), example)) };
     if until <= clock.wall() {
-        return Err(unfit(format!("{until} lies in the past"), "name a time to come"));
+        return Err(unfit(format!("{until} is in the past"), "use a time in the future"));
     }
     let freeze = Freeze::until(until, by, why);
     set_freeze(log, clock, &cluster, &freeze).await?;

@@ -1,26 +1,26 @@
-//! Links in answers. A proxy may show all this under a path of its own; then it says so, and links begin there.
+//! Builds the links in responses, including the path prefix under which a reverse proxy serves them.
 
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 
-/// The header in which proxies say it. Traefik sends it by itself.
+/// The header in which a proxy passes its prefix. Traefik sends it automatically.
 const PREFIX: &str = "x-forwarded-prefix";
 
 tokio::task_local! {
-    /// The path under which whoever asks sees this.
+    /// The path prefix of the current request.
     static BELOW: String;
 }
 
-/// Keeps the path under which a request came.
+/// Middleware that makes the request's path prefix available to [`link`].
 pub(super) async fn below(request: Request, next: Next) -> Response {
     let said = request.headers().get(PREFIX).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    // What begins with two slashes names another host.
+    // A value that starts with two slashes would name another host.
     let path = if said.starts_with('/') && !said.starts_with("//") { said.trim_end_matches('/') } else { "" };
     BELOW.scope(path.to_owned(), next.run(request)).await
 }
 
-/// A path of ours, as whoever asks reaches it.
+/// Returns `path` as the client must request it.
 pub(super) fn link(path: &str) -> String {
     BELOW.try_with(|below| format!("{below}{path}")).unwrap_or_else(|_| path.to_owned())
 }

@@ -1,4 +1,5 @@
-//! The socket. It takes few connections, so that the worker always has some left for the store, the nodes and EC2.
+//! Accepts HTTP connections. Their number is limited, so that the worker always has file descriptors left for the event
+//! store, the nodes and EC2.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,35 +12,35 @@ use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// Connections at a time. A page that is open has one or two.
+/// Maximum concurrent connections. An open page uses one or two.
 const CONNECTIONS: usize = 100;
 
-/// A client that has not sent its next request by then is gone. Load balancers of AWS, and nginx, keep connections without one for 60 s, and must
-/// be those who end them: else they send a request into one that ends, and answer 502.
+/// Idle timeout of a connection. AWS load balancers and nginx keep idle connections for 60 s, and must close them
+/// first. Otherwise they can send a request on a closing connection, and respond with 502.
 const REQUEST_WITHIN: Duration = Duration::from_secs(75);
 
-/// Rest before an address that is not to be had is tried again.
+/// Delay between attempts to bind the address.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// The socket, as soon as it is to be had.
+/// Binds `address`, and retries until that succeeds.
 pub(super) async fn bind(address: SocketAddr) -> TcpListener {
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => {
-                tracing::info!("serves a page at http://{address}/");
+                tracing::info!("serving the page at http://{address}/");
                 return listener;
             }
             Err(error) => tracing::error!(
                 %address, %error,
-                "no page and no metrics: this address is not to be had. The worker goes on, and tries it again. End what listens there, or give \
-                 another --listen"
+                "cannot bind the address, so the page and metrics are unavailable. The worker continues and retries. \
+                 Stop the process that uses the address, or change --listen"
             ),
         }
         tokio::time::sleep(AGAIN_AFTER).await;
     }
 }
 
-/// Answers until it is dropped.
+/// Serves requests until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, router: Router) {
     let free = Arc::new(Semaphore::new(CONNECTIONS));
     while let Ok(place) = free.clone().acquire_owned().await {
@@ -52,7 +53,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router) {
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "a connection was not accepted");
+                tracing::debug!(%error, "failed to accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -64,8 +65,8 @@ async fn speak(stream: TcpStream, router: Router) {
     http.http1().timer(TokioTimer::new()).header_read_timeout(REQUEST_WITHIN);
     let spoken = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).await;
     if let Err(error) = spoken {
-        // Clients come and go as they like.
-        tracing::debug!(error, "a connection ended");
+        // Clients can disconnect at any time, so this is not worth a warning.
+        tracing::debug!(error, "connection closed with an error");
     }
 }
 
@@ -90,7 +91,7 @@ mod tests {
             assert!(answer[..length].ends_with(b"here"), "{}", String::from_utf8_lossy(&answer[..length]));
             sleep(Duration::from_secs(61)).await;
         }
-        // And one that nobody uses does end.
+        // An idle connection is eventually closed.
         let idle = Instant::now();
         assert_eq!(stream.read(&mut answer).await.unwrap(), 0);
         assert!(idle.elapsed() < REQUEST_WITHIN);

@@ -1,4 +1,7 @@
-//! What Prometheus is told. What the streams say is computed anew at each scrape, so that two workers never disagree for long, and a new one knows all of it.
+//! Renders the Prometheus metrics.
+//!
+//! Update metrics are recomputed from the streams at each scrape. All workers therefore agree after a short delay, and
+//! a new worker reports the full history.
 
 use std::fmt;
 use std::sync::atomic::AtomicU64;
@@ -71,10 +74,10 @@ struct OfWorker {
 
 /// States of an update that has not ended.
 const UNDER_WAY: [&str; 3] = ["running", "paused", "parked"];
-/// States of one that has.
+/// States of an update that has ended.
 const ENDED: [&str; 4] = ["completed", "failed", "cancelled", "rejected"];
 
-/// What is told of the clusters.
+/// The metrics that are derived from the streams.
 #[derive(Default)]
 struct ClusterMetrics {
     updates: Family<OfState, Gauge>,
@@ -97,7 +100,7 @@ fn seconds(at: jiff::Timestamp) -> f64 {
     at.as_millisecond() as f64 / 1000.0
 }
 
-/// Everything in Prometheus's text format. `read` is when the streams were read.
+/// Renders all metrics in the Prometheus text format. `read` is the time at which the streams were read.
 pub(super) fn text<'a>(
     board: &Board,
     read: Option<jiff::Timestamp>,
@@ -112,14 +115,14 @@ pub(super) fn text<'a>(
     if let Some(read) = read {
         let last = Seconds::default();
         last.set(seconds(read));
-        let help = "When the streams of the updates were last read; what they say is as old";
+        let help = "Time at which the update streams were last read, which is the age of all update metrics";
         registry.register("last_read_timestamp_seconds", help, last);
     }
     let told = ClusterMetrics::default();
     for (name, updates) in &board.clusters {
         told.cluster(name, updates, nodes(name), clock);
     }
-    // The newest first, and that one counts.
+    // The list is newest first. Iterating in reverse lets the newest value overwrite the others.
     for one in refused.iter().rev() {
         if let Some((at, reason)) = one.requested_at.zip(one.reasons.first()) {
             let of = OfRefusal { cluster: one.cluster.to_string(), code: reason.code.clone() };
@@ -130,12 +133,16 @@ pub(super) fn text<'a>(
         told.heartbeats.get_or_create(&OfWorker { worker: worker.to_string() }).set(seconds(*at));
     }
     told.register(&mut registry);
-    let call = "How long calls took, by outcome";
-    registry.register("store_call_duration_seconds", format!("{call}: to the store"), calls.store.clone());
-    registry.register("ec2_call_duration_seconds", format!("{call}: to EC2"), calls.ec2.clone());
+    let call = "Duration of calls";
+    registry.register(
+        "store_call_duration_seconds",
+        format!("{call} to the event store, by outcome"),
+        calls.store.clone(),
+    );
+    registry.register("ec2_call_duration_seconds", format!("{call} to EC2, by outcome"), calls.ec2.clone());
     registry.register(
         "node_call_duration_seconds",
-        format!("{call}: to the nodes of the clusters"),
+        format!("{call} to cluster nodes, by outcome"),
         calls.nodes.clone(),
     );
     let mut text = String::new();
@@ -145,46 +152,50 @@ pub(super) fn text<'a>(
 
 impl ClusterMetrics {
     fn register(self, to: &mut Registry) {
-        to.register("updates", "Updates by state; those that ended are missing until all have been read", self.updates);
-        to.register("trouble", "1 while a person is needed, with the node and why; 0 where nobody is", self.troubles);
         to.register(
-            "update_operation",
-            "1 for the operation of the update under way, or of the last one",
-            self.operations,
+            "updates",
+            "Number of updates by state; ended updates are omitted until all have been read",
+            self.updates,
         );
-        to.register("update_warnings", "Warnings of the update under way, or of the last one", self.warnings);
+        to.register(
+            "trouble",
+            "1 if an update needs attention, labelled with the node and code; otherwise 0",
+            self.troubles,
+        );
+        to.register("update_operation", "1 for the operation of the active or latest update", self.operations);
+        to.register("update_warnings", "Number of warnings of the active or latest update", self.warnings);
         to.register(
             "request_refused_timestamp_seconds",
-            "When the last request was made that was refused before a worker took it, by why",
+            "Time of the latest request that was rejected before a worker was assigned, by code",
             self.refusals,
         );
         to.register("frozen", "1 if a change freeze is in effect for the cluster, otherwise 0", self.frozen);
         to.register("frozen_until_timestamp_seconds", "Time at which the change freeze ends", self.frozen_until);
-        to.register("elections", "Elections that updates caused", self.elections);
+        to.register("elections", "Number of leader elections caused by updates", self.elections);
         to.register(
             "nodes_out_of_service",
-            "Nodes that are out of service by an update's doing, whatever its operation, until they have caught up",
+            "Number of nodes that an update took out of service and that have not caught up yet",
             self.out_of_service,
         );
         to.register(
             "node_out_of_service_start_timestamp_seconds",
-            "Since when a node has been out of service by an update's doing",
+            "Time at which an update took the node out of service",
             self.out_since,
         );
-        to.register("update_start_timestamp_seconds", "When the update under way was accepted", self.began);
+        to.register("update_start_timestamp_seconds", "Time at which the active update was accepted", self.began);
         to.register(
             "update_last_event_timestamp_seconds",
-            "When the last event of the update under way was written",
+            "Time of the latest event of the active update",
             self.last_event,
         );
         to.register(
             "node_phase_seconds",
-            "Seconds that each node has spent in each phase of the update under way, or of the last one",
+            "Seconds that each node spent in each phase of the active or latest update",
             self.phases,
         );
         to.register(
             "worker_last_heartbeat_timestamp_seconds",
-            "When a worker last gave a sign of life: this one, and those that hold an update",
+            "Time of the last heartbeat of this worker and of each lease holder",
             self.heartbeats,
         );
     }
@@ -199,7 +210,7 @@ impl ClusterMetrics {
         }
         let state = |state| self.updates.get_or_create_owned(&OfState { cluster: cluster.clone(), state });
         UNDER_WAY.iter().for_each(|word| drop(state(word)));
-        // Counts that grow only because more has been read would look like news.
+        // Totals are omitted until every update has been read, because loading would otherwise look like new activity.
         let is_told = updates.are_complete();
         if is_told {
             ENDED.iter().for_each(|word| drop(state(word)));
@@ -236,7 +247,7 @@ impl ClusterMetrics {
             let node = node.map(|node| node.to_string()).unwrap_or_default();
             self.troubles.get_or_create_owned(&OfTrouble { cluster: cluster.clone(), node, code })
         };
-        // Where there is none it is told as well, so that a query finds something.
+        // A zero is exported if nothing needs attention, so that queries always return a series.
         match trouble {
             Some(Trouble { node, why, .. }) => of_trouble(node, why.code).set(1),
             None => of_trouble(None, String::new()).set(0),
@@ -268,7 +279,7 @@ impl ClusterMetrics {
     }
 }
 
-/// Where an update stands, as one word. One that waits for a person is parked, whatever it waits for.
+/// Returns the `state` label of an update. Any update that waits for an operator counts as `parked`.
 fn standing(Account { progress, trouble, .. }: &Account) -> &'static str {
     match (progress.waiting.is_some(), trouble) {
         (false, _) => progress.verdict,

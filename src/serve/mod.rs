@@ -1,7 +1,8 @@
-//! A page to look at, the API behind it, and metrics: what a worker serves beside its work.
+//! The HTTP server that runs alongside a worker: the web page, its API and Prometheus metrics.
 //!
-//! Nothing here has a say in an update: what people ask for is appended as the command line would. Nothing is read while nobody asks, and whoever asks
-//! too much keeps only others who look waiting.
+//! The server makes no decisions about updates. It appends the same events as the command line, through the same
+//! application layer. It reads nothing while it has no clients, and a busy client can delay only other clients, never
+//! the worker.
 
 mod access;
 mod board;
@@ -48,50 +49,53 @@ use crate::domain::ids::{Address, ClusterName, NodeName, UpdateId, WorkerName};
 use crate::ports::{Clock, ClusterAdmin, EventLog};
 use crate::worker::{ClusterHandle, Worker};
 
-/// Where a worker can be looked at.
+/// The options of the worker's HTTP server.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServeArgs {
-    /// Serve a page, an API and metrics there, such as 127.0.0.1:2120 [default: nowhere]
+    /// Serve the web page, API and metrics on this address, such as 127.0.0.1:2120 [default: disabled]
     #[arg(long, value_name = "ADDRESS:PORT", env = "ESDB_ROLLOUT_LISTEN")]
     pub listen: Option<SocketAddr>,
-    /// Who may do what there: a line each with a name, rights and a token, such as `ada steer,start TOKEN`; needed where other machines reach it
+    /// File of access tokens, one per line with a name and permissions, such as `ada steer,start TOKEN`. Required
+    /// unless --listen is a loopback address
     #[arg(long, value_name = "FILE", env = "ESDB_ROLLOUT_TOKENS")]
     pub tokens: Option<PathBuf>,
 }
 
 impl ServeArgs {
-    /// Where to listen, if anywhere, and who is let in.
+    /// Returns the address to listen on and its access rules, or `None` if the server is disabled.
     ///
     /// # Errors
-    /// Nobody would be kept out, or the file of tokens is wrong, or for nothing.
+    /// A non-loopback address has no token file, the token file is invalid, or `--tokens` is given without `--listen`.
     pub fn access(&self) -> Result<Option<(SocketAddr, Access)>, String> {
         match (self.listen, &self.tokens) {
             (Some(listen), tokens) => Ok(Some((listen, Access::new(listen, tokens.as_deref())?))),
             (None, Some(_)) => {
-                Err("--tokens: nothing is served that they let look at; give --listen as well".to_owned())
+                Err("--tokens has no effect without --listen; add --listen, or omit --tokens".to_owned())
             }
             (None, None) => Ok(None),
         }
     }
 }
 
-/// What is looked at, and by which ways.
+/// The data sources of the server.
 pub struct Sights {
-    /// The worker that serves them.
+    /// The name of the worker that runs the server.
     pub worker: WorkerName,
-    /// The clusters, and how many updates may run.
+    /// The clusters and the concurrency limit.
     pub config: Config,
-    /// The store.
+    /// The event store.
     pub log: Arc<dyn EventLog>,
-    /// The nodes of each cluster.
+    /// A client for the nodes of each cluster.
     pub admins: BTreeMap<ClusterName, Arc<dyn ClusterAdmin>>,
-    /// Time.
+    /// The source of monotonic and wall-clock time.
     pub clock: Arc<dyn Clock>,
 }
 
-/// Lets a worker be looked at. Gives the worker to run, whose calls are counted. Requests are validated against `commands`.
+/// Starts the server alongside `worker`, and returns the worker to run, instrumented for metrics. Requests are
+/// validated against `commands`.
 ///
-/// An address that is not to be had now is tried again: a node may be down, and the worker that brings it back does not wait for this.
+/// If the address cannot be bound, binding is retried in the background. The worker does not wait for that, because it
+/// may have a stopped node to bring back.
 pub(crate) fn beside_with(
     worker: Worker,
     config: &Config,
@@ -113,10 +117,11 @@ pub(crate) fn beside_with(
     worker
 }
 
-/// Serves on a free port of this machine, for one person, who may do everything. Gives the link that lets them in.
+/// Starts the server on a free loopback port, for one user who has every permission. Returns the URL, including the
+/// token.
 ///
 /// # Errors
-/// There is no such port.
+/// No port can be bound.
 pub fn for_one(sights: Sights, name: &str, token: &str) -> std::io::Result<String> {
     let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     listener.set_nonblocking(true)?;
@@ -133,7 +138,7 @@ pub fn for_one(sights: Sights, name: &str, token: &str) -> std::io::Result<Strin
     Ok(format!("http://{address}/#token={token}"))
 }
 
-/// All that is shown.
+/// The state that all request handlers share.
 struct Shown {
     me: WorkerName,
     config: Config,
@@ -142,17 +147,17 @@ struct Shown {
     access: Arc<Access>,
     calls: CallMetrics,
     board: OnDemand<Board>,
-    /// Requests that were refused before any worker had taken them.
+    /// Requests that were rejected before a worker was assigned.
     refused: OnDemand<Option<Vec<Summary>>>,
     clusters: BTreeMap<ClusterName, ServedCluster>,
-    /// The ways to nodes and instances, where plans can be made.
+    /// Clients for each cluster's nodes and EC2. Empty if this server cannot make plans.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
     commands: KnownCommands,
 }
 
 struct ServedCluster {
     nodes: OnDemand<Vec<NodeStatus>>,
-    /// Names of the nodes that are configured.
+    /// The configured node names, by address.
     names: BTreeMap<Address, NodeName>,
 }
 
@@ -188,14 +193,14 @@ impl Shown {
         })
     }
 
-    /// What the streams say; and when they could last be read, if they could at all.
+    /// Returns the cached updates, and the time of the last successful read, if there was one.
     async fn board(&self) -> (Arc<Board>, Option<jiff::Timestamp>) {
         let board = self.board.get(board::PATIENCE).await.map(|look| look.seen).unwrap_or_default();
         let read = board.read.map(|began| self.clock.wall() - self.clock.now().since(began));
         (board, read)
     }
 
-    /// An update with its history: of the board, else from its stream.
+    /// Returns an update with its history, from the cache or else from its stream.
     async fn update(&self, update: UpdateId) -> Result<WholeUpdate, ApiProblem> {
         if let Some(whole) = self.board().await.0.whole(update) {
             return Ok(whole.clone());
@@ -204,8 +209,8 @@ impl Shown {
         if followed.catch_up(&*self.log, &*self.clock).await? == 0 {
             return Err(ApiProblem::new(
                 axum::http::StatusCode::NOT_FOUND,
-                format!("there is no update {update} in this store"),
-                format!("look at {} for those there are", links::link("/api/updates")),
+                format!("update {update} not found in this event store"),
+                format!("list the updates at {}", links::link("/api/updates")),
             ));
         }
         Ok(WholeUpdate::of(followed))

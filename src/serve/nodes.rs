@@ -1,4 +1,4 @@
-//! What the nodes of a cluster say of themselves, asked while somebody looks.
+//! Polls the nodes of a cluster for their state, while clients request it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,34 +12,34 @@ use crate::domain::cluster::{NodeState, View};
 use crate::domain::ids::Address;
 use crate::ports::{Clock, ClusterAdmin, NodeError};
 
-/// Who looks all the time sees a change of leader, which takes a second or two.
+/// Minimum interval between polls. It is short enough to show a leader election, which takes one or two seconds.
 const AGAIN_AFTER: Duration = Duration::from_millis(700);
 
-/// For so long an answer is shown without waiting for a newer one: a node that is stopped keeps everybody waiting.
+/// Maximum age of a snapshot that is served without waiting. It is generous, because a stopped node delays every poll.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// A node that does not answer in this time is shown as silent. One that is stopped answers nothing at all.
+/// Time after which a node counts as unresponsive. A stopped instance never responds, not even with an error.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Whoever opens the page waits no longer than this for the first answers.
+/// Time that a request waits for a poll, such as when the page is first opened.
 pub(super) const PATIENCE: Duration = Duration::from_millis(1500);
 
-/// Nodes that are asked beside the configured ones: more than any cluster has.
+/// Maximum number of discovered nodes to poll in addition to the seeds. No real cluster has this many.
 const MOST: usize = 32;
 
-/// A node, as it was asked.
+/// The result of polling one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeStatus {
     pub address: Address,
-    /// What it says it is; none if it does not answer.
+    /// The state that the node reports, or `None` if it does not respond.
     pub state: Option<NodeState>,
-    /// The TLS error, if that is why it does not answer.
+    /// The TLS error, if that is why the poll failed.
     pub tls_error: Option<String>,
-    /// The first of the polls in a row that it did not answer.
+    /// The time of the first of the consecutive failed polls.
     pub unresponsive_since: Option<jiff::Timestamp>,
 }
 
-/// The nodes of a cluster: those that are configured, and those that they name.
+/// Starts the task that polls the seeds, and the members that their gossip lists.
 pub(super) fn watch(
     seeds: Vec<Address>,
     admin: Arc<dyn ClusterAdmin>,
@@ -48,7 +48,7 @@ pub(super) fn watch(
     let (looker, nodes) = on_demand(AGAIN_AFTER, FRESH, clock.clone());
     tokio::spawn(async move {
         let mut named: BTreeSet<Address> = BTreeSet::new();
-        // What a node that was asked at some address calls itself.
+        // Maps each polled address to the address that the node advertises.
         let mut own: BTreeMap<Address, Address> = BTreeMap::new();
         let mut unresponsive: BTreeMap<Address, jiff::Timestamp> = BTreeMap::new();
         loop {

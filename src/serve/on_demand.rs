@@ -1,4 +1,4 @@
-//! Something that is looked at only while somebody asks for it.
+//! A cached value that a background task refreshes only while clients request it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::domain::time::Moment;
 use crate::ports::Clock;
 
-/// What was seen, and when the look at it began.
+/// A value, and the time at which reading it started.
 pub(super) struct Snapshot<T> {
     pub began: Moment,
     pub seen: Arc<T>,
@@ -21,7 +21,7 @@ impl<T> Clone for Snapshot<T> {
     }
 }
 
-/// For whoever asks.
+/// The consumer's side, which requests snapshots.
 pub(super) struct OnDemand<T> {
     last: watch::Receiver<Option<Snapshot<T>>>,
     ask: Arc<Notify>,
@@ -30,13 +30,16 @@ pub(super) struct OnDemand<T> {
     fresh: Duration,
 }
 
-/// For whoever looks.
+/// The background task's side, which publishes snapshots.
 pub(super) struct Looker<T> {
     last: watch::Sender<Option<Snapshot<T>>>,
     ask: Arc<Notify>,
 }
 
-/// Something that counts as new for `fresh`. Whoever asks later than `again_after` has it looked at again, for the next who asks.
+/// Creates both sides of a cache.
+///
+/// A snapshot younger than `max_age` is served immediately. If it is older than `refresh_interval`, the request also
+/// triggers a refresh, which benefits the next request.
 pub(super) fn on_demand<T>(again_after: Duration, fresh: Duration, clock: Arc<dyn Clock>) -> (Looker<T>, OnDemand<T>) {
     let (sender, receiver) = watch::channel(None);
     let ask = Arc::new(Notify::new());
@@ -44,7 +47,7 @@ pub(super) fn on_demand<T>(again_after: Duration, fresh: Duration, clock: Arc<dy
 }
 
 impl<T> OnDemand<T> {
-    /// What is so now; or the last that was seen, if nothing newer comes within `patience`.
+    /// Returns a fresh snapshot, or the latest one if none arrives within `max_wait`.
     pub async fn get(&self, patience: Duration) -> Option<Snapshot<T>> {
         self.get_when(patience, |_| true).await
     }
@@ -60,19 +63,20 @@ impl<T> OnDemand<T> {
         let is_usable = |look: &Option<Snapshot<T>>| {
             is_younger(look, self.fresh) && look.as_ref().is_some_and(|l| is_ready(&l.seen))
         };
-        // Without a newer one, or with nobody left who looks, the last one tells how old it is.
+        // After a timeout, or if the publisher has stopped, the latest snapshot is returned. The caller can see its
+        // age.
         drop(timeout(patience, last.wait_for(is_usable)).await);
         last.borrow().clone()
     }
 }
 
 impl<T> Looker<T> {
-    /// Waits until somebody asks.
+    /// Waits until a consumer needs a refresh.
     pub async fn asked(&self) {
         self.ask.notified().await;
     }
 
-    /// Shows what was seen.
+    /// Publishes a value whose read began at `started`.
     pub fn show(&self, began: Moment, seen: T) {
         self.last.send_replace(Some(Snapshot { began, seen: Arc::new(seen) }));
     }

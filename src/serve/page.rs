@@ -1,4 +1,4 @@
-//! The page: three files, which load nothing from elsewhere.
+//! Serves the static files of the web page, which load nothing from other origins.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use axum::routing::get;
 
 use super::Shown;
 
-/// Path, type and text of each file.
+/// The path, content type and contents of each file.
 const FILES: [(&str, &str, &str); 5] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),

@@ -1,4 +1,4 @@
-//! What an update would do, before anybody starts it. Nothing is changed by asking.
+//! The API endpoint that plans an update without changing anything.
 
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -16,19 +16,19 @@ use crate::update::window::{date, next_opening};
 use crate::views::plan::{OperationPlan, not_yet};
 use crate::worker::neighbours;
 
-/// Openings of a window that are told.
+/// Number of upcoming maintenance windows in the response.
 const OPENINGS: usize = 3;
 
-/// What `plan --output json` prints, and what whoever decides wants to know beside it.
+/// The output of `plan --output json`, plus the schedule.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Plan {
     #[serde(flatten)]
     view: OperationPlan,
     sizes: Vec<Size>,
-    /// When the first node can be taken, where that is not at once.
+    /// The earliest time at which the first node can be updated, unless that is now.
     begins: Option<String>,
-    /// When the window opens next.
+    /// The start times of the next maintenance windows.
     opens: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
     next.take(OPENINGS).collect()
 }
 
-/// Looks at the cluster and at EC2 as a worker would before it begins.
+/// Runs the same preflight checks against the cluster and EC2 as a worker does.
 pub(super) async fn plan(
     shown: &Shown,
     caller: &Caller,
@@ -53,19 +53,19 @@ pub(super) async fn plan(
     caller.may_do(&spec)?;
     let cluster = &submission.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
-        let error = format!("there is no cluster `{cluster}`");
+        let error = format!("unknown cluster `{cluster}`");
         return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
     }
     let Some(handle) = shown.handles.get(cluster) else {
         return Err(ApiProblem::new(
             StatusCode::NOT_IMPLEMENTED,
-            "whoever serves this page does not look at EC2",
-            "run `esdb-rollout plan`, or ask a worker that has this cluster",
+            "this server has no access to EC2, so it cannot plan",
+            "run `esdb-rollout plan`, or send the request to a worker that has this cluster",
         ));
     };
     let (request, now) = (&submission.request, shown.clock.wall());
     let others = neighbours(&shown.handles, cluster);
-    // The worker that answers is running, so nothing else refuses the request.
+    // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let (view, sizes) =
         make_plan(&submission, &spec, &shown.commands, (handle, &others), &*shown.log, &shown.clock, async { None })
             .await;

@@ -1,4 +1,4 @@
-//! What somebody is told who does not get what they asked for: what is wrong, and what to do.
+//! The API's error responses. Each states what is wrong and how to fix it.
 
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -15,13 +15,13 @@ use crate::update::event::Reason;
 /// Size limit of a request body, in KiB.
 pub(super) const MAX_BODY_KIB: usize = 16;
 
-/// An answer that is none.
+/// An error response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ApiProblem {
     pub status: StatusCode,
-    /// What is wrong.
+    /// The description of the error.
     pub error: String,
-    /// What to do.
+    /// The action that fixes it.
     pub remedy: String,
 }
 
@@ -52,10 +52,12 @@ impl From<ReadError> for ApiProblem {
     fn from(error: ReadError) -> Self {
         let (status, remedy) = match error {
             ReadError::Unavailable { .. } => {
-                (StatusCode::SERVICE_UNAVAILABLE, "try again, and see that the store has a leader")
+                (StatusCode::SERVICE_UNAVAILABLE, "check that the event store has a leader, and try again")
             }
-            ReadError::Denied { .. } => (StatusCode::BAD_GATEWAY, "give the worker's user the right to read it"),
-            ReadError::Refused { .. } => (StatusCode::BAD_GATEWAY, "look at that stream: it may have been deleted"),
+            ReadError::Denied { .. } => {
+                (StatusCode::BAD_GATEWAY, "grant the worker's user permission to read the stream")
+            }
+            ReadError::Refused { .. } => (StatusCode::BAD_GATEWAY, "check whether the stream was deleted"),
         };
         ApiProblem::new(status, error.to_string(), remedy)
     }
@@ -64,7 +66,7 @@ impl From<ReadError> for ApiProblem {
 impl From<Failure> for ApiProblem {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
-        // The command line says what is wrong, and after a semicolon what to do.
+        // By convention, a failure's message has the error first, and the remedy after a semicolon.
         let told = |status, otherwise: &str| {
             let (error, remedy) = text.split_once("; ").unwrap_or((&text, otherwise));
             ApiProblem::new(status, error, remedy)
@@ -72,15 +74,15 @@ impl From<Failure> for ApiProblem {
         match failure.exit() {
             Exit::Usage => {
                 let fields = link("/api/openapi.json");
-                told(StatusCode::UNPROCESSABLE_ENTITY, &format!("correct the request: {fields} has its fields"))
+                told(StatusCode::UNPROCESSABLE_ENTITY, &format!("correct the request; {fields} lists the valid fields"))
             }
-            Exit::Refused => told(StatusCode::CONFLICT, "look at the update again"),
+            Exit::Refused => told(StatusCode::CONFLICT, "check the update's current status"),
             Exit::Unreachable => ApiProblem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 text,
-                "look at the update's history before you ask again: it may have been written",
+                "check the update's history before you try again, because the write may have succeeded",
             ),
-            _ => ApiProblem::new(StatusCode::BAD_GATEWAY, text, "look at the worker's log"),
+            _ => ApiProblem::new(StatusCode::BAD_GATEWAY, text, "check the worker's log"),
         }
     }
 }

@@ -1,5 +1,7 @@
-//! Requests that were refused before any worker had taken them. No other stream names them: the end of the whole log is read once when somebody looks, and
-//! what comes after it is heard for as long as somebody does.
+//! Tracks the requests that were rejected before a worker was assigned.
+//!
+//! No other stream lists them. The end of `$all` is read once, on the first client request. A subscription then
+//! delivers new rejections for as long as clients keep polling.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,16 +18,16 @@ use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog, Feed, StartFrom};
 use crate::views::trouble::Heard;
 
-/// Rest between two looks, however many ask.
+/// Minimum interval between refreshes, regardless of the number of clients.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Whoever asks every few seconds waits for nothing.
+/// Maximum age of a snapshot that is served without waiting, so that a client that polls every few seconds never waits.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// Whoever looks asks again before that.
+/// Time without a client request after which the subscription is dropped.
 const LOOKED_AT: Duration = Duration::from_secs(5 * 60);
 
-/// The latest that are shown.
+/// Maximum number of rejected requests to keep.
 const MOST: usize = 100;
 
 /// Tracks the rejected requests of `clusters`, newest first. The snapshot is `None` if every read so far has failed.
@@ -75,7 +77,7 @@ fn warn(text: &str) {
 
 struct Listening {
     feed: mpsc::Receiver<Feed>,
-    /// Updates that were refused since, and are not read yet.
+    /// Updates that the subscription has reported and that have not been read yet.
     told: Vec<UpdateId>,
     found: Vec<Tracked>,
 }

@@ -1,4 +1,4 @@
-//! What somebody may do here: the rights that their line in the file of tokens gives them.
+//! Authorizes API requests, using the permissions that the token file grants.
 
 use std::collections::BTreeSet;
 
@@ -11,23 +11,23 @@ use crate::aggregate::{Operation, Spec};
 use crate::update::event::Gate;
 use crate::update::state::State;
 
-/// What not everybody may do.
+/// A permission that a token can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Permission {
-    /// See everything. All have it.
+    /// Read everything. Every caller has this permission.
     Look,
     /// Pause, resume, retry, roll back and cancel.
     Steer,
     /// Grant approvals.
     Approve,
-    /// Grant approvals of updates that somebody else asked for.
+    /// Grant approvals, but only for updates that someone else requested.
     ApproveOthers,
     /// Start updates.
     Start,
     /// Start updates that run a command for each node.
     Run,
-    /// Go on in spite of a check that fails, or of a doubt whether a node kept its data.
+    /// Waive a failed check, or approve a node whose data could not be verified.
     Waive,
 }
 
@@ -42,7 +42,7 @@ impl Permission {
         Permission::Waive,
     ];
 
-    /// As the file of tokens has it.
+    /// Returns the name that is used in the token file.
     pub fn name(self) -> &'static str {
         match self {
             Permission::Look => "look",
@@ -55,17 +55,17 @@ impl Permission {
         }
     }
 
-    /// A right as people write it: `approve-others`, `approve_others`, `ApproveOthers`.
+    /// Parses a permission in any common spelling: `approve-others`, `approve_others` or `ApproveOthers`.
     pub fn read(word: &str) -> Option<Self> {
         let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
         Self::ALL.into_iter().find(|right| plain(right.name()) == plain(word))
     }
 }
 
-/// Who asks.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Caller {
-    /// Their name, where they have a token.
+    /// The token's name, or `None` if the server has no tokens.
     pub name: Option<String>,
     pub rights: BTreeSet<Permission>,
 }
@@ -79,22 +79,22 @@ impl Caller {
         Self { name: name.map(str::to_owned), rights: rights.into_iter().chain([Permission::Look]).collect() }
     }
 
-    /// Their name, where they have this right.
+    /// Checks one permission, and returns the caller's name.
     pub fn with(&self, right: Permission) -> Result<&str, ApiProblem> {
         let needed = right.name();
         let Some(name) = &self.name else {
             return Err(refused(
-                format!("this needs the right `{needed}`, and nobody has it here: this worker knows no tokens"),
+                format!("the `{needed}` permission is required, but this worker has no tokens and is read-only"),
                 "use the command line, or start the worker with --tokens FILE".to_owned(),
             ));
         };
         if self.rights.contains(&right) {
             return Ok(name);
         }
-        Err(refused(format!("this needs the right `{needed}`, which {name} does not have"), given_to(name, needed)))
+        Err(refused(format!("{name} does not have the `{needed}` permission"), given_to(name, needed)))
     }
 
-    /// Their name, where they may ask that of this update.
+    /// Checks that the caller may send `command` to an update in this state, and returns the caller's name.
     pub fn may(&self, command: SteeringCommand, state: &State) -> Result<&str, ApiProblem> {
         match command {
             SteeringCommand::Approve => {
@@ -104,7 +104,7 @@ impl Caller {
                 }
                 self.may_approve(state)
             }
-            // That starts a new one.
+            // These commands start a new update.
             SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
                 self.with(Permission::Steer)?;
                 self.with(Permission::Start)
@@ -117,7 +117,7 @@ impl Caller {
         }
     }
 
-    /// Whether they may have that done to each node.
+    /// Checks that the caller may request this operation.
     pub fn may_do(&self, spec: &Spec) -> Result<(), ApiProblem> {
         if let Operation::Run(_) = spec.operation {
             self.with(Permission::Run)?;
@@ -132,18 +132,18 @@ impl Caller {
         let by = state.request.as_ref().and_then(|request| request.by.as_deref()).map(str::trim);
         let found = match by.filter(|by| !by.is_empty()) {
             Some(by) if by.to_lowercase() != name.to_lowercase() => return Ok(name),
-            Some(_) => format!("{name} asked for this update, and may approve only what somebody else asked for"),
+            Some(_) => format!("{name} requested this update, and may approve only updates requested by others"),
             None => format!(
-                "this update's request does not say who asked for it, and {name} may approve only what somebody else asked for"
+                "this update does not record its requester, and {name} may approve only updates requested by others"
             ),
         };
-        let remedy = format!("have it approved by somebody with the right `approve`, or {}", given_to(name, "approve"));
+        let remedy = format!("ask a user with the `approve` permission, or {}", given_to(name, "approve"));
         Err(refused(found, remedy))
     }
 }
 
 fn given_to(name: &str, right: &str) -> String {
-    format!("add `{right}` to the rights of {name} in the worker's --tokens file, and restart the worker")
+    format!("add `{right}` to the permissions of {name} in the worker's --tokens file, and restart the worker")
 }
 
 #[cfg(test)]
@@ -179,9 +179,9 @@ mod tests {
         let neither = Caller::new(Some("Ada"), [Permission::Steer, Permission::Start]);
         for (by, said) in [
             (Some("bob"), None),
-            (Some(" ada "), Some("Ada asked for this update")),
-            (Some(" "), Some("does not say who")),
-            (None, Some("does not say who")),
+            (Some(" ada "), Some("Ada requested this update")),
+            (Some(" "), Some("does not record its requester")),
+            (None, Some("does not record its requester")),
         ] {
             let state = state(by, Gate::BeforeLeader);
             let found = others.may(SteeringCommand::Approve, &state).err().map(|problem| problem.error);

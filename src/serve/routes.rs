@@ -1,4 +1,4 @@
-//! What is answered at which path.
+//! Maps each path to its handler, and implements the read-only endpoints.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,13 +34,13 @@ use crate::app::names::{fresh_id, update_id};
 use crate::app::steer::SteeringAction;
 use crate::domain::ids::{ClusterName, UpdateId};
 
-/// Updates that are listed where nobody says how many.
+/// Default number of updates in a list.
 const LISTED: usize = 100;
 
 /// Maximum time that a list request waits for every update to be read. After that it returns a partial list.
 const LIST_TIMEOUT: Duration = Duration::from_millis(1400);
 
-/// Headers of each answer: nothing is kept by a browser, and nothing from elsewhere runs in the page or around it.
+/// Headers of every response. They disable caching, content from other origins, and framing.
 const HEADERS: [(HeaderName, &str); 4] = [
     (CACHE_CONTROL, "no-store"),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -74,11 +74,7 @@ pub(super) fn router(shown: Arc<Shown>) -> Router {
         .route_layer(from_fn_with_state(shown.access.clone(), known));
     api.merge(page::routes())
         .fallback(|| async {
-            ApiProblem::new(
-                StatusCode::NOT_FOUND,
-                "there is nothing at this path",
-                format!("open {}", links::link("/")),
-            )
+            ApiProblem::new(StatusCode::NOT_FOUND, "path not found", format!("open {}", links::link("/")))
         })
         .layer(from_fn(links::below))
         .layer(from_fn_with_state(shown.access.clone(), by_own_name))
@@ -93,7 +89,7 @@ async fn guarded(mut response: Response) -> Response {
     response
 }
 
-/// An id in a path.
+/// An update id in a URL path.
 type Id = Result<Path<String>, PathRejection>;
 
 fn id(path: Id) -> Result<UpdateId, ApiProblem> {
@@ -101,15 +97,16 @@ fn id(path: Id) -> Result<UpdateId, ApiProblem> {
         ApiProblem::new(
             StatusCode::BAD_REQUEST,
             found,
-            "an id is a UUID: give one of /api/updates, or to start an update, a new one",
+            "use a UUID from /api/updates, or a new UUID to start an update",
         )
     };
     let Path(text) = path.map_err(|error| wrong(error.body_text()))?;
-    update_id(&text).map_err(|_| wrong(format!("`{text}` is no id of an update")))
+    update_id(&text).map_err(|_| wrong(format!("`{text}` is not a valid update id")))
 }
 
 async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, ApiProblem> {
-    // What the nodes said at the scrape before is new enough to tell whether one that was left down serves again.
+    // A scrape does not wait for the nodes. The previous poll is recent enough to show whether a node that was left
+    // down is back.
     let looks = (shown.board(), nodes_of_all(&shown, Duration::ZERO), shown.refused.get(Duration::ZERO));
     let ((board, read), seen, refused) = tokio::join!(looks.0, looks.1, looks.2);
     let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).map_or(&[][..], |(_, nodes)| nodes);
@@ -118,14 +115,14 @@ async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, ApiProb
     let text = text.map_err(|error| {
         ApiProblem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            format!("the metrics cannot be written: {error}"),
-            "report this",
+            format!("cannot encode the metrics: {error}"),
+            "report this as a bug",
         )
     })?;
     Ok(([(CONTENT_TYPE, METRICS)], text).into_response())
 }
 
-/// The nodes of each cluster, as they say themselves. The last answers count where newer ones take longer than `patience`.
+/// Polls the nodes of every cluster. If that takes longer than `max_wait`, the previous results are used.
 async fn nodes_of_all(shown: &Shown, patience: Duration) -> Vec<(&ClusterName, Vec<NodeStatus>)> {
     let asked = shown.clusters.iter().map(|(name, cluster)| async move {
         let seen = cluster.nodes.get(patience).await;
@@ -177,7 +174,7 @@ async fn updates(
     if let Some(name) = wanted.as_ref().filter(|name| !shown.clusters.contains_key(name)) {
         return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
-            format!("there is no cluster `{name}`"),
+            format!("unknown cluster `{name}`"),
             start::known(&shown.config),
         ));
     }
@@ -230,7 +227,7 @@ async fn start(
     start::start(&shown, &caller, UpdateId(fresh_id()), wanted).await
 }
 
-/// A cluster's name in a path.
+/// A cluster name in a URL path.
 type Name = Result<Path<String>, PathRejection>;
 
 async fn freeze(
@@ -253,7 +250,7 @@ async fn thaw(
 
 fn named(path: Name) -> Result<String, ApiProblem> {
     let wrong =
-        |error: PathRejection| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "give a cluster's name");
+        |error: PathRejection| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use a cluster name");
     path.map(|Path(name)| name).map_err(wrong)
 }
 
@@ -280,23 +277,23 @@ struct TimeZoneQuery {
     time_zone: Option<String>,
 }
 
-/// The time zone that whoever asks names.
+/// Parses the optional `timeZone` query parameter.
 fn zone(reader: Result<Query<TimeZoneQuery>, QueryRejection>) -> Result<Option<TimeZone>, ApiProblem> {
     let wrong = |found: String| {
         ApiProblem::new(
             StatusCode::BAD_REQUEST,
             found,
-            "use `timeZone` with a name such as Europe/Madrid, or without it",
+            "set `timeZone` to an IANA name such as Europe/Madrid, or omit it",
         )
     };
     let Query(TimeZoneQuery { time_zone }) = reader.map_err(|error| wrong(error.body_text()))?;
-    let zone = time_zone.map(|name| TimeZone::get(&name).map_err(|_| wrong(format!("there is no time zone `{name}`"))));
+    let zone = time_zone.map(|name| TimeZone::get(&name).map_err(|_| wrong(format!("unknown time zone `{name}`"))));
     zone.transpose()
 }
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// A file to be saved: the policy of these answers lets no browser show it here with its own style.
+/// Returns the report as a download, because the content security policy would block its inline styles here.
 async fn report(
     State(shown): State<Arc<Shown>>,
     path: Id,
@@ -310,7 +307,7 @@ async fn report(
     Ok((headers, html).into_response())
 }
 
-/// The time line, for the page, which has its style.
+/// Returns the timeline as an HTML fragment, which the page's stylesheet formats.
 async fn timeline(
     State(shown): State<Arc<Shown>>,
     path: Id,

@@ -1,5 +1,7 @@
-//! Starts updates over the API. What is asked for makes the ids of its events, so that the store tells a repetition from another request: whoever
-//! sends the same to the same update again, at once or after a restart of the worker, starts one update.
+//! The API endpoints that start an update.
+//!
+//! They are idempotent: event ids are derived from the request, so sending the same request to the same update id
+//! starts one update, even after the worker has restarted.
 
 use std::time::Duration;
 
@@ -25,11 +27,11 @@ use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{AppendError, Expected, NewEvent};
 
-/// For so long the worker's answer is awaited before the caller gets one: a worker tells at once that another update is active, and callers may have
-/// little patience.
+/// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
+/// request immediately if another update is active.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// The document of `start --from`, and what it takes to waive a check.
+/// The document that `start --from` reads, plus the fields for waivers.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct StartBody {
@@ -47,12 +49,15 @@ impl StartBody {
         let Self { waive, waive_until, why, mut document } = self;
         let unfit = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
-            return Err(unfit("the request names no cluster".into(), format!("add `cluster`; {}", known(config))));
+            return Err(unfit(
+                "the request does not specify a cluster".into(),
+                format!("add `cluster`; {}", known(config)),
+            ));
         }
-        // Whoever sends it asks for it, whatever it says.
+        // The requester is always the token's owner, whatever the document says.
         document.remove("by");
         let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
-        let waive = waive.map_err(|remedy| unfit("`waive` has something else than checks".into(), remedy))?;
+        let waive = waive.map_err(|remedy| unfit("`waive` contains an invalid entry".into(), remedy))?;
         let mut document = Value::Object(document);
         let spec = take_spec(&mut document)?;
         let by = Some(by.to_owned());
@@ -62,19 +67,19 @@ impl StartBody {
     }
 }
 
-/// What was sent, or what is wrong with that.
+/// Extracts the JSON body of a start or plan request.
 pub(super) fn wanted_of(sent: Result<Json<StartBody>, JsonRejection>) -> Result<StartBody, ApiProblem> {
     let remedy = "send a request as JSON, such as {\"targetInstanceType\": \"m6i.xlarge\"}, as application/json";
     sent.map(|Json(wanted)| wanted).map_err(|error| ApiProblem::invalid_body(error, remedy))
 }
 
-/// Which clusters there are, as a remedy.
+/// Lists the configured clusters, as the remedy for a missing or unknown one.
 pub(super) fn known(config: &Config) -> String {
     let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
-    format!("this worker knows {}", names.join(", "))
+    format!("this worker's clusters: {}", names.join(", "))
 }
 
-/// Starts an update; or answers as it did when it was started.
+/// Starts an update. A repeated request gets the same response as the first.
 pub(super) async fn start(
     shown: &Shown,
     caller: &Caller,
@@ -88,11 +93,12 @@ pub(super) async fn start(
         caller.with(Permission::Waive)?;
     }
     if submission.request.supersedes.is_some() {
-        // That one ends, as if it were cancelled.
+        // Superseding an update cancels it.
         caller.with(Permission::Steer)?;
     }
     let events = encode_request(update, &submission, &spec, &*shown.clock)?;
-    // What holds an update up today is no answer to who asks again for one that was started.
+    // Check for a repeated request before validating it, because validation could now fail for an update that has
+    // already started.
     let first = shown.log.read(&update.stream(), Revision(0), 1).await?;
     if let Some(first) = first.first() {
         let is_repeated = events.first().is_some_and(|event| event.id == first.id);
@@ -100,7 +106,7 @@ pub(super) async fn start(
     }
     let cluster = &submission.request.cluster;
     if !shown.config.clusters.contains_key(cluster) {
-        let error = format!("there is no cluster `{cluster}`");
+        let error = format!("unknown cluster `{cluster}`");
         return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
     }
     let reasons = validate(&submission, &spec, &shown.commands, &*shown.log, &*shown.clock).await;
@@ -110,7 +116,7 @@ pub(super) async fn start(
     append(shown, update, events).await
 }
 
-/// Starts an update that takes up one that has ended.
+/// Starts the update that retries or rolls back an ended one.
 pub(super) async fn start_anew(shown: &Shown, update: UpdateId, follow_up: FollowUp) -> Result<Response, ApiProblem> {
     let (submission, spec) = follow_up.into_parts();
     append(shown, update, encode_request(update, &submission, &spec, &*shown.clock)?).await
@@ -124,7 +130,8 @@ async fn append(shown: &Shown, update: UpdateId, events: Vec<NewEvent>) -> Resul
             StatusCode::SERVICE_UNAVAILABLE,
             error.to_string(),
             format!(
-                "look at {}: if it is not there, ask again. What is sent again to the same id starts one update only",
+                "check {}, and send the request again if the update does not exist. Repeating a request with the \
+                 same id starts only one update",
                 path_of(update)
             ),
         )),
@@ -136,12 +143,12 @@ fn path_of(update: UpdateId) -> String {
     link(&format!("/api/updates/{update}"))
 }
 
-/// What has become of a request that stands in the store.
+/// Builds the response for a stored request: 201, or the worker's rejection if it arrives within `timeout`.
 async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Response, ApiProblem> {
     let followed = match await_response(&*shown.log, &*shown.clock, update, within).await {
         Ok(followed) => followed,
         Err(error) => {
-            tracing::debug!(%update, %error, "its answer cannot be read");
+            tracing::debug!(%update, %error, "cannot read the worker's response");
             return Ok(started(update));
         }
     };
@@ -150,7 +157,7 @@ async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Res
     Err(ApiProblem::new(
         status,
         format!("update {update} was refused: {error}"),
-        format!("{remedy}. Nothing asks again by itself: ask with another id"),
+        format!("{remedy}. The request is not retried automatically, so send it again with another id"),
     ))
 }
 
@@ -163,8 +170,8 @@ fn started(update: UpdateId) -> Response {
 fn taken(update: UpdateId) -> ApiProblem {
     ApiProblem::new(
         StatusCode::CONFLICT,
-        format!("update {update} was asked for before, with another request or by somebody else"),
-        format!("look at {}, or ask with another id", path_of(update)),
+        format!("update {update} already exists, with another request or requester"),
+        format!("check {}, or use another id", path_of(update)),
     )
 }
 

@@ -1,4 +1,4 @@
-//! What people ask of an update over the API: the same commands that the command line appends, and the same new request for one that has ended.
+//! The API's steering commands: parses them, lists those that apply, and turns refusals into error responses.
 
 use axum::http::StatusCode;
 use serde::Deserialize;
@@ -15,7 +15,7 @@ use crate::update::state::State;
 pub(super) fn parse_command(name: &str) -> Result<SteeringCommand, ApiProblem> {
     SteeringCommand::ALL.into_iter().find(|command| command.name() == name).ok_or_else(|| {
         let all = SteeringCommand::ALL.map(SteeringCommand::name).join(", ");
-        ApiProblem::new(StatusCode::NOT_FOUND, format!("there is no command `{name}`"), format!("use one of {all}"))
+        ApiProblem::new(StatusCode::NOT_FOUND, format!("unknown command `{name}`"), format!("use one of {all}"))
     })
 }
 
@@ -23,20 +23,21 @@ pub(super) fn parse_command(name: &str) -> Result<SteeringCommand, ApiProblem> {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct SteeringBody {
-    /// Why, for whoever reads the history. `pause` and `resume` need none.
+    /// The reason, which is recorded in the history. It is optional for `pause` and `resume`.
     #[serde(default)]
     pub why: String,
-    /// Revision of the fact that is answered by `approve` or `retry`, so that nobody answers what they have not seen.
+    /// Revision of the event that `approve` or `retry` responds to, so that nobody responds to an event that they have
+    /// not seen.
     pub answers: Option<Revision>,
 }
 
-/// The fact that an approval, or another try, would answer now.
+/// Returns the revision of the event that `approve` or `retry` would respond to now.
 pub(super) fn awaited(state: &State) -> Option<Revision> {
     let approval = state.awaited.as_ref().map(|awaited| awaited.revision);
     approval.or_else(|| retryable_revision(state))
 }
 
-/// What makes sense to ask for now.
+/// Returns the commands that apply to the update in its current state.
 pub(super) fn offered(update: UpdateId, folded: &Update) -> Vec<SteeringCommand> {
     let state = folded.state();
     let goes_on = state.end.is_none() && state.cancelled.is_none();
@@ -57,7 +58,7 @@ pub(super) fn offered(update: UpdateId, folded: &Update) -> Vec<SteeringCommand>
     SteeringCommand::ALL.into_iter().filter(makes_sense).collect()
 }
 
-/// What is to be written for a command.
+/// Validates the body of a command, and decides what to write for it.
 pub(super) fn outcome(
     update: UpdateId,
     folded: &Update,
@@ -66,12 +67,12 @@ pub(super) fn outcome(
     by: String,
 ) -> Result<SteeringAction, ApiProblem> {
     let why = asked.why.trim();
-    // Whoever holds an update has no time for a reason, and nothing is lost by it.
+    // Pausing can be urgent and is harmless, so neither it nor resuming requires a reason.
     if why.is_empty() && !matches!(command, SteeringCommand::Pause | SteeringCommand::Resume) {
         return Err(ApiProblem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
-            "no reason is given",
-            "say in `why` what whoever reads the history should know",
+            "`why` is required",
+            "set `why` to a reason, which is recorded in the update's history",
         ));
     }
     let (by, why) = (Some(by), Some(why.to_owned()).filter(|why| !why.is_empty()));
@@ -79,14 +80,14 @@ pub(super) fn outcome(
     action_for(update, folded, command, asked.answers, by, why).map_err(|error| match error {
         SteeringError::Ended => conflict(
             format!("update {update} has ended: {}", verdict_word(folded.state())),
-            "start a new one, or ask for `retry` or `rollback` of this one",
+            "start a new update, or use `retry` or `rollback` on this one",
         ),
         SteeringError::WrongRevision(awaited) => conflict(
-            format!("the event that awaits this has revision {awaited}"),
-            "read it, and give its revision in `answers`",
+            format!("the pending event has revision {awaited}"),
+            "review that event, and pass its revision in `answers`",
         ),
         SteeringError::NothingPending => {
-            conflict(format!("update {update} awaits no {command}"), "look at what it waits for")
+            conflict(format!("update {update} is not waiting for `{command}`"), "check the update's current status")
         }
         SteeringError::NoFollowUp(failure) => failure.into(),
     })

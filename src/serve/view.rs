@@ -1,4 +1,4 @@
-//! What the API says of clusters and updates.
+//! The API's JSON representations of clusters, updates and events.
 
 use std::collections::BTreeMap;
 
@@ -21,19 +21,19 @@ use crate::views::timeline::Line;
 use crate::views::trouble::Account;
 use crate::worker::Freeze;
 
-/// An update: what `status --output json` prints, and what a page needs beside it.
+/// The output of `status --output json`, plus the fields that the page needs.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct UpdateView {
     #[serde(flatten)]
     account: Account,
-    /// Nodes that are still to be taken, in order.
+    /// The nodes that remain to be updated, in order.
     next: Vec<NodeName>,
-    /// What makes sense to ask for now, of what the caller may.
+    /// The commands that apply now and that the caller may send.
     commands: Vec<SteeringCommand>,
-    /// What each of them would do, to which nodes.
+    /// A description of each command's effect.
     does: BTreeMap<SteeringCommand, String>,
-    /// Revision of the fact that `approve` or `retry` would answer.
+    /// Revision of the event that `approve` or `retry` would respond to.
     awaits: Option<Revision>,
     /// The gate of the pending approval, if there is one.
     awaited_gate: Option<Gate>,
@@ -43,7 +43,7 @@ pub(super) struct UpdateView {
 }
 
 impl UpdateView {
-    /// `nodes` are those of its cluster, as they were just asked.
+    /// `nodes` is the latest poll of the update's cluster.
     pub fn of(whole: &WholeUpdate, nodes: &[NodeStatus], caller: &Caller, clock: &dyn Clock) -> Self {
         let state = whole.followed.state();
         let update = whole.followed.history.update();
@@ -71,7 +71,7 @@ impl UpdateView {
     }
 }
 
-/// How an update is told of, now that its nodes were asked: what was left down may serve again.
+/// Builds an update's status, corrected by the latest poll. A node that the update left down may be back in service.
 pub(super) fn account(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Account {
     let mut heard = whole.heard.clone();
     let current = current_node(whole.followed.state(), nodes);
@@ -98,14 +98,14 @@ pub(super) struct Fact {
     #[serde(rename = "type")]
     pub type_name: String,
     pub node: Option<NodeName>,
-    /// What it says, in a few words.
+    /// A one-line summary.
     pub what: String,
-    /// What it says, as stored; none where it cannot be read.
+    /// The stored data, or `None` if it is unreadable.
     pub data: Option<serde_json::Value>,
 }
 
 impl Fact {
-    /// One of the events of `history`.
+    /// Builds the view of one event in `history`.
     pub fn of(recorded: &Recorded, history: &History) -> Self {
         let Line { at, revision, type_name, node, essence } = Line::in_history(recorded, history);
         let stored = match (&recorded.body, history.extension(revision).cloned()) {
@@ -121,19 +121,22 @@ impl Fact {
     }
 }
 
-/// A node that is out of service by our doing.
+/// A node that an update took out of service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct OutOfService {
     pub node: NodeName,
-    /// When it was taken out of service or found down; or, where that is not known, when the update ended that left it so.
+    /// The time at which the node was stopped or found down. If that is unknown, the time at which the update ended.
     pub since: Option<jiff::Timestamp>,
-    /// Whether a worker brings it back by itself.
+    /// Whether a worker returns the node to service automatically.
     pub comes_back: bool,
 }
 
-/// The nodes that are out of service by an update's doing: the current one, from its stop until it has caught up; and those that it left so, until they
-/// serve again. During a command or a scavenge a node counts only while it does not serve, and while a declared restart is outstanding.
+/// Returns the nodes that an update took out of service.
+///
+/// The current node counts from its stop until it has caught up. A node that an ended update left down counts until it
+/// serves again. During a command or scavenge, a node counts only while it is not serving, or while a declared restart
+/// is outstanding.
 pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
     let state = whole.followed.state();
     let Some(end) = &state.end else {
@@ -172,43 +175,43 @@ fn is_in_service(state: NodeState) -> bool {
     matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica)
 }
 
-/// A node as it was just asked.
+/// A node as of the latest poll.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NodeView {
     name: NodeName,
     address: String,
-    /// What it says it is; none if it does not answer.
+    /// The state that the node reports, or `None` if it does not respond.
     state: Option<NodeState>,
     serves: bool,
-    /// The TLS error, if that is why it does not answer.
+    /// The TLS error, if that is why the poll failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     tls_error: Option<String>,
 }
 
-/// Something that AWS will do to a node's machine.
+/// An AWS scheduled event for a node's instance.
 #[derive(Debug, Serialize)]
 pub(super) struct AwsNotice {
     what: String,
     command: String,
 }
 
-/// A cluster.
+/// A cluster, with its nodes and its most relevant update.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ClusterView {
     name: ClusterName,
-    /// Why its updates cannot be read now.
+    /// The error that currently prevents reading the cluster's updates.
     trouble: Option<String>,
-    /// Whether no further node is taken, by whose wish, and until when.
+    /// The change freeze that is in effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen: Option<Freeze>,
-    /// What AWS will do to its machines, and what moves each node away before.
+    /// AWS scheduled events, each with the command that moves the node to another host beforehand.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
     announced: Vec<AwsNotice>,
     nodes: Vec<NodeView>,
     out_of_service: Vec<OutOfService>,
-    /// The update that is under way, else the last one.
+    /// The active update, or else the latest.
     update: Option<UpdateView>,
 }
 
@@ -229,7 +232,7 @@ impl ClusterView {
             let planned = members().find(|member| member.address == *address).map(|member| member.node.clone());
             planned.or_else(|| names(address)).unwrap_or_else(|| NodeName(address.to_string()))
         };
-        // One that is down may be forgotten by the others.
+        // The other nodes can drop a stopped node from their gossip, so the plan's members are added back.
         let forgotten = members()
             .filter(|_| state.is_some_and(|state| state.end.is_none()))
             .filter(|member| nodes.iter().all(|node| node.address != member.address))

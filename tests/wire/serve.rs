@@ -1,6 +1,7 @@
-//! What a worker serves: the API as its own document says, who is let in, what a look costs the store, and the alerts and the dashboard on what it tells.
+//! Tests the worker's HTTP server: conformance to the OpenAPI document, permissions, the load on the event store, and
+//! the metrics that the alert rules and the dashboard use.
 //!
-//! Updates run in virtual time; then the clock goes on as everybody's, and the worker is asked over a socket.
+//! Updates run in virtual time. Each test then resumes real time and sends requests over a socket.
 
 mod operations;
 
@@ -46,7 +47,7 @@ const ALARMS: &str = "99887766554433221100";
 const EVE: &str = "11223344556677889900";
 const PROMETHEUS: &str = "fedcba9876543210";
 
-/// A worker that is looked at.
+/// A client for a worker's HTTP server.
 struct Served {
     at: SocketAddr,
     client: Client,
@@ -54,7 +55,7 @@ struct Served {
 }
 
 impl Served {
-    /// Serves what this worker knows. Gives the worker to run.
+    /// Starts the server for `worker`, and returns the instrumented worker with a client.
     fn start(worker: Worker, tokens: Option<&'static str>) -> (Worker, Served) {
         let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
         let folder = tempfile::tempdir().unwrap();
@@ -74,7 +75,7 @@ impl Served {
     }
 
     async fn get(&self, path: &str) -> Response {
-        // The socket is there a moment after the worker.
+        // The server binds its socket shortly after the worker is created.
         loop {
             match self.ask(Method::GET, path).send().await {
                 Ok(answer) => return answer,
@@ -89,7 +90,7 @@ impl Served {
         answer.json().await.unwrap()
     }
 
-    /// Asks until it is so: the first look may take longer than anybody waits for an answer.
+    /// Polls until `condition` holds, because the first read can take longer than a request waits.
     async fn until(&self, path: &str, so: impl Fn(&Value) -> bool) -> Value {
         loop {
             let found = self.json(path).await;
@@ -135,7 +136,7 @@ async fn two_updates() -> (Rig, Rig, Served) {
     (rig, second, served)
 }
 
-/// The document, with what a test asks of it.
+/// The OpenAPI document, with a schema validator.
 struct Document(Value);
 
 impl Document {
@@ -150,7 +151,8 @@ impl Document {
         }
     }
 
-    /// What is wrong with a value by its schema: the parts of JSON Schema that the document uses.
+    /// Validates `value`, and adds any violations to `errors`. It supports only the parts of JSON Schema that the
+    /// document uses.
     fn check(&self, schema: &Value, value: &Value, at: &str, wrong: &mut Vec<String>) {
         let schema = self.resolve(schema);
         if let Some(any) = schema["anyOf"].as_array() {
@@ -194,7 +196,7 @@ impl Document {
             for (name, inner) in found {
                 match properties.get(name) {
                     Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), wrong),
-                    None => wrong.push(format!("{at}: {name} is not told of")),
+                    None => wrong.push(format!("{at}: {name} is undocumented")),
                 }
             }
         }
@@ -238,7 +240,7 @@ async fn the_api_is_as_its_document_says() {
         }
     }
 
-    // Whoever may only look is refused by each of the others.
+    // Every write endpoint refuses a read-only token, and an oversized body.
     served.token = Some(PROMETHEUS);
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let at = path.replace("{id}", &second.update.to_string()).replace("{command}", "pause");
@@ -272,25 +274,25 @@ async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
     let down = cluster["outOfService"][0]["node"].as_str().expect("a node is down");
     assert_eq!(cluster["update"]["inHand"], down);
     let does = &cluster["update"]["does"];
-    let finished = format!("{down} is finished first. No other node is touched until somebody resumes.");
+    let finished = format!("{down} is finished first. No other node is changed until the update is resumed.");
     assert_eq!(does["pause"], finished);
     let cancel = does["cancel"].as_str().unwrap();
     assert!(
-        cancel.starts_with(&format!("{down} is ")) && cancel.ends_with(" stay as they are. Then the update ends."),
+        cancel.starts_with(&format!("{down} is ")) && cancel.ends_with(" stay unchanged. Then the update ends."),
         "{does}"
     );
     let back = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
-    assert!(back.contains(" get m6i.large back, one after the other. A new update does that."), "{back}");
+    assert!(back.contains(" are rolled back to m6i.large, one at a time. This starts a new update."), "{back}");
     let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();
     assert_eq!((&node["state"], &node["serves"]), (&Value::Null, &json!(false)));
     let leaders = cluster["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "Leader").count();
     assert_eq!((leaders, cluster["nodes"].as_array().unwrap().len()), (1, 4), "{cluster}");
 
-    // Its events go on from where they were lost, and what a person asks for is the next.
+    // The event stream resumes after `Last-Event-ID`, and delivers the operator's command next.
     let last = second.history().await.last().unwrap().revision;
     let events = format!("/api/updates/{}/events", second.update);
     let mut stream = served.ask(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
-    assert_eq!(stream.headers()["x-accel-buffering"], "no", "nginx would keep events until it has many");
+    assert_eq!(stream.headers()["x-accel-buffering"], "no", "nginx would buffer the events");
     let why = "month-end run <b>&amp;</b>";
     let (status, written) = served.steer(second.update, "pause", json!({ "why": why })).await;
     assert_eq!((status, &written["revision"]), (202, &json!(last.next())));
@@ -300,7 +302,7 @@ async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
     let fact: Value = serde_json::from_str(data).unwrap();
     assert_eq!((&fact["type"], &fact["data"]), (&json!("PauseRequested"), &json!({ "by": "ada", "why": why })));
 
-    // What is not so is not asked for.
+    // Commands that do not apply are refused and write nothing.
     let refused = [
         ("approve", json!({ "why": "x", "answers": 3 }), 409),
         ("retry", json!({ "why": "x" }), 409),
@@ -316,17 +318,17 @@ async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
     }
     assert_eq!(served.steer(first.update, "cancel", json!({ "why": "x" })).await.0, 409, "it has ended");
     assert_eq!(served.steer(first.update, "retry", json!({ "why": "x" })).await.0, 409, "it has completed");
-    // Its nodes get their old type back by a new one.
+    // A rollback of an ended update starts a new update.
     let (status, started) = served.steer(first.update, "rollback", json!({ "why": "slower" })).await;
     assert_eq!(status, 201, "{started}");
     let anew = served.json(started["status"].as_str().unwrap()).await;
     assert_eq!([&anew["targetInstanceType"], &anew["by"], &anew["why"]], ["m6i.large", "ada", "slower"]);
     let pause = format!("/api/updates/{}/pause", second.update);
     let form = served.ask(Method::POST, &pause).header(CONTENT_TYPE, "text/plain").body(r#"{"why":"x"}"#);
-    assert_eq!(form.send().await.unwrap().status(), 415, "any site can make a browser send that");
+    assert_eq!(form.send().await.unwrap().status(), 415, "a cross-site form can send this content type");
     assert_eq!(second.history().await.last().unwrap().revision, last.next());
 
-    // An update that has ended is told to its end, and then whoever asks is told that there is no more.
+    // The stream of an ended update delivers every event. A reconnect then gets 204.
     let events = format!("/api/updates/{}/events", first.update);
     let whole = served.get(&events).await.text().await.unwrap();
     let history = first.history().await;
@@ -348,7 +350,7 @@ async fn a_report_is_saved_and_tells_the_time_where_its_reader_is() {
     assert!(html.contains("All 4 nodes of prod run as m6i.xlarge.") && html.contains(" in Europe/Madrid"), "{html}");
     assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));
     assert_eq!(served.get(&format!("{report}?timeZone=Nowhere")).await.status(), 400);
-    // The page shows the same time line, by the clocks where it is looked at.
+    // The page shows the same timeline, in the viewer's time zone.
     let drawn = format!("/api/updates/{}/timeline", first.update);
     let drawn = served.get(&format!("{drawn}?timeZone=Europe%2FMadrid")).await.text().await.unwrap();
     assert!(drawn.starts_with("<figure class=\"timeline\">") && drawn.contains("<p>Europe/Madrid</p>"), "{drawn}");
@@ -375,7 +377,7 @@ async fn who_may_start_sees_the_plan_before_and_who_may_steer_freezes_the_cluste
         [&json!(1.0), &json!(2), &json!(4)],
         "{size}"
     );
-    assert_eq!(served.json("/api/updates").await["updates"], json!([]), "nothing was asked for");
+    assert_eq!(served.json("/api/updates").await["updates"], json!([]), "planning starts no update");
     let exactly = |digest: Value| json!({ "targetInstanceType": "m6i.xlarge", "planDigest": digest });
     let refused = served.send(Method::POST, "/api/plan", &exactly(json!("0"))).await.1;
     assert_eq!(refused["verdict"], "refused", "{refused}");
@@ -421,7 +423,10 @@ async fn who_is_let_in() {
     {
         assert_eq!(served.get(&format!("/{file}")).await.status(), 200, "{file}");
     }
-    assert!(!page.contains("://") && !page.contains("style=") && !page.contains("onclick"), "nothing from elsewhere");
+    assert!(
+        !page.contains("://") && !page.contains("style=") && !page.contains("onclick"),
+        "the page loads no external or inline content"
+    );
 
     for (token, statuses) in
         [(None, [401, 401]), (Some("0123456789abcdeF"), [401, 401]), (Some(PROMETHEUS), [200, 403])]
@@ -434,7 +439,11 @@ async fn who_is_let_in() {
 
     let (_worker, open) = Served::start(rig.worker(0), None);
     assert_eq!(open.get("/api/clusters").await.status(), 200);
-    assert_eq!(open.steer(rig.update, "cancel", json!({ "why": "x" })).await.0, 403, "nobody has a name");
+    assert_eq!(
+        open.steer(rig.update, "cancel", json!({ "why": "x" })).await.0,
+        403,
+        "without tokens the API is read-only"
+    );
     for path in ["/", "/api/clusters", "/metrics"] {
         let by_another_name = open.ask(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
         assert_eq!(by_another_name.status(), 403, "{path}");
@@ -444,7 +453,7 @@ async fn who_is_let_in() {
 #[tokio::test(start_paused = true)]
 async fn whoever_sends_a_request_again_starts_one_update() {
     let rig = Rig::new(quick_world(74));
-    assert!(rig.history().await.is_empty(), "the store answers");
+    assert!(rig.history().await.is_empty(), "the event store is available");
     let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
     tokio::time::resume();
     served.get("/").await;
@@ -459,7 +468,7 @@ async fn whoever_sends_a_request_again_starts_one_update() {
 
     let (_worker, mut served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/").await;
-    assert_eq!(served.start_once(rig.update, &request).await, one, "the worker was started anew");
+    assert_eq!(served.start_once(rig.update, &request).await, one, "the response is the same after a restart");
     let told = served.json(&format!("/api/updates/{}/history", rig.update)).await;
     let told: Vec<(&Value, &Value)> = told.as_array().unwrap().iter().map(|e| (&e["type"], &e["data"]["by"])).collect();
     assert_eq!(told, [(&json!("UpdateRequested"), &json!("ada")), (&json!("CheckWaived"), &json!("ada"))]);
@@ -480,7 +489,7 @@ async fn whoever_sends_a_request_again_starts_one_update() {
         let (found, problem) = served.start_once(rig.update, &request).await;
         assert!(found == status && problem["error"].as_str().unwrap().contains(said), "{problem}, expected {said}");
     }
-    // What runs on each node takes a right of its own.
+    // Running a command requires its own permission.
     let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
     for (token, request, status) in [
         (ADA, &command, 403),
@@ -505,8 +514,8 @@ async fn whoever_sends_a_request_again_starts_one_update() {
         (json!({ "targetInstanceType": "m6i.xlarge", "why": "x", "waive": ["votersDiffer"] }), 409, "notWaivable"),
         (with("waive", json!(["stopProtection"])), 409, "whyMissing"),
         (with("waive", json!(["stopProtection@"])), 422, "`waive`"),
-        (with("cluster", json!("test")), 422, "no cluster `test`"),
-        (with("targetType", json!("x")), 422, "no field `targetType`"),
+        (with("cluster", json!("test")), 422, "unknown cluster `test`"),
+        (with("targetType", json!("x")), 422, "unknown field `targetType`"),
         (with("gates", json!(["never"])), 422, "never"),
         (json!([]), 422, "invalid type"),
     ] {
@@ -518,7 +527,7 @@ async fn whoever_sends_a_request_again_starts_one_update() {
     let at = answer.headers()[LOCATION].to_str().unwrap().to_owned();
     assert_eq!((answer.status().as_u16(), served.json(&at).await["by"].as_str()), (201, Some("ada")));
 
-    // Behind a proxy that shows all this under a path.
+    // Links include the path prefix of a reverse proxy.
     let below = |request: RequestBuilder| request.header("X-Forwarded-Prefix", "/rollout/");
     let answer = below(served.ask(Method::POST, "/api/updates")).json(&type_of("m6i.xlarge")).send().await.unwrap();
     let at = answer.headers()[LOCATION].to_str().unwrap().to_owned();
@@ -544,16 +553,16 @@ async fn who_starts_an_update_while_another_is_active_is_told() {
     let refused = served.start_once(update, &wanted).await;
     let (error, remedy) = (refused.1["error"].as_str().unwrap(), refused.1["remedy"].as_str().unwrap());
     assert!(refused.0 == 409 && error.contains("clusterBusy") && remedy.contains("another id"), "{refused:?}");
-    assert_eq!(served.start_once(update, &wanted).await, refused, "whoever asks again is answered the same");
+    assert_eq!(served.start_once(update, &wanted).await, refused, "a repeated request gets the same response");
 
-    // So is whoever looks later, and did not ask.
+    // Other clients see the rejection in the list and in the metrics.
     let listed = served.until("/api/updates", |found| found["updates"][0]["verdict"] == "rejected").await;
     let told = &listed["updates"][0];
     assert_eq!([&told["update"], &told["reasons"][0]["code"]], [&json!(update), &json!("clusterBusy")], "{listed}");
     let series = "esdb_rollout_request_refused_timestamp_seconds{cluster=\"prod\",code=\"clusterBusy\"} ";
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains(series), "{metrics}");
-    // What is refused while somebody looks is heard as well.
+    // A later rejection arrives through the subscription.
     let another = UpdateId(Uuid::from_u128(8));
     assert_eq!(served.start_once(another, &wanted).await.0, 409);
     served.until("/api/updates", |found| found["updates"][0]["update"] == json!(another)).await;
@@ -597,7 +606,7 @@ async fn who_asked_for_an_update_does_not_approve_it() {
     assert_eq!(update["awaitedGate"], "afterFirst");
     assert_eq!(update["commands"], json!(["pause", "rollback", "cancel"]));
     let (status, problem) = served.steer(rig.update, "approve", approval.clone()).await;
-    assert!(status == 403 && problem["error"].as_str().unwrap().contains("ada asked for this update"), "{problem}");
+    assert!(status == 403 && problem["error"].as_str().unwrap().contains("ada requested this update"), "{problem}");
     served.token = Some(BOB);
     assert_eq!(served.json(&path).await["commands"], json!(["approve"]));
     assert_eq!(served.json("/api/clusters").await["may"], json!(["look", "approve-others"]));
@@ -614,7 +623,7 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
         return;
     }
     let rig = Rig::new(quick_world(76));
-    assert!(rig.history().await.is_empty(), "the store answers");
+    assert!(rig.history().await.is_empty(), "the event store is available");
     let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
     tokio::time::resume();
     served.get("/").await;
@@ -622,7 +631,7 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     let delivered = |event: String| {
         let mut function = Command::new(&python);
         function.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/alarm.py"));
-        // Nobody listens at the first.
+        // Nothing listens on the first address.
         let workers = format!("http://{} http://{}", free_addresses(1)[0], served.at);
         function.env("ESDB_ROLLOUT_WORKERS", workers).env("ESDB_ROLLOUT_TOKEN", ALARMS);
         function.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -636,7 +645,11 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     };
     let status = delivered(event.to_owned()).await.unwrap();
     assert_eq!(delivered(event.to_owned()).await.unwrap(), status);
-    assert_eq!(delivered(event.replace("\"ALARM\"", "\"OK\"")).await.unwrap(), "None", "it is over");
+    assert_eq!(
+        delivered(event.replace("\"ALARM\"", "\"OK\"")).await.unwrap(),
+        "None",
+        "a resolved alarm starts no update"
+    );
     let history = served.json(&format!("{status}/history")).await;
     let [request] = history.as_array().unwrap().as_slice() else { panic!("{history}") };
     assert_eq!((&request["type"], &request["data"]["by"]), (&json!("UpdateRequested"), &json!("alarms")));
@@ -646,7 +659,7 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     );
 }
 
-/// Counts what is asked of the store.
+/// Counts reads from the event store.
 #[derive(Default)]
 struct Reads(AtomicUsize);
 
@@ -659,7 +672,7 @@ impl Tap for Reads {
     async fn after(&self, _number: usize) {}
 }
 
-/// Updates that have ended, as they stand in the store.
+/// Writes `count` completed updates directly to the event store.
 async fn ended(rig: &Rig, count: u128) {
     let writer = Writer { worker: WorkerName::from("w1"), incarnation: Incarnation(Uuid::from_u128(1)) };
     let (cluster, at) = (ClusterName::from("prod"), rig.clock.wall());
@@ -692,7 +705,7 @@ async fn updates_that_have_ended_are_read_once_and_nothing_while_nobody_looks() 
     let reads = Arc::new(Reads::default());
     let (_worker, served) = Served::start(tapped(&rig, reads.clone()).worker(0), None);
     tokio::time::sleep(Duration::from_secs(600)).await;
-    assert_eq!(reads.0.load(Ordering::Relaxed), 0, "nobody has asked");
+    assert_eq!(reads.0.load(Ordering::Relaxed), 0, "nothing is read without a client");
     tokio::time::resume();
     let found = served.until("/api/updates?limit=1000", |found| found["complete"] == true).await;
     let updates = found["updates"].as_array().unwrap();
@@ -704,7 +717,8 @@ async fn updates_that_have_ended_are_read_once_and_nothing_while_nobody_looks() 
     assert!(first < 2 * MANY, "{first} reads");
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"} 300\n"), "{metrics}");
-    // One more look, however much was there: the admissions, and this worker's heartbeat.
+    // A refresh costs the same regardless of the number of updates: it reads the admissions and this worker's
+    // heartbeat.
     let again = reads.0.load(Ordering::Relaxed) - first;
     assert!(again <= 6, "{again} reads");
 }
@@ -739,7 +753,7 @@ async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
     }
 }
 
-/// An alert rests on it: a store that nobody can read must not look as if it had just been read.
+/// An alert depends on this: an unreadable event store must not appear to have been read recently.
 #[tokio::test(start_paused = true)]
 async fn a_look_that_failed_does_not_count_as_the_last_one() {
     let away = Arc::new(Away::default());
@@ -761,17 +775,17 @@ async fn a_look_that_failed_does_not_count_as_the_last_one() {
     assert!(last_read().await > Some(before));
 }
 
-/// Names of metrics in a text, without what a histogram adds to its own.
+/// Returns the metric names in `text`, without histogram suffixes.
 fn metrics_in(text: &str) -> BTreeSet<&str> {
     let words =
         text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| word.starts_with("esdb_rollout_"));
     words.map(|word| ["_bucket", "_count"].iter().find_map(|part| word.strip_suffix(part)).unwrap_or(word)).collect()
 }
 
-/// Runs Prometheus's own tool, where `ESDB_ROLLOUT_PROMTOOL` says that there is one.
+/// Runs `promtool`, if `ESDB_ROLLOUT_PROMTOOL` has its path.
 fn promtool(line: &[&str], input: &str) {
     let Some(tool) = std::env::var_os("ESDB_ROLLOUT_PROMTOOL") else {
-        eprintln!("not checked by promtool: ESDB_ROLLOUT_PROMTOOL does not say where it is");
+        eprintln!("skipped promtool: ESDB_ROLLOUT_PROMTOOL is not set");
         return;
     };
     let piped =
@@ -799,7 +813,7 @@ async fn alerts_and_dashboard_rest_on_what_is_told() {
     ] {
         assert_eq!(told.get(series), Some(&value), "{series}\n{text}");
     }
-    // The port has an answer of its own where nobody asks: whoever counts the calls must pass this one on as well.
+    // `projections` has a default implementation, so the instrumented port must forward it explicitly.
     assert!(text.contains("{call=\"projections\",outcome=\"ok\"}"), "{text}");
     promtool(&["check", "metrics"], &text);
 
@@ -813,9 +827,9 @@ async fn alerts_and_dashboard_rest_on_what_is_told() {
     let known = metrics_in(&text);
     for expression in asked.iter().copied().chain([include_str!("../../packaging/prometheus/esdb-rollout.rules.yml")]) {
         let unknown: Vec<&str> = metrics_in(expression).into_iter().filter(|name| !known.contains(name)).collect();
-        assert!(unknown.is_empty(), "nobody tells {unknown:?}, which is asked for: {expression}");
+        assert!(unknown.is_empty(), "{unknown:?} is not exported, but is used in: {expression}");
     }
-    // Rules are the form in which the tool reads expressions.
+    // `promtool` checks expressions only as rules, so each query is wrapped in one.
     let rule = |expression: &str| {
         let expression = expression.replace("$__rate_interval", "1m").replace("$cluster", ".*");
         json!({ "record": format!("x:{:x}", Uuid::new_v5(&Uuid::nil(), expression.as_bytes()).as_u128()), "expr": expression })

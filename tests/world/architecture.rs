@@ -1,11 +1,12 @@
-//! Who may know whom. Reads the sources: a rule that nobody checks is a wish.
+//! Checks the source tree: the dependencies between layers, the use of `compat` modules, the Docker build context, and
+//! that every test file is compiled.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A module at the top of `esdb_rollout`, which may be a crate of its own, and those that it may name beside itself.
+/// A top-level module of `esdb_rollout`, which may be a separate crate, and the layers that it may depend on.
 struct Room {
     name: &'static str,
     may_know: &'static [&'static str],
@@ -20,7 +21,7 @@ const fn pure(name: &'static str, may_know: &'static [&'static str]) -> Room {
     Room { name, may_know, pure: true }
 }
 
-/// Dependencies point inwards. `update::action` (calls as data) may be named by ports, and needs no rule of its own.
+/// The allowed dependencies. `ports` may use `update::action`, which only describes calls as data.
 const HOUSE: &[Room] = &[
     pure("domain", &[]),
     pure("update", &["domain"]),
@@ -55,7 +56,7 @@ const HOUSE: &[Room] = &[
 
 const ANYTHING: &[&str] = &["*"];
 
-/// Words that pure rooms do not say: I/O, clocks, randomness, and orders that differ from run to run.
+/// Identifiers that pure layers must not use: I/O, clocks, randomness, and nondeterministic iteration order.
 const IMPURE: &[&str] = &[
     "tokio",
     "std::time::Instant",
@@ -73,10 +74,10 @@ const IMPURE: &[&str] = &[
 const FRONT_END: &[&str] =
     &["clap", "indicatif", "print", "println", "eprint", "eprintln", "stdin", "stdout", "stderr", "axum", "reqwest"];
 
-/// Crates that one room alone may name.
+/// External crates that only one layer may use.
 const OWNED: &[(&str, &str)] = &[("eventstore::", "esdb"), ("aws_", "ec2"), ("rquickjs", "sim")];
 
-/// A broken rule.
+/// A violation of a rule, and its location.
 #[derive(Debug, PartialEq, Eq)]
 struct Breach {
     file: String,
@@ -90,10 +91,10 @@ impl fmt::Display for Breach {
     }
 }
 
-/// Crates whose sources are modules of one room; those of `core` are a room each.
+/// Crates that each form one layer. In `core`, each top-level module is a layer.
 const CRATES: [&str; 6] = ["views", "worker", "esdb", "ec2", "sim", "wire"];
 
-/// All sources with the names of their rooms before them, as `domain/ids.rs`.
+/// Returns every source file, with a name that starts with its layer, such as `domain/ids.rs`.
 fn sources() -> Vec<(String, PathBuf)> {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
     let rooms = [("".to_owned(), top.join("src")), ("".to_owned(), top.join("crates/core/src"))].into_iter();
@@ -102,9 +103,14 @@ fn sources() -> Vec<(String, PathBuf)> {
     for (room, below) in rooms.chain(crates) {
         let mut found = Vec::new();
         files(&below, &mut found);
-        assert!(!found.is_empty(), "the sources are not where they were: {}", below.display());
+        assert!(!found.is_empty(), "no source files in {}", below.display());
         sources.extend(found.into_iter().map(|path| {
-            let file = path.strip_prefix(&below).expect("below it").to_str().expect("UTF-8").replace('\\', "/");
+            let file = path
+                .strip_prefix(&below)
+                .expect("a path in the source directory")
+                .to_str()
+                .expect("UTF-8")
+                .replace('\\', "/");
             (format!("{room}{file}"), path)
         }));
     }
@@ -112,13 +118,13 @@ fn sources() -> Vec<(String, PathBuf)> {
     sources
 }
 
-/// The room of a file.
+/// Returns the layer that a file belongs to.
 fn room_of(file: &str) -> &str {
     let first = file.split('/').next().unwrap_or(file);
     first.strip_suffix(".rs").unwrap_or(first)
 }
 
-/// The source without comments and without what stands between quotes; as many lines as before.
+/// Strips comments and literals from Rust source, and preserves line numbers.
 fn code_only(source: &str) -> String {
     let mut code = String::with_capacity(source.len());
     let bytes: Vec<char> = source.chars().collect();
@@ -173,7 +179,7 @@ fn code_only(source: &str) -> String {
             }
             i += 1;
         } else if c == '\'' && at(i + 1) == '\\' {
-            // An escaped character; a lifetime has no backslash.
+            // This is an escaped character, because a lifetime has no backslash.
             i += 3;
             while i < bytes.len() && at(i) != '\'' {
                 i += 1;
@@ -193,7 +199,7 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Offsets at which `word` stands as a word (or as the beginning of one, if it ends with `_` or `:`).
+/// Returns the offsets at which `word` occurs as a whole word, or as a prefix if it ends with `_` or `:`.
 fn says<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.match_indices(word).map(|(at, _)| at).filter(move |at| {
         let before = code[..*at].chars().next_back().is_none_or(|c| !is_word(c));
@@ -206,7 +212,7 @@ fn line_of(code: &str, at: usize) -> usize {
     code[..at].matches('\n').count() + 1
 }
 
-/// Paths below the crate's root that `rest` begins with: one, or those of a braced list, two segments deep.
+/// Returns the path at the start of `rest`, or each path of a braced list, truncated to two segments.
 fn paths(rest: &str) -> Vec<String> {
     let rest = rest.trim_start();
     if let Some(list) = rest.strip_prefix('{') {
@@ -232,7 +238,7 @@ fn paths(rest: &str) -> Vec<String> {
     vec![if second.is_empty() { head } else { format!("{head}::{second}") }]
 }
 
-/// What a file may not say.
+/// Returns the rule violations in one file.
 fn check(file: &str, source: &str) -> Vec<Breach> {
     let code = code_only(source);
     let mut breaches = Vec::new();
@@ -240,7 +246,7 @@ fn check(file: &str, source: &str) -> Vec<Breach> {
         |at: usize, rule: String| breaches.push(Breach { file: file.to_owned(), line: line_of(&code, at), rule });
     let name = room_of(file);
     let Some(room) = HOUSE.iter().find(|r| r.name == name) else {
-        breach(0, format!("no rule says whom `{name}` may know: add it to HOUSE"));
+        breach(0, format!("`{name}` has no dependency rule; add it to LAYERS"));
         return breaches;
     };
     for root in ["crate::", "esdb_rollout::", "esdb_rollout_core::"] {
@@ -253,16 +259,15 @@ fn check(file: &str, source: &str) -> Vec<Breach> {
                     || room.may_know.contains(&top)
                     || room.may_know.contains(&path.as_str());
                 if known && !allowed {
-                    let may =
-                        if room.may_know.is_empty() { "nothing of ours".into() } else { room.may_know.join(", ") };
-                    breach(at, format!("`{name}` may not know `{path}`: it may know {may}"));
+                    let may = if room.may_know.is_empty() { "none".into() } else { room.may_know.join(", ") };
+                    breach(at, format!("`{name}` must not depend on `{path}` (allowed: {may})"));
                 }
             }
         }
     }
     for word in IMPURE.iter().filter(|_| room.pure) {
         for at in says(&code, word) {
-            breach(at, format!("`{name}` is pure and may not say `{word}`"));
+            breach(at, format!("`{name}` is pure and must not use `{word}`"));
         }
     }
     for word in FRONT_END.iter().filter(|_| name == "app") {
@@ -272,9 +277,9 @@ fn check(file: &str, source: &str) -> Vec<Breach> {
     }
     for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
         for at in says(&code, word) {
-            // A word of ours with a `::` before it is a module's or a variant's, no crate's.
+            // After `::`, the word is one of our modules or variants, not an external crate.
             if !code[..at].ends_with("::") || code[..at].ends_with("use ::") {
-                breach(at, format!("only `{owner}` may say `{word}`"));
+                breach(at, format!("only `{owner}` may use `{word}`"));
             }
         }
     }
@@ -297,7 +302,7 @@ fn dependencies_point_inwards() {
     let mut breaches = Vec::new();
     let mut rooms = BTreeSet::new();
     for (file, path) in sources() {
-        // Code made by a generator from the server's protocol.
+        // This code is generated from the server's protocol definitions.
         if file.starts_with("wire/proto/") {
             continue;
         }
@@ -307,7 +312,7 @@ fn dependencies_point_inwards() {
     let shown: Vec<String> = breaches.iter().map(ToString::to_string).collect();
     assert!(breaches.is_empty(), "\n{}\n", shown.join("\n"));
     for room in HOUSE {
-        assert!(rooms.contains(room.name), "HOUSE has a room `{}` that does not exist", room.name);
+        assert!(rooms.contains(room.name), "LAYERS lists `{}`, which does not exist", room.name);
     }
 }
 
@@ -391,8 +396,8 @@ fn nothing_imports_a_compat_module() {
     }
 }
 
-/// What the image is built from: what `Dockerfile` copies, and `.dockerignore` lets it see. A file that the sources take in from elsewhere is
-/// missed only there, where nobody builds every day.
+/// The image build sees only what `Dockerfile` copies and `.dockerignore` allows. An `include_str!` of any other file
+/// would break only that build, which runs rarely.
 #[test]
 fn the_image_is_built_from_all_that_the_sources_take_in() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -406,14 +411,15 @@ fn the_image_is_built_from_all_that_the_sources_take_in() {
         let source = fs::read_to_string(path).expect("a source");
         for named in source.split("include_str!(\"").skip(1).filter_map(|rest| rest.split('"').next()) {
             let file = path.with_file_name("").join(named).canonicalize().unwrap_or_else(|e| panic!("{named}: {e}"));
-            let file = file.strip_prefix(top.canonicalize().expect("a path")).expect("below the top").to_owned();
+            let file =
+                file.strip_prefix(top.canonicalize().expect("a path")).expect("a path in the workspace").to_owned();
             taken.insert(file.iter().next().expect("a name").to_str().expect("UTF-8").to_owned());
         }
     }
     assert!(taken.contains("projections"), "{taken:?}");
     // The image is built without tests.
     for dir in taken.iter().filter(|d| *d != "tests") {
-        assert!(seen(dir), "the sources take in a file of {dir}, which Dockerfile and .dockerignore leave out");
+        assert!(seen(dir), "the sources include a file from {dir}, which Dockerfile and .dockerignore exclude");
     }
 }
 
@@ -501,32 +507,37 @@ fn the_checker_finds_what_is_wrong() {
             "domain/x.rs",
             "use crate::update::event::Event;",
             1,
-            "`domain` may not know `update::event`: it may know nothing of ours",
+            "`domain` must not depend on `update::event` (allowed: none)",
         ),
-        ("update/x.rs", "\n\nfn f() { crate::codec::decode() }", 3, "`update` may not know `codec::decode`"),
-        ("update/x.rs", "use crate::{domain::ids, ports::{Clock, Fleet}};", 1, "`update` may not know `ports`"),
-        ("update/x.rs", "use crate::{\n    domain::ids,\n    worker::{self},\n};", 1, "`update` may not know `worker`"),
-        ("ports/x.rs", "use crate::update::event::Event;", 1, "`ports` may not know `update::event`"),
-        ("worker/mod.rs", "use crate::esdb::EventStoreLog;", 1, "`worker` may not know `esdb::EventStoreLog`"),
-        ("esdb/x.rs", "use crate::update::limits::ACT_WINDOW;", 1, "`esdb` may not know `update::limits`"),
-        ("sim/x.rs", "use crate::esdb::Credentials;", 1, "`sim` may not know `esdb::Credentials`"),
-        ("views/x.rs", "use crate::codec;", 1, "`views` may not know `codec`"),
-        ("cli/x.rs", "// a comment\nuse eventstore::Client;", 2, "only `esdb` may say `eventstore::`"),
-        ("worker/x.rs", "fn f(_: aws_sdk_ec2::Client) {}", 1, "only `ec2` may say `aws_`"),
-        ("lease/x.rs", "use tokio::time;", 1, "`lease` is pure and may not say `tokio`"),
-        ("update/x.rs", "use std::collections::{BTreeMap, HashMap};", 1, "`update` is pure and may not say `HashMap`"),
+        ("update/x.rs", "\n\nfn f() { crate::codec::decode() }", 3, "`update` must not depend on `codec::decode`"),
+        ("update/x.rs", "use crate::{domain::ids, ports::{Clock, Fleet}};", 1, "`update` must not depend on `ports`"),
+        (
+            "update/x.rs",
+            "use crate::{\n    domain::ids,\n    worker::{self},\n};",
+            1,
+            "`update` must not depend on `worker`",
+        ),
+        ("ports/x.rs", "use crate::update::event::Event;", 1, "`ports` must not depend on `update::event`"),
+        ("worker/mod.rs", "use crate::esdb::EventStoreLog;", 1, "`worker` must not depend on `esdb::EventStoreLog`"),
+        ("esdb/x.rs", "use crate::update::limits::ACT_WINDOW;", 1, "`esdb` must not depend on `update::limits`"),
+        ("sim/x.rs", "use crate::esdb::Credentials;", 1, "`sim` must not depend on `esdb::Credentials`"),
+        ("views/x.rs", "use crate::codec;", 1, "`views` must not depend on `codec`"),
+        ("cli/x.rs", "// a comment\nuse eventstore::Client;", 2, "only `esdb` may use `eventstore::`"),
+        ("worker/x.rs", "fn f(_: aws_sdk_ec2::Client) {}", 1, "only `ec2` may use `aws_`"),
+        ("lease/x.rs", "use tokio::time;", 1, "`lease` is pure and must not use `tokio`"),
+        ("update/x.rs", "use std::collections::{BTreeMap, HashMap};", 1, "`update` is pure and must not use `HashMap`"),
         (
             "domain/x.rs",
             "let s = \"a // b\"; let t = std::time::Instant::now();",
             1,
-            "may not say `std::time::Instant`",
+            "must not use `std::time::Instant`",
         ),
-        ("domain/x.rs", "let q = '\"'; use crate::sim::model;", 1, "`domain` may not know `sim::model`"),
-        ("serve/x.rs", "use crate::cli::failure::Failure;", 1, "`serve` may not know `cli::failure`"),
-        ("app/x.rs", "use crate::cli::note;", 1, "`app` may not know `cli::note`"),
-        ("app/x.rs", "use crate::serve::Access;", 1, "`app` may not know `serve::Access`"),
+        ("domain/x.rs", "let q = '\"'; use crate::sim::model;", 1, "`domain` must not depend on `sim::model`"),
+        ("serve/x.rs", "use crate::cli::failure::Failure;", 1, "`serve` must not depend on `cli::failure`"),
+        ("app/x.rs", "use crate::cli::note;", 1, "`app` must not depend on `cli::note`"),
+        ("app/x.rs", "use crate::serve::Access;", 1, "`app` must not depend on `serve::Access`"),
         ("app/x.rs", "fn f() { eprintln!() }", 1, "`app` must not use `eprintln`"),
-        ("attic/x.rs", "", 1, "no rule says whom `attic` may know"),
+        ("attic/x.rs", "", 1, "`attic` has no dependency rule"),
     ];
     for (file, source, line, rule) in table {
         let found = check(file, source);

@@ -1,4 +1,4 @@
-//! What whoever asks for an update is told: that it is refused, that nobody is there to obey, and which update a command is about.
+//! The feedback that a requester gets: rejections, a missing worker, and the resolution of omitted or abbreviated ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,13 +26,15 @@ fn config() -> Config {
 }
 
 async fn run_init(rig: &Rig) {
-    let Command::Init(args) = Cli::parse_from(["x", "init"]).command else { panic!("another command") };
+    let Command::Init(args) = Cli::parse_from(["x", "init"]).command else { panic!("expected the init subcommand") };
     init::run(args, &*rig.log, &*rig.clock).await.unwrap();
 }
 
-/// Asks for an update as the command line does.
+/// Runs the `start` subcommand.
 async fn start(rig: &Rig, line: &[&str]) -> Result<Exit, Failure> {
-    let Command::Start(args) = Cli::parse_from(["x", "start"].iter().chain(line)).command else { panic!("another") };
+    let Command::Start(args) = Cli::parse_from(["x", "start"].iter().chain(line)).command else {
+        panic!("expected the start subcommand")
+    };
     start::run(args, &config(), &*rig.log, &*rig.clock).await
 }
 
@@ -47,7 +49,7 @@ async fn who_asks_while_another_update_is_active_is_told_and_finds_it_again() {
 
     let began = rig.clock.now();
     let failure = start(&rig, &["--target-type", "m6i.2xlarge"]).await.unwrap_err();
-    assert!(rig.clock.now().since(began) < Duration::from_secs(5), "it waits for the answer, and no longer");
+    assert!(rig.clock.now().since(began) < Duration::from_secs(5), "`start` returns as soon as the worker responds");
     let said = failure.to_string();
     assert_eq!(failure.exit(), Exit::Refused);
     assert!(said.contains("clusterBusy") && said.contains(&format!("--supersede {}", rig.update)), "{said}");
@@ -57,7 +59,7 @@ async fn who_asks_while_another_update_is_active_is_told_and_finds_it_again() {
     assert!(said.contains(&found.update.to_string()) && matches!(found.state.end, Some(End::Rejected(_))));
     assert!(refused(&*rig.log, &*rig.clock, &["test".into()], 5).await.unwrap().is_empty());
 
-    // One runs, so that nobody needs its id; and an id may be cut short, as long as it is one's only.
+    // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
     let find = async |named: ShortId| named.find(&config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string());
     assert_eq!(find(ShortId::TheOnly).await, Ok(rig.update));
     for update in [rig.update, found.update] {
@@ -83,7 +85,10 @@ async fn where_nobody_would_obey_it_is_said_before_and_after() {
     assert_eq!(why().await.unwrap().0, "noWorker");
     let began = rig.clock.now();
     assert_eq!(start(&rig, &["--target-type", "m6i.xlarge"]).await.unwrap(), Exit::Completed);
-    assert!(rig.clock.now().since(began) >= Duration::from_secs(10), "a worker may be about to answer");
+    assert!(
+        rig.clock.now().since(began) >= Duration::from_secs(10),
+        "`start` waits in case a worker is about to respond"
+    );
 
     let mut worker = rig.worker(1);
     let handle = worker.clusters[&prod].clone();
@@ -97,7 +102,7 @@ async fn where_nobody_would_obey_it_is_said_before_and_after() {
     assert_eq!(why().await, None);
 }
 
-/// Any client may append a request, and write it as people do.
+/// Any client can append a request, so the worker tolerates loose formatting.
 #[tokio::test(start_paused = true)]
 async fn a_request_that_others_append_is_taken_as_it_was_meant() {
     let rig = Rig::new(quick_world(83));

@@ -32,7 +32,7 @@ fn again(rig: &Rig) -> AgainArgs {
     AgainArgs { id: rig.update, asked: ByAndWhy::default() }
 }
 
-/// Appends a request as any client of the store may.
+/// Appends a raw request, as any client of the event store can.
 async fn append(rig: &Rig, mut data: Value) {
     data["cluster"] = "prod".into();
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
@@ -80,7 +80,7 @@ async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value,
     std::fs::write(&file, document.to_string()).unwrap();
     let line = ["x", "start", "--from", file.path().to_str().unwrap()].into_iter().chain(options.split_whitespace());
     let Today { verb: Verb::Released(Command::Start(args)), added, .. } = Today::try_parse_from(line).unwrap() else {
-        panic!("another subcommand")
+        panic!("expected the start subcommand")
     };
     start::run_with(args, added.start, &config(), &*rig.log, &*rig.clock).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -93,7 +93,7 @@ async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value,
     Ok(request)
 }
 
-/// The fields of a stored request that make its spec.
+/// Returns the fields of a stored request that form its spec.
 fn spec_of(request: &Value) -> Value {
     let fields = ["strategy", "run", "scavenge", "probe", "rollbackOf"].into_iter();
     Value::Object(fields.filter_map(|field| Some((field.to_owned(), request.get(field)?.clone()))).collect())
@@ -145,8 +145,8 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         assert_eq!(spec_of(&request), stored, "{document} {options}");
     }
     for (document, options, error) in [
-        (reboot.clone(), "--hold-capacity", "no capacity to hold"),
-        (reboot, "--throttle 5", "add --strategy Scavenge"),
+        (reboot.clone(), "--hold-capacity", "no capacity to reserve"),
+        (reboot, "--throttle 5", "add --strategy scavenge"),
         (json!({ "targetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),

@@ -1,4 +1,5 @@
-//! What `status`, notifications, the API, the metrics and the report say about each operation, with a real worker on the simulated cluster.
+//! Checks how `status`, notifications, the API, the metrics and the report describe each operation, with a real worker
+//! on the simulated cluster.
 
 use std::net::IpAddr;
 use std::sync::Mutex;
@@ -111,7 +112,7 @@ impl Running {
         Self { rig, served, inbox, tasks, _signals: (stop, end) }
     }
 
-    /// What `status` prints, once its waiting code, or its verdict after the end, is this one.
+    /// Waits until the waiting code, or the verdict of an ended update, equals `code`. Returns the status.
     async fn status_at(&self, code: &str) -> Account {
         let mut last = String::new();
         for _ in 0..1200 {
@@ -137,11 +138,12 @@ impl Running {
         panic!("no `{moment}` notification is sent");
     }
 
-    /// Stops the worker, and switches to real time for HTTP. Returns the cluster as the page gets it, checked against the API's document.
+    /// Stops the worker and switches to real time for HTTP. Returns the cluster's JSON, validated against the OpenAPI
+    /// document.
     async fn open_page(&mut self) -> Value {
         self.tasks.shutdown().await;
         tokio::time::resume();
-        // The first poll asks only the seed.
+        // The first poll reaches only the seed.
         let is_read = |found: &Value| {
             let cluster = &found["clusters"][0];
             cluster["update"].is_object() && [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true)
@@ -217,7 +219,7 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
     assert_contains(&running.text("/api/updates/ID/report").await, &["stopping the server\nthe disk is full</pre>"]);
 }
 
-/// The worker is gone before it can record that: the page and the metrics poll the nodes themselves.
+/// The worker stops before it can record the failure, so the page and the metrics must detect it by polling the nodes.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
     for dies in [false, true] {
@@ -359,7 +361,7 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     assert_lacks(&report, &["<p>No writes", "may have stood still", "does not say whether an application noticed"]);
 }
 
-/// The nodes, of which one has a certificate that the worker does not accept.
+/// A node client that rejects the certificate of one node.
 struct Distrusting {
     nodes: Arc<dyn ClusterAdmin>,
     distrusted: Mutex<Option<Address>>,
