@@ -28,7 +28,7 @@ pub(crate) async fn admissions_without_leader(log: &dyn EventLog, cluster: &Clus
 }
 
 /// Maximum number of consecutive failures that are counted for the status message.
-const FAILURES_SHOWN: usize = 20;
+const MAX_FAILURES_COUNTED: usize = 20;
 
 /// Returns the reason why an admitted update has no worker yet: the concurrency limit, or consecutive failures.
 pub(crate) async fn queue_wait(
@@ -76,7 +76,7 @@ pub async fn queue_wait_in(
             remedy: None,
         }));
     }
-    let failed = queue.failures_in_a_row(log, clock, FAILURES_SHOWN).await;
+    let failed = queue.failures_in_a_row(log, clock, MAX_FAILURES_COUNTED).await;
     let failed = failed.map_err(|e| Failure::from(e).during("reading the previous updates".to_owned()))?;
     Ok((failed > 0).then(|| Why {
         code: "failuresInARow".into(),
@@ -98,9 +98,9 @@ pub async fn supersede_wait(
     let waits = state.holder.is_none() && state.end.is_none();
     let Some(request) = state.request.as_ref().filter(|r| waits && r.supersedes.is_some()) else { return Ok(None) };
     let active = admissions(log, &request.cluster).await?.active.filter(|active| *active != update);
-    let theirs = match active {
+    let previous = match active {
         Some(active) => Some((active, read_state(log, clock, active).await?.1)),
         None => None,
     };
-    Ok(awaiting_its_turn(state, theirs.as_ref().map(|(active, state)| (*active, state)), clock.wall()))
+    Ok(awaiting_its_turn(state, previous.as_ref().map(|(active, state)| (*active, state)), clock.wall()))
 }

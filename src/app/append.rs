@@ -18,14 +18,14 @@ use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 
 /// Maximum attempts when an append's outcome is unknown or the event store has no leader. Each attempt takes up to 5 s,
 /// so together they outlast one or two elections.
-const SENDS_MAX: u32 = 3;
+const MAX_ATTEMPTS: u32 = 3;
 
 /// Maximum revision conflicts before a command fails. That many mean that another client writes faster than this one
 /// reads.
-const CONFLICTS_MAX: u32 = 20;
+const MAX_CONFLICTS: u32 = 20;
 
 /// Delay between two attempts.
-const SEND_AGAIN_AFTER: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Records that an operator has reviewed the failed updates, so that workers start new ones again.
 pub async fn review_failures(log: &dyn EventLog, clock: &dyn Clock, review: &FailuresReviewed) -> Result<(), Failure> {
@@ -38,14 +38,14 @@ pub(crate) async fn append_event(
     clock: &dyn Clock,
     stream: &StreamName,
     event_type: &str,
-    said: &impl Serialize,
+    payload: &impl Serialize,
 ) -> Result<(), Failure> {
     let mut metadata = Map::new();
     metadata.insert("toolVersion".into(), json!(env!("CARGO_PKG_VERSION")));
     metadata.insert("at".into(), json!(clock.wall()));
-    let data = serde_json::to_value(said).map_err(Failure::other)?;
+    let data = serde_json::to_value(payload).map_err(Failure::other)?;
     let event = NewEvent { id: fresh_id(), event_type: event_type.into(), data, metadata: Value::Object(metadata) };
-    let mut tries = 0;
+    let mut retries = 0;
     loop {
         let last = log.read_last(stream).await.map_err(Failure::from)?;
         if last.as_ref().is_some_and(|e| e.id == event.id) {
@@ -56,10 +56,10 @@ pub(crate) async fn append_event(
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 return Err(Failure::from(error));
             }
-            Err(error) if tries == SENDS_MAX => return Err(Failure::from(error)),
+            Err(error) if retries == MAX_ATTEMPTS => return Err(Failure::from(error)),
             Err(_) => {
-                tries += 1;
-                tokio::time::sleep(SEND_AGAIN_AFTER).await;
+                retries += 1;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -79,19 +79,19 @@ pub(crate) fn encode(command: &Event, update: UpdateId, clock: &dyn Clock) -> Re
 }
 
 /// Appends `events`, and retries while the outcome is unknown. The event ids make a retry idempotent.
-async fn send(
+async fn append_with_retries(
     log: &dyn EventLog,
     update: UpdateId,
     expected: Expected,
     events: &[NewEvent],
 ) -> Result<Revision, AppendError> {
-    let mut sends = 1;
+    let mut attempts = 1;
     loop {
         match log.append(&update.stream(), expected, events.to_vec()).await {
             Ok(appended) => return Ok(appended.last),
-            Err(AppendError::Unknown { .. } | AppendError::Unavailable { .. }) if sends < SENDS_MAX => {
-                sends += 1;
-                tokio::time::sleep(SEND_AGAIN_AFTER).await;
+            Err(AppendError::Unknown { .. } | AppendError::Unavailable { .. }) if attempts < MAX_ATTEMPTS => {
+                attempts += 1;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             Err(error) => return Err(error),
         }
@@ -100,7 +100,7 @@ async fn send(
 
 /// Creates the stream of a new update from its encoded request and waivers, in one append.
 pub(crate) async fn append_request(log: &dyn EventLog, update: UpdateId, events: &[NewEvent]) -> Result<(), Failure> {
-    match send(log, update, Expected::NoStream, events).await {
+    match append_with_retries(log, update, Expected::NoStream, events).await {
         Ok(_) => Ok(()),
         Err(error) => Err(Failure::from(error).during(format!("requesting update {update}"))),
     }
@@ -116,19 +116,26 @@ pub async fn append_command(
     let name = command.type_name();
     let event = encode(command, update, clock)?;
     let mut tracked = Tracked::read(log, clock, update).await?;
-    for _ in 0..CONFLICTS_MAX {
+    for _ in 0..MAX_CONFLICTS {
         if tracked.state().end.is_some() {
             return Err(already_ended(update, tracked.state()));
         }
-        match send(log, update, Expected::after(tracked.state().last_revision()), std::slice::from_ref(&event)).await {
+        match append_with_retries(
+            log,
+            update,
+            Expected::after(tracked.state().last_revision()),
+            std::slice::from_ref(&event),
+        )
+        .await
+        {
             Ok(revision) => return Ok(revision),
             Err(AppendError::Conflict { .. }) => {}
             Err(error) => return Err(Failure::from(error).during(format!("writing {name} to update {update}"))),
         }
         tracked.catch_up(log, clock).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
         // An earlier attempt with an unknown outcome may have succeeded.
-        if let Some(ours) = tracked.history.recorded().iter().find(|r| r.id == event.id) {
-            return Ok(ours.revision);
+        if let Some(written) = tracked.history.recorded().iter().find(|r| r.id == event.id) {
+            return Ok(written.revision);
         }
     }
     Err(Failure::other(anyhow::anyhow!(

@@ -94,8 +94,8 @@ fn rollback_request_for(
         return Err(Failure::refused(format!("update {of}: {text}{cancel}")));
     }
     spec.rolls_back = Some(of);
-    let had = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
-    let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(had).collect();
+    let previous_type = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
+    let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(previous_type).collect();
     let Some((request, old)) = state.request.as_ref().zip(wanted_text(&types)) else {
         return Err(Failure::refused(format!(
             "update {of} changed no node's instance type, so there is nothing to roll back"
@@ -134,7 +134,7 @@ pub(crate) fn rollback_request_in_window(
         )));
     }
     let is_running = state.end.is_none();
-    let current = state.in_hand.iter().filter(|_| is_running).map(|hand| &hand.node);
+    let current = state.in_hand.iter().filter(|_| is_running).map(|current| &current.node);
     let mut changed: BTreeSet<&NodeName> = state.left_changed().chain(current).collect();
     if is_running && !changed.is_empty() {
         // More nodes may be resized before the update ends. The rollback skips those that are not.

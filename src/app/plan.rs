@@ -25,16 +25,16 @@ pub(crate) async fn make_plan(
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
-    also_refused: impl Future<Output = Option<Reason>>,
+    extra_check: impl Future<Output = Option<Reason>>,
 ) -> (OperationPlan, Vec<sizes::Size>) {
     let (name, spec) = (&request.cluster, commands.resolve(spec, &request.cluster));
-    let taken: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
-    let (found, freeze, other) = tokio::join!(
-        preview_for(cluster, neighbours, log, clock, &spec, request, &taken),
+    let accepted: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
+    let (preview, freeze, other) = tokio::join!(
+        preview_for(cluster, neighbours, log, clock, &spec, request, &accepted),
         frozen(log, name, clock.wall()),
-        also_refused
+        extra_check
     );
-    let (mut refused, now) = (found.refused, clock.wall());
+    let (mut refused, now) = (preview.refused, clock.wall());
     refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
     let freeze = freeze.unwrap_or_else(|error| {
         if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {
@@ -50,7 +50,7 @@ pub(crate) async fn make_plan(
         None
     });
     let freeze = freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now)));
-    let plan = OperationPlan::new((request, spec), &found.assessment, refused, commands.hooks(name), freeze, now);
-    let sizes = sizes::sizes(plan.view(), &found.survey, &*cluster.admin).await;
+    let plan = OperationPlan::new((request, spec), &preview.assessment, refused, commands.hooks(name), freeze, now);
+    let sizes = sizes::sizes(plan.view(), &preview.survey, &*cluster.admin).await;
     (plan, sizes)
 }

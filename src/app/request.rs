@@ -124,7 +124,7 @@ pub(crate) fn from_document(
     let request = match document {
         Some(document) if article::Input::recognises(&document) => {
             let input: article::Input =
-                read_meant(document).map_err(unread("invalid document in the article's format"))?;
+                read_meant(document).map_err(invalid("invalid document in the article's format"))?;
             input.into_request(cluster)
         }
         Some(mut document) => {
@@ -132,7 +132,7 @@ pub(crate) fn from_document(
                 map.keys().try_for_each(|field| check_field(field))?;
                 map.insert("cluster".into(), Value::String(cluster.0));
             }
-            read_meant(document).map_err(unread("invalid request document"))?
+            read_meant(document).map_err(invalid("invalid request document"))?
         }
         None => article::Input {
             update_strategy: Strategy::default(),
@@ -155,9 +155,9 @@ pub(crate) fn finalize(
 ) -> Result<UpdateRequested, Failure> {
     request.by = request.by.or(by);
     request.why = why.or(request.why);
-    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(unread("invalid request"))
+    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(invalid("invalid request"))
 }
 
-fn unread(what: &'static str) -> impl Fn(String) -> Failure {
+fn invalid(what: &'static str) -> impl Fn(String) -> Failure {
     move |error| Failure::usage(format!("{error}; correct it")).during(what)
 }

@@ -15,7 +15,7 @@ use crate::views::plan::{PlanView, PlannedStep};
 /// The resources of an instance type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Has {
+pub(crate) struct Resources {
     #[serde(rename = "type")]
     instance_type: InstanceType,
     vcpus: Option<u32>,
@@ -35,15 +35,15 @@ pub(crate) struct Size {
     memory_bytes: Option<u64>,
     disk_free_bytes: Option<u64>,
     disk_bytes: Option<u64>,
-    now: Has,
-    then: Has,
+    now: Resources,
+    then: Resources,
 }
 
-fn has(survey: &Survey, instance_type: &InstanceType) -> Has {
-    let present = || survey.present_types.get(instance_type).and_then(|answer| answer.as_ref().ok());
+fn resources(survey: &Survey, instance_type: &InstanceType) -> Resources {
+    let present = || survey.present_types.get(instance_type).and_then(|result| result.as_ref().ok());
     let info: Option<&TypeInfo> = survey.types.get(instance_type).or_else(present).and_then(Option::as_ref);
     let details = info.map(|info| &info.details);
-    Has {
+    Resources {
         instance_type: instance_type.clone(),
         vcpus: details.and_then(|details| details.vcpus),
         memory_bytes: details.and_then(|details| details.memory_mib).map(|mib| mib << 20),
@@ -65,21 +65,25 @@ pub(crate) async fn sizes(plan: &PlanView, survey: &Survey, admin: &dyn ClusterA
             memory_bytes: usage.and_then(|usage| usage.process_memory),
             disk_free_bytes: disk.as_ref().map(|disk| disk.available),
             disk_bytes: disk.map(|disk| disk.total),
-            now: has(survey, &step.from_type),
-            then: has(survey, &step.to_type),
+            now: resources(survey, &step.from_type),
+            then: resources(survey, &step.to_type),
         });
     }
     sizes
 }
 
-fn known<T>(value: Option<T>, tell: impl Fn(T) -> String) -> String {
-    value.map_or_else(|| "?".to_owned(), tell)
+fn or_unknown<T>(value: Option<T>, format_value: impl Fn(T) -> String) -> String {
+    value.map_or_else(|| "?".to_owned(), format_value)
 }
 
 /// Formats a type's resources, such as `4 vCPUs, 16 GB`.
-fn told(has: &Has) -> String {
-    let credits = if has.burstable == Some(true) { ", burstable" } else { "" };
-    format!("{}, {}{credits}", known(has.vcpus, |n| format!("{n} vCPUs")), known(has.memory_bytes, gigabytes))
+fn describe(resources: &Resources) -> String {
+    let credits = if resources.burstable == Some(true) { ", burstable" } else { "" };
+    format!(
+        "{}, {}{credits}",
+        or_unknown(resources.vcpus, |n| format!("{n} vCPUs")),
+        or_unknown(resources.memory_bytes, gigabytes)
+    )
 }
 
 /// Formats the sizes as a table. Returns an empty string if no node will be resized.
@@ -93,11 +97,11 @@ pub(crate) fn text(sizes: &[Size]) -> String {
         let disk = size.disk_free_bytes.zip(size.disk_bytes);
         vec![
             size.node.to_string(),
-            known(size.load, |load| format!("{load:.1}")),
-            known(size.memory_bytes, gigabytes),
-            known(disk, |(free, all)| format!("{} of {}", gigabytes(free), gigabytes(all))),
-            told(&size.now),
-            told(&size.then),
+            or_unknown(size.load, |load| format!("{load:.1}")),
+            or_unknown(size.memory_bytes, gigabytes),
+            or_unknown(disk, |(free, all)| format!("{} of {}", gigabytes(free), gigabytes(all))),
+            describe(&size.now),
+            describe(&size.then),
         ]
     }));
     format!("\n{}", columns(&rows))

@@ -60,19 +60,19 @@ pub(crate) async fn await_response(
     log: &dyn EventLog,
     clock: &dyn Clock,
     update: UpdateId,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Tracked, ReadError> {
-    let began = clock.now();
+    let started = clock.now();
     let mut tracked = Tracked::empty(update);
     loop {
         let read = tracked.catch_up(log, clock).await;
         let state = tracked.state();
-        let begins_later = || state.request.as_ref().is_some_and(|r| r.not_before > Some(clock.wall()));
-        let waits = state.delayed.is_some() || state.holder.is_some() && begins_later();
+        let starts_later = || state.request.as_ref().is_some_and(|r| r.not_before > Some(clock.wall()));
+        let waits = state.delayed.is_some() || state.holder.is_some() && starts_later();
         if state.end.is_some() || state.plan.is_some() || state.broken.is_some() || waits {
             return Ok(tracked);
         }
-        if clock.now().since(began) >= within {
+        if clock.now().since(started) >= timeout {
             return read.map(|_| tracked);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -23,29 +23,29 @@ use crate::worker::checkpoint;
 
 /// Time limit for reading `$all` from the checkpoint. A running worker advances the checkpoint, so there is usually
 /// little to read.
-const LOOK_FOR: Duration = Duration::from_secs(5);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name of waiting requests in warnings.
-const WHAT: &str = "requests that are waiting for a worker";
+const WAITING: &str = "requests that are waiting for a worker";
 
 /// Maximum number of waiting requests to read. The newest are kept.
-const LOOKED_AT_MAX: usize = 100;
+const MAX_WAITING: usize = 100;
 
 /// Number of events at the end of `$all` that are searched for recent updates.
-const LOOKED_BACK: usize = 10_000;
+const RECENT_EVENTS: usize = 10_000;
 
 /// Time to wait for a heartbeat: two intervals, plus the time that an append can take.
-const HEARD_WITHIN: Duration = HEARTBEAT_EVERY.saturating_mul(2).saturating_add(Duration::from_secs(2));
+const HEARTBEAT_TIMEOUT: Duration = HEARTBEAT_EVERY.saturating_mul(2).saturating_add(Duration::from_secs(2));
 
 /// Returns the updates that have events near the end of `$all`, newest first. The list is empty if the user cannot read
 /// `$all`.
 pub(crate) async fn recent_updates(log: &dyn EventLog) -> Result<Vec<UpdateId>, Failure> {
-    let told = lately_told(log, |_| true).await;
-    told.map_err(|error| Failure::from(error).during("reading the most recent events of the event store"))
+    let candidates = recently_written(log, |_| true).await;
+    candidates.map_err(|error| Failure::from(error).during("reading the most recent events of the event store"))
 }
 
-async fn lately_told(log: &dyn EventLog, counts: impl Fn(&str) -> bool) -> Result<Vec<UpdateId>, ReadError> {
-    let events = match log.read_back(&[UPDATE_PREFIX], LOOKED_BACK, LOOKED_BACK).await {
+async fn recently_written(log: &dyn EventLog, is_relevant: impl Fn(&str) -> bool) -> Result<Vec<UpdateId>, ReadError> {
+    let events = match log.read_back(&[UPDATE_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await {
         Ok((events, _)) => events,
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
             tracing::debug!(%error, "cannot read the most recent events");
@@ -54,8 +54,11 @@ async fn lately_told(log: &dyn EventLog, counts: impl Fn(&str) -> bool) -> Resul
         Err(error @ ReadError::Unavailable { .. }) => return Err(error),
     };
     let mut seen = BTreeSet::new();
-    let told = events.iter().filter(|event| counts(&event.event_type));
-    Ok(told.filter_map(|event| UpdateId::from_stream(&event.stream)).filter(|update| seen.insert(*update)).collect())
+    let candidates = events.iter().filter(|event| is_relevant(&event.event_type));
+    Ok(candidates
+        .filter_map(|event| UpdateId::from_stream(&event.stream))
+        .filter(|update| seen.insert(*update))
+        .collect())
 }
 
 /// Whether an event of this type can end a request that has no worker.
@@ -64,8 +67,9 @@ pub(crate) fn can_end_unassigned(event_type: &str) -> bool {
 }
 
 /// The name of rejected requests in warnings and errors.
-const REFUSED: &str = "rejected requests";
+const REJECTED: &str = "rejected requests";
 
+/// Returns up to `most` recent requests that were rejected or cancelled before a worker was assigned, newest first.
 pub(crate) async fn rejected_requests(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -73,14 +77,14 @@ pub(crate) async fn rejected_requests(
     most: usize,
     warn: Warn,
 ) -> Result<Vec<Tracked>, Failure> {
-    let told = lately_told(log, can_end_unassigned).await;
-    let told = told.map_err(|error| Failure::from(error).during(format!("reading {REFUSED}")))?;
-    rejected_among(told, log, clock, clusters, most, warn).await
+    let candidates = recently_written(log, can_end_unassigned).await;
+    let candidates = candidates.map_err(|error| Failure::from(error).during(format!("reading {REJECTED}")))?;
+    rejected_among(candidates, log, clock, clusters, most, warn).await
 }
 
 /// Reads `candidates`, and returns up to `most` that belong to `clusters` and were never assigned to a worker.
 pub(crate) async fn rejected_among(
-    told: Vec<UpdateId>,
+    candidates: Vec<UpdateId>,
     log: &dyn EventLog,
     clock: &dyn Clock,
     clusters: &[ClusterName],
@@ -88,14 +92,14 @@ pub(crate) async fn rejected_among(
     warn: Warn,
 ) -> Result<Vec<Tracked>, Failure> {
     let mut found = Vec::new();
-    let mut reads = read_many(log, clock, told);
+    let mut reads = read_many(log, clock, candidates);
     while found.len() < most
         && let Some((update, read)) = reads.next().await
     {
         let tracked = match read {
             Ok(tracked) => tracked,
             Err(error) => {
-                skip_unreadable(error, format!("{REFUSED}: update {update}"), warn)?;
+                skip_unreadable(error, format!("{REJECTED}: update {update}"), warn)?;
                 continue;
             }
         };
@@ -115,35 +119,35 @@ pub(crate) async fn missing_worker(
     cluster: &ClusterName,
     warn: Warn,
 ) -> Option<Reason> {
-    let unheard = |why: &dyn std::fmt::Display| {
+    let cannot_check = |why: &dyn std::fmt::Display| {
         warn(&format!("cannot check whether a worker is running: {why}; verify that one is"));
         None
     };
     let end = match log.end_of_log().await {
         Ok(end) => end,
-        Err(error) => return unheard(&error),
+        Err(error) => return cannot_check(&error),
     };
     let mut feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[WORKER_PREFIX]).await;
-    let until = clock.now().after(HEARD_WITHIN);
+    let until = clock.now().after(HEARTBEAT_TIMEOUT);
     let mut others = BTreeSet::new();
     let mut interrupted = None;
     loop {
         match tokio::time::timeout(until.since(clock.now()), feed.recv()).await {
             Ok(Some(Feed::Event(event))) => {
-                let Ok(beat) = serde_json::from_value::<WorkerHeartbeat>(event.data) else { continue };
-                if beat.clusters.contains(cluster) {
+                let Ok(heartbeat) = serde_json::from_value::<WorkerHeartbeat>(event.data) else { continue };
+                if heartbeat.clusters.contains(cluster) {
                     return None;
                 }
-                others.insert(beat.worker);
+                others.insert(heartbeat.worker);
             }
             Ok(Some(Feed::Looked(_) | Feed::CaughtUp)) => {}
             Ok(Some(Feed::Reconnecting(why))) => interrupted = Some(why),
-            Ok(None) => return unheard(&"the subscription ended"),
+            Ok(None) => return cannot_check(&"the subscription ended"),
             Err(_) => break,
         }
     }
     if let Some(why) = interrupted {
-        return unheard(&why);
+        return cannot_check(&why);
     }
     let reason = |code: &str, found: String, remedy: String| {
         let wanted = format!("a running worker that has {cluster} in its configuration");
@@ -154,7 +158,7 @@ pub(crate) async fn missing_worker(
         return reason("storeNotInitialised", "the event store is not initialized".into(), remedy.into());
     }
     if others.is_empty() {
-        let found = format!("no worker heartbeat in {} s", HEARD_WITHIN.as_secs());
+        let found = format!("no worker heartbeat in {} s", HEARTBEAT_TIMEOUT.as_secs());
         return reason("noWorker", found, "start a worker: `esdb-rollout worker`".into());
     }
     let others: Vec<&str> = others.iter().map(WorkerName::as_str).collect();
@@ -162,6 +166,9 @@ pub(crate) async fn missing_worker(
     reason("noWorker", found, format!("add [clusters.{cluster}] to the worker's configuration, and restart it"))
 }
 
+/// Returns the requests after the checkpoint that are still waiting for a worker, oldest first.
+///
+/// This includes admitted requests that are queued.
 pub(crate) async fn unassigned_requests(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -172,43 +179,43 @@ pub(crate) async fn unassigned_requests(
         Ok((_, Some(from))) => from,
         // Without a checkpoint, workers process no request. `init` lists the requests that are already in the log.
         Ok((_, None)) => return Ok(Vec::new()),
-        Err(error) => return skip_unreadable(error, format!("{WHAT}: the checkpoint"), warn).map(|()| Vec::new()),
+        Err(error) => return skip_unreadable(error, format!("{WAITING}: the checkpoint"), warn).map(|()| Vec::new()),
     };
-    let mut asked: Vec<UpdateId> = Vec::new();
-    let until = clock.now().after(LOOK_FOR);
+    let mut requested: Vec<UpdateId> = Vec::new();
+    let until = clock.now().after(SCAN_TIMEOUT);
     let mut feed = log.subscribe(StartFrom::After(from), &[UPDATE_PREFIX]).await;
-    let unsaid = loop {
+    let interruption = loop {
         match tokio::time::timeout(until.since(clock.now()), feed.recv()).await {
             Ok(Some(Feed::Event(event))) => {
                 // Only the first event of a stream is a request.
                 let update = UpdateId::from_stream(&event.stream).filter(|_| event.revision == Revision(0));
-                asked.extend(update);
-                if asked.len() > LOOKED_AT_MAX {
-                    asked.remove(0);
+                requested.extend(update);
+                if requested.len() > MAX_WAITING {
+                    requested.remove(0);
                 }
             }
             Ok(Some(Feed::Looked(_))) => {}
             Ok(Some(Feed::CaughtUp)) => break None,
             Ok(Some(Feed::Reconnecting(why))) => break Some(why),
             Ok(None) => break Some("the subscription ended".to_owned()),
-            Err(_) => break Some(format!("reading the log timed out after {} s", LOOK_FOR.as_secs())),
+            Err(_) => break Some(format!("reading the log timed out after {} s", SCAN_TIMEOUT.as_secs())),
         }
     };
-    if let Some(why) = unsaid {
-        warn(&format!("{WHAT} may be missing: {why}"));
+    if let Some(why) = interruption {
+        warn(&format!("{WAITING} may be missing: {why}"));
     }
     let mut found = Vec::new();
-    let mut reads = read_many(log, clock, asked);
+    let mut reads = read_many(log, clock, requested);
     while let Some((update, read)) = reads.next().await {
         let tracked = match read {
             Ok(tracked) => tracked,
             Err(error) => {
-                skip_unreadable(error, format!("{WHAT}: update {update}"), warn)?;
+                skip_unreadable(error, format!("{WAITING}: update {update}"), warn)?;
                 continue;
             }
         };
-        let of_these = clusters.iter().any(|cluster| tracked.is_for(cluster));
-        if of_these && tracked.state().holder.is_none() && tracked.state().end.is_none() {
+        let is_wanted = clusters.iter().any(|cluster| tracked.is_for(cluster));
+        if is_wanted && tracked.state().holder.is_none() && tracked.state().end.is_none() {
             found.push(tracked);
         }
     }

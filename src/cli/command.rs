@@ -37,10 +37,10 @@ use crate::worker::FailuresReviewed;
 pub use self::ByAndWhy as Asked;
 
 /// Time to wait for the worker's response. It normally takes at most a second, unless the event store is unavailable.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval between polls for the response.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The requester and the reason, which are recorded with a command.
 #[derive(Args, Clone, Debug, Default)]
@@ -167,12 +167,12 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
         "cancellation requested; the update ends once every node is running. Follow it with: esdb-rollout watch {update}"
     ));
     match Tracked::read(log, clock, update).await {
-        Ok(followed) => {
-            if let Some(left) = left_by_the_rollback(update, followed.state()) {
+        Ok(tracked) => {
+            if let Some(left) = unfinished_rollback(update, tracked.state()) {
                 note(&left);
             }
-            let mut progress = Progress::of(update, followed.state(), followed.history.recorded(), clock.wall());
-            progress.worker_silent_seconds = silence(log, clock, followed.state()).await;
+            let mut progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
+            progress.worker_silent_seconds = silence(log, clock, tracked.state()).await;
             if let Some(silence) = progress.silence() {
                 note(&silence);
             }
@@ -252,13 +252,13 @@ pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
 /// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so.
 pub async fn rollback_when(
     args: AgainArgs,
-    added: RollbackArgs,
+    when: RollbackArgs,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let tracked = Tracked::read(log, clock, args.id).await?;
     let (id, update, state) = (args.id, tracked.history.update(), tracked.state());
-    if added.in_window {
+    if when.in_window {
         let ByAndWhy { by, why } = args.asked;
         return start_follow_up(id, rollback_request_in_window(update, id, by, why)?, log, clock).await;
     }
@@ -344,41 +344,41 @@ pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -
 async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
     ignore_broken_pipe(print(&revision.to_string()))?;
-    let began = clock.now();
-    let mut followed = Tracked::read(log, clock, update).await?;
+    let started = clock.now();
+    let mut tracked = Tracked::read(log, clock, update).await?;
     loop {
-        if let Some(reasons) = refusal(&followed, revision) {
-            let told = |r: &Reason| format!("{} ({}); {}", r.found, r.code, r.remedy);
-            let reasons: Vec<String> = reasons.iter().map(told).collect();
+        if let Some(reasons) = refusal(&tracked, revision) {
+            let describe = |r: &Reason| format!("{} ({}); {}", r.found, r.code, r.remedy);
+            let reasons: Vec<String> = reasons.iter().map(describe).collect();
             return Err(Failure::refused(format!("refused: {}", reasons.join("; "))));
         }
-        if obeyed(followed.state(), revision, &command) {
-            let held = held_all_the_same(update, followed.state(), &command);
-            note(&held.unwrap_or_else(|| said(update, followed.history.update(), &command)));
+        if has_taken_effect(tracked.state(), revision, &command) {
+            let blocked = still_blocked(update, tracked.state(), &command);
+            note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), &command)));
             return Ok(Exit::Completed);
         }
-        if followed.state().end.is_some() {
-            let verdict = verdict_word(followed.state());
+        if tracked.state().end.is_some() {
+            let verdict = verdict_word(tracked.state());
             return Err(Failure::refused(format!(
                 "update {update} ended before the command took effect ({verdict}); for details: esdb-rollout status \
                  {update}"
             )));
         }
-        if clock.now().since(began) >= ANSWER_WITHIN {
+        if clock.now().since(started) >= RESPONSE_TIMEOUT {
             if let (Event::RollbackRequested(_), Some(text)) =
-                (&command, irreversibility_notice(followed.history.update()))
+                (&command, irreversibility_notice(tracked.history.update()))
             {
                 note(&text);
             }
             note(&format!(
                 "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
                  check that a worker is running",
-                ANSWER_WITHIN.as_secs()
+                RESPONSE_TIMEOUT.as_secs()
             ));
             return Ok(Exit::Completed);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
-        if let Err(error) = followed.catch_up(log, clock).await {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Err(error) = tracked.catch_up(log, clock).await {
             // The command is stored. Only reading the response failed.
             tracing::debug!(%error, "cannot read the response yet");
         }
@@ -387,14 +387,14 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
 
 /// Whether a command has taken effect. A worker responds to a rollback only when the update ends, so for a rollback
 /// this checks whether it has started.
-fn obeyed(state: &State, revision: Revision, command: &Event) -> bool {
+fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool {
     match command {
         Event::RollbackRequested(asked) => state.rollback.as_ref() == Some(asked),
         _ => !state.unanswered.iter().any(|u| u.revision == revision),
     }
 }
 
-fn said(update: UpdateId, folded: &Update, command: &Event) -> String {
+fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
     match command {
         Event::RollbackRequested(_) => {
@@ -441,7 +441,7 @@ fn when_cancelled(update: &Update) -> String {
 }
 
 /// Describes the operator action that the update still needs after a command was accepted.
-fn held_all_the_same(update: UpdateId, state: &State, command: &Event) -> Option<String> {
+fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<String> {
     if matches!(command, Event::PauseRequested(_)) {
         return None;
     }
@@ -450,7 +450,7 @@ fn held_all_the_same(update: UpdateId, state: &State, command: &Event) -> Option
 }
 
 /// Lists the nodes that keep the new type because a cancellation interrupts their rollback.
-fn left_by_the_rollback(update: UpdateId, state: &State) -> Option<String> {
+fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
     let left: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
     let nodes = left.join(", ");
     (!left.is_empty()).then(|| {
@@ -461,8 +461,8 @@ fn left_by_the_rollback(update: UpdateId, state: &State) -> Option<String> {
     })
 }
 
-fn refusal(followed: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
-    followed.history.recorded().iter().find_map(|recorded| {
+fn refusal(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
+    tracked.history.recorded().iter().find_map(|recorded| {
         let Body::Event(event) = &recorded.body else { return None };
         let Event::CommandRefused(refused) = &**event else { return None };
         (refused.command.revision == revision).then(|| refused.reasons.clone())
@@ -513,7 +513,7 @@ mod tests {
         rig.append(rollback.clone(), 2).await;
 
         let tracked = Tracked::read(&*rig.log, &*rig.clock, rig.update).await.unwrap();
-        let message = said(rig.update, tracked.history.update(), &rollback);
+        let message = confirmation(rig.update, tracked.history.update(), &rollback);
         let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
         assert!(message.contains(expected), "{message}");
         let (_, state) = rig.ended(Duration::from_secs(3600)).await;

@@ -61,8 +61,8 @@ pub(crate) fn gap(text: &str) -> Result<Duration, String> {
         Some(number) => number.parse().ok().map(Duration::from_millis),
         None => duration(text).ok(),
     };
-    let may_be = Duration::from_millis(100)..=Duration::from_secs(3600);
-    gap.filter(|gap| may_be.contains(gap)).ok_or_else(|| "expected a duration from 100ms to 1h, such as 5s".to_owned())
+    let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
+    gap.filter(|gap| allowed.contains(gap)).ok_or_else(|| "expected a duration from 100ms to 1h, such as 5s".to_owned())
 }
 
 fn argument(text: &str) -> Result<(String, String), String> {
@@ -72,8 +72,8 @@ fn argument(text: &str) -> Result<(String, String), String> {
 
 fn version(text: &str) -> Result<String, String> {
     let version = text.trim().trim_start_matches(['v', 'V']);
-    let is_one = version.split('.').all(|part| part.parse::<u32>().is_ok());
-    if is_one { Ok(version.to_owned()) } else { Err("expected a version such as 24.10.14 or 24.10".into()) }
+    let is_valid = version.split('.').all(|part| part.parse::<u32>().is_ok());
+    if is_valid { Ok(version.to_owned()) } else { Err("expected a version such as 24.10.14 or 24.10".into()) }
 }
 
 /// Lists the operations that `--strategy` can select.
@@ -114,7 +114,7 @@ pub(super) fn named_operation(options: &ArgMatches) -> Option<Operation> {
     find_operation(name).filter(|operation| !operation.stops_the_instance())
 }
 
-fn no_capacity_to_hold(operation: &Operation) -> String {
+fn capacity_not_applicable(operation: &Operation) -> String {
     format!(
         "{} does not stop instances, so there is no capacity to reserve; omit --hold-capacity",
         operation.strategy_name()
@@ -160,7 +160,7 @@ impl TaskArgs {
         }
         let stops = spec.operation.stops_the_instance();
         if self.hold_capacity && !stops {
-            return Err(no_capacity_to_hold(&spec.operation));
+            return Err(capacity_not_applicable(&spec.operation));
         }
         spec.hold_capacity = stops && (self.hold_capacity || spec.hold_capacity);
         spec.probe = match self.max_write_gap {
@@ -175,9 +175,9 @@ impl TaskArgs {
     /// # Errors
     /// The document is unreadable, a waiver is not allowed, or an option does not apply to the operation.
     pub(super) fn request(&self, args: &RequestArgs, config: &Config) -> Result<(Submission, Spec), Failure> {
-        let (mut submission, of_document) = args.read(config)?;
-        let held_capacity = of_document.hold_capacity;
-        let spec = self.spec(args.strategy, of_document).map_err(Failure::usage)?;
+        let (mut submission, document_spec) = args.read(config)?;
+        let held_capacity = document_spec.hold_capacity;
+        let spec = self.spec(args.strategy, document_spec).map_err(Failure::usage)?;
         if held_capacity && !spec.hold_capacity {
             note(&format!(
                 "the document requests a capacity reservation, but {} does not stop instances, so none is made",

@@ -27,7 +27,7 @@ use crate::views::quoted;
 use crate::worker::{ClusterHandle, Neighbours};
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
-const SAY_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Options of `plan`.
 #[derive(Args, Debug)]
@@ -91,7 +91,7 @@ pub struct AddedArgs {
 
 /// The JSON output.
 #[derive(Serialize)]
-struct Printed<'a> {
+struct JsonPlan<'a> {
     #[serde(flatten)]
     plan: &'a OperationPlan,
     sizes: Vec<sizes::Size>,
@@ -115,9 +115,10 @@ pub(crate) async fn show(
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     let request = &submission.request;
-    let nobody = unattended(log, &*clock, &request.cluster);
-    let making = std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, nobody));
-    let (plan, sizes) = patiently(making, &request.cluster).await;
+    let no_worker = unattended(log, &*clock, &request.cluster);
+    let planning =
+        std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, no_worker));
+    let (plan, sizes) = with_progress(planning, &request.cluster).await;
     let view = plan.view();
     let text = match args.output {
         Output::Table => {
@@ -133,7 +134,7 @@ pub(crate) async fn show(
             }
             text
         }
-        Output::Json => serde_json::to_string(&Printed { plan: &plan, sizes }).map_err(Failure::other)?,
+        Output::Json => serde_json::to_string(&JsonPlan { plan: &plan, sizes }).map_err(Failure::other)?,
     };
     ignore_broken_pipe(print(&text))?;
     Ok(match view.verdict {
@@ -145,13 +146,14 @@ pub(crate) async fn show(
 
 /// Turns the arguments of `plan` into the `start` command that runs exactly that plan.
 fn start_line(typed: &[String], digest: &str) -> Option<String> {
-    let valued = |word: &String| ["--config", "--store"].contains(&word.as_str());
-    let verb = typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !valued(&typed[at - 1]))?;
+    let takes_value = |word: &String| ["--config", "--store"].contains(&word.as_str());
+    let subcommand =
+        typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !takes_value(&typed[at - 1]))?;
     let mut line: Vec<String> = Vec::new();
     let mut words = typed.iter().enumerate();
     while let Some((at, word)) = words.next() {
         match word.split_once('=').map_or(word.as_str(), |(option, _)| option) {
-            _ if at == verb => line.push("start".into()),
+            _ if at == subcommand => line.push("start".into()),
             "--strict" | "--verbose" => {}
             "--output" | "--plan-digest" => {
                 if !word.contains('=') {
@@ -174,9 +176,9 @@ fn start_line(typed: &[String], digest: &str) -> Option<String> {
 }
 
 /// Awaits `planning`, and prints a progress message on stderr at regular intervals.
-async fn patiently<T>(mut looking: impl Future<Output = T> + Unpin, cluster: &ClusterName) -> T {
+async fn with_progress<T>(mut planning: impl Future<Output = T> + Unpin, cluster: &ClusterName) -> T {
     loop {
-        match tokio::time::timeout(SAY_EVERY, &mut looking).await {
+        match tokio::time::timeout(PROGRESS_INTERVAL, &mut planning).await {
             Ok(found) => return found,
             Err(_) => note(&format!(
                 "still waiting for the nodes of {cluster} or for a worker (timeout: {} s)",
@@ -201,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_shown_can_be_started_as_it_was_typed() {
+    fn the_start_command_repeats_the_options_of_plan() {
         let line = |typed: &[&str]| start_line(&typed.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(), "9f86");
         let typed = [
             "./x",

@@ -38,7 +38,7 @@ document is what `status --output article` prints; an update started from it con
 const MAX_DOCUMENT_MIB: u64 = 1;
 
 /// Headings of option groups in the help.
-const WHEN: &str = "Scheduling";
+const SCHEDULING: &str = "Scheduling";
 const FAILURES: &str = "Failure handling";
 const CHECKS: &str = "Preflight checks";
 
@@ -70,16 +70,16 @@ pub struct RequestArgs {
     pub on_silent_node: Option<OnSilentNode>,
     /// Maintenance window in which nodes may be stopped: start (cron), length in minutes and time zone, such as '0 2 *
     /// * SAT/180/Europe/Madrid'
-    #[arg(long, value_name = "CRON/MINUTES/ZONE", value_parser = window, help_heading = WHEN)]
+    #[arg(long, value_name = "CRON/MINUTES/ZONE", value_parser = window, help_heading = SCHEDULING)]
     pub window: Option<Window>,
     /// Wait for approval at these gates
-    #[arg(long, value_name = "GATE,…", value_delimiter = ',', value_parser = word::<Gate>(&["beforeLeader", "afterFirst", "eachNode"]), help_heading = WHEN)]
+    #[arg(long, value_name = "GATE,…", value_delimiter = ',', value_parser = word::<Gate>(&["beforeLeader", "afterFirst", "eachNode"]), help_heading = SCHEDULING)]
     pub gates: Vec<Gate>,
     /// Earliest start time, such as 2026-01-31T02:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = WHEN)]
+    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = SCHEDULING)]
     pub not_before: Option<jiff::Timestamp>,
     /// Delay between nodes, in seconds
-    #[arg(long, value_name = "SECONDS", help_heading = WHEN)]
+    #[arg(long, value_name = "SECONDS", help_heading = SCHEDULING)]
     pub dwell_seconds: Option<f64>,
     /// Timeout for each node, in seconds
     #[arg(long, value_name = "SECONDS", help_heading = FAILURES)]
@@ -237,7 +237,7 @@ mod tests {
         args.request
     }
 
-    fn made(line: &[&str], document: Option<Value>) -> Value {
+    fn request_json(line: &[&str], document: Option<Value>) -> Value {
         serde_json::to_value(with_document(&args(line), document, &Config::default()).unwrap_or_else(|e| panic!("{e}")))
             .unwrap()
     }
@@ -274,7 +274,7 @@ mod tests {
             "x",
         ];
         assert_eq!(
-            made(&line, None),
+            request_json(&line, None),
             json!({
                 "cluster": "prod", "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m6i.xlarge", "nodes": ["a", "b"],
                 "fallbackTypes": ["m5.large"], "onFailure": "hold", "gates": ["beforeLeader", "eachNode"],
@@ -286,36 +286,38 @@ mod tests {
     }
 
     #[test]
-    fn documents_of_both_kinds() {
-        let ours = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "by": "bob", "why": "y" });
-        let made_of_ours = made(&["--target-type", "m7i.large", "--by", "ada"], Some(ours));
+    fn both_document_formats_are_read() {
+        let native = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "by": "bob", "why": "y" });
+        let from_native = request_json(&["--target-type", "m7i.large", "--by", "ada"], Some(native));
         assert_eq!(
-            made_of_ours,
+            from_native,
             json!({ "cluster": "prod", "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m7i.large", "by": "bob", "why": "y" })
         );
         let one = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
-        let superseding =
-            made(&[], Some(json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "supersedes": one })));
+        let superseding = request_json(
+            &[],
+            Some(json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "supersedes": one })),
+        );
         assert_eq!(superseding["supersedes"], one);
-        let theirs = json!({ "UpdateStrategy": "Ec2InstanceTypeUpdate", "TargetInstanceType": "t2.xlarge", "MaxNumberOfIterationsPerNodeUpdate": 1000 });
-        let made_of_theirs = made(&["--cluster", "prod", "--by", "ada"], Some(theirs));
-        assert_eq!(made_of_theirs["nodeTimeoutSeconds"], json!(5000.0));
-        assert_eq!(made_of_theirs["targetInstanceType"], "t2.xlarge");
+        let article = json!({ "UpdateStrategy": "Ec2InstanceTypeUpdate", "TargetInstanceType": "t2.xlarge", "MaxNumberOfIterationsPerNodeUpdate": 1000 });
+        let from_article = request_json(&["--cluster", "prod", "--by", "ada"], Some(article));
+        assert_eq!(from_article["nodeTimeoutSeconds"], json!(5000.0));
+        assert_eq!(from_article["targetInstanceType"], "t2.xlarge");
     }
 
     #[test]
-    fn a_request_means_the_same_however_it_is_typed() {
-        let proper = made(&["--cluster", "sim", "--target-type", "m6i.xlarge", "--dwell-seconds", "5"], None);
+    fn case_and_whitespace_are_normalized() {
+        let proper = request_json(&["--cluster", "sim", "--target-type", "m6i.xlarge", "--dwell-seconds", "5"], None);
         let line = ["--cluster", " sim ", "--target-type", "M6I.XLARGE ", "--dwell-seconds", "5"];
-        assert_eq!(made(&line, None), proper);
+        assert_eq!(request_json(&line, None), proper);
         let document = json!({ "cluster": " sim ", "targetInstanceType": " M6I.xlarge", "dwellSeconds": "5" });
-        assert_eq!(made(&[], Some(document)), proper);
-        let theirs = json!({ "TargetInstanceType": "M6I.XLARGE", "MaxNumberOfIterationsPerNodeUpdate": "1000" });
-        assert_eq!(made(&["--cluster", "sim"], Some(theirs))["nodeTimeoutSeconds"], json!(5000.0));
+        assert_eq!(request_json(&[], Some(document)), proper);
+        let article = json!({ "TargetInstanceType": "M6I.XLARGE", "MaxNumberOfIterationsPerNodeUpdate": "1000" });
+        assert_eq!(request_json(&["--cluster", "sim"], Some(article))["nodeTimeoutSeconds"], json!(5000.0));
     }
 
     #[test]
-    fn a_document_is_read_as_it_was_saved() {
+    fn a_byte_order_mark_is_accepted_and_other_encodings_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("input.json");
         std::fs::write(&path, b"\xef\xbb\xbf{ \"cluster\": \"p\" }\r\n").unwrap();
@@ -335,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn errors_name_the_invalid_field() {
         let failure = |line: &[&str], document: Value| {
             let failure = with_document(&args(line), Some(document), &Config::default()).unwrap_err();
             assert_eq!(failure.exit(), Exit::Usage);

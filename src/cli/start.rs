@@ -31,10 +31,10 @@ use crate::worker::frozen;
 
 /// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
 /// preflight checks take a few seconds.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time after which a request without a response is checked for being queued.
-const TURN_KNOWN_WITHIN: Duration = Duration::from_secs(2);
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Options of `start`.
 #[derive(Args, Debug)]
@@ -110,7 +110,7 @@ pub(super) async fn execute(
             note(&format!("{}; {}", reason.found, reason.remedy));
         }
     }
-    let is_prepared = is_initialized(log, note).await;
+    let initialized = is_initialized(log, note).await;
     let later = not_yet(&submission.request, clock.wall());
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
@@ -126,7 +126,7 @@ pub(super) async fn execute(
         let StartArgs { timeout, stay, output, .. } = args;
         return follow(log, clock, Follow { update, timeout, stay, output, events_are_data: false }).await;
     }
-    let answer = if is_prepared {
+    let response = if initialized {
         report_response(log, clock, config, update).await
     } else {
         note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
@@ -136,7 +136,7 @@ pub(super) async fn execute(
         let account = Tracked::read(log, clock, update).await?.account(&Heard::default(), clock);
         ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
-    answer.map(|()| Exit::Completed)
+    response.map(|()| Exit::Completed)
 }
 
 /// Waits for the worker's response to a request, and prints it with the command to run next.
@@ -150,48 +150,52 @@ pub(super) async fn report_response(
     update: UpdateId,
 ) -> Result<(), Failure> {
     let follow = format!("Follow it with: esdb-rollout watch {update}");
-    let mut left = ANSWER_WITHIN;
-    let (tracked, waits) = loop {
+    let mut remaining = RESPONSE_TIMEOUT;
+    let (tracked, wait_reason) = loop {
         // A queued request gets no response. The reason for the wait is in other streams.
-        let within = left.min(TURN_KNOWN_WITHIN);
-        left -= within;
-        let tracked = match await_response(log, clock, update, within).await {
+        let timeout = remaining.min(QUEUE_CHECK_INTERVAL);
+        remaining -= timeout;
+        let tracked = match await_response(log, clock, update, timeout).await {
             Ok(tracked) => tracked,
-            Err(_) if !left.is_zero() => continue,
+            Err(_) if !remaining.is_zero() => continue,
             Err(error) => {
                 note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
                 return Ok(());
             }
         };
-        let waits = async {
+        let wait_reason = async {
             match queue_wait(log, clock, config, update, tracked.state(), note).await? {
                 None => supersede_wait(log, clock, update, tracked.state()).await,
                 found => Ok(found),
             }
         };
         // The request is stored, so a failure to read other streams is not an error.
-        let waits = waits.await.unwrap_or_else(|error| {
+        let wait_reason = wait_reason.await.unwrap_or_else(|error| {
             tracing::debug!(%error, "cannot determine what the update is waiting for");
             None
         });
-        let waits = waits.filter(|why| why.code != NO_WORKER);
-        if left.is_zero() || waits.is_some() || tracked.state().plan.is_some() || tracked.state().end.is_some() {
-            break (tracked, waits);
+        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER);
+        if remaining.is_zero()
+            || wait_reason.is_some()
+            || tracked.state().plan.is_some()
+            || tracked.state().end.is_some()
+        {
+            break (tracked, wait_reason);
         }
     };
     if let Some(reasons) = rejection(tracked.state()) {
         let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
         return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was refused")));
     }
-    let begun = tracked.state().plan.is_some();
+    let started = tracked.state().plan.is_some();
     let progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
-    let waits = waits.or(progress.waiting).filter(|_| !begun).map(|why| plain(&why.line()));
-    note(&match (&tracked.state().holder, waits) {
+    let wait_reason = wait_reason.or(progress.waiting).filter(|_| !started).map(|why| plain(&why.line()));
+    note(&match (&tracked.state().holder, wait_reason) {
         (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
-        (Some(holder), Some(waits)) => {
-            format!("worker {} picked up the update, which is waiting: {waits}. {follow}", holder.worker)
+        (Some(holder), Some(wait_reason)) => {
+            format!("worker {} picked up the update, which is waiting: {wait_reason}. {follow}", holder.worker)
         }
-        (None, Some(waits)) => format!("update requested and waiting: {waits}. {follow}"),
+        (None, Some(wait_reason)) => format!("update requested and waiting: {wait_reason}. {follow}"),
         (None, None) => format!("update requested. {follow}"),
     });
     Ok(())

@@ -43,9 +43,9 @@ impl Followed {
 
     /// Reads the events that have been appended since the last read, and returns their number.
     pub async fn read_on(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<usize, crate::ports::ReadError> {
-        let news = read_update(log, self.update, self.next(), clock.now()).await?;
-        let count = news.len();
-        self.add(news);
+        let events = read_update(log, self.update, self.next(), clock.now()).await?;
+        let count = events.len();
+        self.add(events);
         Ok(count)
     }
 
@@ -53,9 +53,9 @@ impl Followed {
         self.state.last_revision().map_or(Revision(0), Revision::next)
     }
 
-    fn add(&mut self, news: Vec<Recorded>) {
-        news.iter().for_each(|recorded| self.state.evolve(recorded));
-        self.history.extend(news);
+    fn add(&mut self, events: Vec<Recorded>) {
+        events.iter().for_each(|recorded| self.state.evolve(recorded));
+        self.history.extend(events);
     }
 
     /// Whether the update was requested for `cluster`.

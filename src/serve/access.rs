@@ -17,12 +17,12 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use sha2::{Digest, Sha256};
 
+use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use super::rights::{Caller, Permission};
 use crate::config::text;
 
 /// Minimum token length. Sixteen random characters cannot be guessed.
-const TOKEN_LEAST: usize = 16;
+const MIN_TOKEN_LEN: usize = 16;
 
 /// The remedy for an invalid token file.
 const EXAMPLE: &str = "use lines such as: ada steer,start TOKEN";
@@ -63,15 +63,15 @@ impl Access {
                 ))
             };
         };
-        let shown = path.display();
+        let file = path.display();
         let bytes = text::read(path).map_err(|e| {
             format!(
-                "--tokens {shown}: cannot read the file: {e}; provide a token file that only the worker's user can \
+                "--tokens {file}: cannot read the file: {e}; provide a token file that only the worker's user can \
                  read"
             )
         })?;
-        let text = text::decode(bytes).map_err(|found| format!("--tokens {shown}: {found}; {}", text::REMEDY))?;
-        let tokens = read(&text).map_err(|wrong| format!("--tokens {shown}: {wrong}"))?;
+        let text = text::decode(bytes).map_err(|found| format!("--tokens {file}: {found}; {}", text::REMEDY))?;
+        let tokens = parse_tokens(&text).map_err(|error| format!("--tokens {file}: {error}"))?;
         Ok(Self { tokens })
     }
 
@@ -85,10 +85,12 @@ impl Access {
         if self.tokens.is_empty() {
             return Ok(Caller::new(None, []));
         }
-        let said = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let token = said.and_then(|said| said.split_once(' ')).filter(|(how, _)| how.eq_ignore_ascii_case("bearer"));
+        let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let token = header
+            .and_then(|header| header.split_once(' '))
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
         let Some((_, token)) = token else {
-            return Err(refused(
+            return Err(unauthorized(
                 "authentication required",
                 "send a token from the worker's --tokens file: `Authorization: Bearer TOKEN`",
             ));
@@ -96,21 +98,21 @@ impl Access {
         let digest = digest(token.trim());
         let known = self.tokens.iter().find(|known| known.digest == digest).map(|known| known.caller.clone());
         known.ok_or_else(|| {
-            refused("invalid token", "use a token from the worker's --tokens file, which is read only at startup")
+            unauthorized("invalid token", "use a token from the worker's --tokens file, which is read only at startup")
         })
     }
 }
 
-fn refused(error: &str, remedy: &str) -> ApiProblem {
+fn unauthorized(error: &str, remedy: &str) -> ApiProblem {
     ApiProblem::new(StatusCode::UNAUTHORIZED, error, remedy)
 }
 
 /// The separators that are accepted between permissions.
-const BETWEEN_RIGHTS: [char; 6] = [',', ';', '/', '|', '+', '&'];
+const PERMISSION_SEPARATORS: [char; 6] = [',', ';', '/', '|', '+', '&'];
 
 /// Parses a token file. Each line has a name, permissions and a token. Errors never quote a line, because it contains a
 /// secret.
-fn read(text: &str) -> Result<Vec<Token>, String> {
+fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
@@ -120,16 +122,18 @@ fn read(text: &str) -> Result<Vec<Token>, String> {
         let [name, given @ .., token] = words.as_slice() else {
             return Err(format!("line {number} does not have a name, permissions and a token; {EXAMPLE}"));
         };
-        let given = given.iter().flat_map(|word| word.split(BETWEEN_RIGHTS)).filter(|word| !word.is_empty());
-        let rights =
-            given.map(Permission::read).collect::<Option<BTreeSet<Permission>>>().filter(|rights| !rights.is_empty());
-        let Some(rights) = rights else {
+        let given = given.iter().flat_map(|word| word.split(PERMISSION_SEPARATORS)).filter(|word| !word.is_empty());
+        let permissions = given
+            .map(Permission::parse)
+            .collect::<Option<BTreeSet<Permission>>>()
+            .filter(|permissions| !permissions.is_empty());
+        let Some(permissions) = permissions else {
             let all = Permission::ALL.map(Permission::name).join(", ");
             return Err(format!("line {number} has missing or unknown permissions (valid: {all}); {EXAMPLE}"));
         };
-        if token.len() < TOKEN_LEAST {
+        if token.len() < MIN_TOKEN_LEN {
             return Err(format!(
-                "the token on line {number} is shorter than {TOKEN_LEAST} characters; generate one with: openssl \
+                "the token on line {number} is shorter than {MIN_TOKEN_LEN} characters; generate one with: openssl \
                  rand -hex 16"
             ));
         }
@@ -137,7 +141,7 @@ fn read(text: &str) -> Result<Vec<Token>, String> {
         if tokens.iter().any(|other| other.digest == digest) {
             return Err(format!("the token on line {number} is a duplicate; give each user a separate token"));
         }
-        tokens.push(Token { digest, caller: Caller::new(Some(name), rights) });
+        tokens.push(Token { digest, caller: Caller::new(Some(name), permissions) });
     }
     if tokens.is_empty() {
         return Err(format!("the file contains no tokens; {EXAMPLE}"));
@@ -146,7 +150,7 @@ fn read(text: &str) -> Result<Vec<Token>, String> {
 }
 
 /// Middleware that attaches the [`Caller`] to a request, or responds with 401.
-pub(super) async fn known(State(access): State<Arc<Access>>, mut request: Request, next: Next) -> Response {
+pub(super) async fn authenticate(State(access): State<Arc<Access>>, mut request: Request, next: Next) -> Response {
     match access.caller(request.headers()) {
         Ok(caller) => {
             request.extensions_mut().insert(caller);
@@ -158,9 +162,9 @@ pub(super) async fn known(State(access): State<Arc<Access>>, mut request: Reques
 
 /// Middleware that refuses a non-local `Host` header, because a site whose name resolves to this machine could
 /// otherwise read the API. If tokens are required, any host name is accepted.
-pub(super) async fn by_own_name(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
+pub(super) async fn check_host(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    if !access.tokens.is_empty() || is_this_machine(host) {
+    if !access.tokens.is_empty() || is_loopback_host(host) {
         return next.run(request).await;
     }
     ApiProblem::new(
@@ -171,7 +175,7 @@ pub(super) async fn by_own_name(State(access): State<Arc<Access>>, request: Requ
     .into_response()
 }
 
-fn is_this_machine(host: &str) -> bool {
+fn is_loopback_host(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
     let name = authority.host().trim_start_matches('[').trim_end_matches(']');
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
@@ -182,10 +186,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_tokens_says_who_may_do_what() {
+    fn a_token_file_grants_permissions() {
         let text =
             "# who may token\n\nada Steer, START,approve_others 0123456789abcdef\n  grafana\tlook  fedcba9876543210 \n";
-        let access = Access { tokens: read(text).unwrap() };
+        let access = Access { tokens: parse_tokens(text).unwrap() };
         let with = |value: &str| HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_str(value).unwrap())]);
         let ada = Caller::new(Some("ada"), [Permission::Steer, Permission::Start, Permission::ApproveOthers]);
         assert_eq!(access.caller(&with("Bearer 0123456789abcdef")), Ok(ada));
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_it_is_said_with_a_remedy_and_without_the_token() {
+    fn token_file_errors_have_a_remedy_and_hide_the_token() {
         let table = [
             ("", "no token"),
             ("0123456789abcdef", "line 1 does not have a name"),
@@ -208,9 +212,9 @@ mod tests {
             ("\nada steer short", "line 2 is shorter"),
             ("ada steer 0123456789abcdef\nbob look 0123456789abcdef", "line 2 is a duplicate"),
         ];
-        for (text, said) in table {
-            let wrong = read(text).unwrap_err();
-            assert!(wrong.contains(said) && wrong.contains("; ") && !wrong.contains("0123456789"), "{wrong}");
+        for (text, expected) in table {
+            let error = parse_tokens(text).unwrap_err();
+            assert!(error.contains(expected) && error.contains("; ") && !error.contains("0123456789"), "{error}");
         }
     }
 
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_this_machine_there_must_be_tokens() {
+    fn a_non_loopback_address_requires_tokens() {
         let open = |listen: &str| Access::new(listen.parse().unwrap(), None);
         assert!(open("127.0.0.1:2120").is_ok() && open("[::1]:2120").is_ok());
         for listen in ["0.0.0.0:2120", "[::]:2120", "10.0.1.5:2120"] {
@@ -230,14 +234,14 @@ mod tests {
     }
 
     #[test]
-    fn other_names_of_this_machine_are_told_apart() {
+    fn only_loopback_host_names_count_as_local() {
         for host in ["localhost", "LOCALHOST:2120", "127.0.0.1:2120", "127.0.10.1", "[::1]:2120"] {
-            assert!(is_this_machine(host), "{host}");
+            assert!(is_loopback_host(host), "{host}");
         }
         for host in
             ["", "rebound.example:2120", "localhost.rebound.example", "127.0.0.1.nip.example", "10.0.1.5:2120", "a b"]
         {
-            assert!(!is_this_machine(host), "{host}");
+            assert!(!is_loopback_host(host), "{host}");
         }
     }
 }

@@ -11,74 +11,78 @@ use axum::response::{IntoResponse, Response};
 use futures::Stream;
 use futures::stream::unfold;
 
-use super::Shown;
+use super::ServerState;
 use super::problem::ApiProblem;
-use super::view::Fact;
+use super::view::EventView;
 use crate::domain::ids::{Revision, UpdateId};
 
 /// Interval between polls of the update cache, which all subscribers share.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keep-alive interval. Regular writes reveal a connection that has been lost.
-const ALIVE_EVERY: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Disables response buffering in nginx and compatible proxies.
 const UNBUFFERED: (&str, &str) = ("x-accel-buffering", "no");
 
-struct Following {
-    shown: Arc<Shown>,
+struct Subscription {
+    server: Arc<ServerState>,
     update: UpdateId,
     /// The next revision to send.
     next: Revision,
-    read: VecDeque<Fact>,
+    pending: VecDeque<EventView>,
     ended: bool,
 }
 
 /// Sends the events after `Last-Event-ID`, then each new event, until the update ends.
 ///
 /// A client that already has the final event gets 204, which stops it from reconnecting.
-pub(super) async fn follow(shown: Arc<Shown>, update: UpdateId, headers: &HeaderMap) -> Result<Response, ApiProblem> {
+pub(super) async fn follow(
+    server: Arc<ServerState>,
+    update: UpdateId,
+    headers: &HeaderMap,
+) -> Result<Response, ApiProblem> {
     let seen = headers.get("last-event-id").and_then(|id| id.to_str().ok()).and_then(|id| id.parse().ok());
     let next = seen.map_or(Revision(0), |revision| Revision(revision).next());
-    let whole = shown.update(update).await?;
-    let state = whole.followed.state();
+    let loaded = server.update(update).await?;
+    let state = loaded.tracked.state();
     if state.end.is_some() && state.last_revision().is_some_and(|last| last < next) {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let following = Following { shown, update, next, read: VecDeque::new(), ended: false };
-    let events = Sse::new(following.events()).keep_alive(KeepAlive::new().interval(ALIVE_EVERY));
+    let subscription = Subscription { server, update, next, pending: VecDeque::new(), ended: false };
+    let events = Sse::new(subscription.events()).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL));
     Ok(([UNBUFFERED], events).into_response())
 }
 
-impl Following {
+impl Subscription {
     fn events(self) -> impl Stream<Item = Result<Event, Infallible>> {
-        unfold(self, |mut following| async move {
-            let fact = following.next_fact().await?;
-            let event = Event::default().id(fact.revision.to_string()).event("fact");
+        unfold(self, |mut subscription| async move {
+            let view = subscription.next_event().await?;
+            let event = Event::default().id(view.revision.to_string()).event("fact");
             // The event was parsed from JSON, so serializing it cannot fail.
-            let event = event.json_data(&fact).ok()?;
-            Some((Ok(event), following))
+            let event = event.json_data(&view).ok()?;
+            Some((Ok(event), subscription))
         })
     }
 
-    async fn next_fact(&mut self) -> Option<Fact> {
+    async fn next_event(&mut self) -> Option<EventView> {
         loop {
-            if let Some(fact) = self.read.pop_front() {
-                self.next = fact.revision.next();
-                return Some(fact);
+            if let Some(view) = self.pending.pop_front() {
+                self.next = view.revision.next();
+                return Some(view);
             }
             if self.ended {
                 return None;
             }
             // The next poll retries a failed read.
-            if let Ok(whole) = self.shown.update(self.update).await {
-                let history = &whole.followed.history;
-                let news = history.recorded().iter().filter(|recorded| recorded.revision >= self.next);
-                self.read = news.map(|recorded| Fact::of(recorded, history)).collect();
-                self.ended = whole.followed.state().end.is_some();
+            if let Ok(loaded) = self.server.update(self.update).await {
+                let history = &loaded.tracked.history;
+                let unsent = history.recorded().iter().filter(|recorded| recorded.revision >= self.next);
+                self.pending = unsent.map(|recorded| EventView::of(recorded, history)).collect();
+                self.ended = loaded.tracked.state().end.is_some();
             }
-            if self.read.is_empty() && !self.ended {
-                tokio::time::sleep(LOOK_EVERY).await;
+            if self.pending.is_empty() && !self.ended {
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -13,14 +13,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 /// Maximum concurrent connections. An open page uses one or two.
-const CONNECTIONS: usize = 100;
+const MAX_CONNECTIONS: usize = 100;
 
 /// Idle timeout of a connection. AWS load balancers and nginx keep idle connections for 60 s, and must close them
 /// first. Otherwise they can send a request on a closing connection, and respond with 502.
-const REQUEST_WITHIN: Duration = Duration::from_secs(75);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Delay between attempts to bind the address.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Binds `address`, and retries until that succeeds.
 pub(super) async fn bind(address: SocketAddr) -> TcpListener {
@@ -36,20 +36,20 @@ pub(super) async fn bind(address: SocketAddr) -> TcpListener {
                  Stop the process that uses the address, or change --listen"
             ),
         }
-        tokio::time::sleep(AGAIN_AFTER).await;
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
     }
 }
 
 /// Serves requests until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, router: Router) {
-    let free = Arc::new(Semaphore::new(CONNECTIONS));
-    while let Ok(place) = free.clone().acquire_owned().await {
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    while let Ok(permit) = permits.clone().acquire_owned().await {
         match listener.accept().await {
             Ok((stream, _)) => {
                 let router = router.clone();
                 tokio::spawn(async move {
-                    speak(stream, router).await;
-                    drop(place);
+                    serve_connection(stream, router).await;
+                    drop(permit);
                 });
             }
             Err(error) => {
@@ -60,11 +60,11 @@ pub(super) async fn serve(listener: TcpListener, router: Router) {
     }
 }
 
-async fn speak(stream: TcpStream, router: Router) {
+async fn serve_connection(stream: TcpStream, router: Router) {
     let mut http = auto::Builder::new(TokioExecutor::new()).http1_only();
-    http.http1().timer(TokioTimer::new()).header_read_timeout(REQUEST_WITHIN);
-    let spoken = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).await;
-    if let Err(error) = spoken {
+    http.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    let result = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).await;
+    if let Err(error) = result {
         // Clients can disconnect at any time, so this is not worth a warning.
         tracing::debug!(error, "connection closed with an error");
     }
@@ -79,21 +79,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_outlives_the_minute_for_which_load_balancers_keep_one() {
+    async fn an_idle_connection_outlives_the_timeout_of_a_load_balancer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve(listener, Router::new().route("/", get(|| async { "here" }))));
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let mut answer = [0; 1024];
+        let mut response = [0; 1024];
         for _ in 0..2 {
             stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-            let length = stream.read(&mut answer).await.unwrap();
-            assert!(answer[..length].ends_with(b"here"), "{}", String::from_utf8_lossy(&answer[..length]));
+            let length = stream.read(&mut response).await.unwrap();
+            assert!(response[..length].ends_with(b"here"), "{}", String::from_utf8_lossy(&response[..length]));
             sleep(Duration::from_secs(61)).await;
         }
         // An idle connection is eventually closed.
         let idle = Instant::now();
-        assert_eq!(stream.read(&mut answer).await.unwrap(), 0);
-        assert!(idle.elapsed() < REQUEST_WITHIN);
+        assert_eq!(stream.read(&mut response).await.unwrap(), 0);
+        assert!(idle.elapsed() < IDLE_TIMEOUT);
     }
 }

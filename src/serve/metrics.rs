@@ -14,8 +14,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::board::{Board, Summary, Updates};
-use super::calls::CallMetrics;
+use super::cache::{ClusterUpdates, Summary, UpdateCache};
+use super::call_metrics::CallMetrics;
 use super::nodes::NodeStatus;
 use super::view::{account, out_of_service};
 use crate::domain::ids::{ClusterName, NodeName};
@@ -30,70 +30,70 @@ struct ClusterLabel {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfState {
+struct StateLabels {
     cluster: String,
     state: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfOperation {
+struct OperationLabels {
     cluster: String,
     operation: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfTrouble {
+struct TroubleLabels {
     cluster: String,
     node: String,
     code: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfRefusal {
+struct RejectionLabels {
     cluster: String,
     code: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfNode {
+struct NodeLabels {
     cluster: String,
     node: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfPhase {
+struct PhaseLabels {
     cluster: String,
     node: String,
     phase: &'static str,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfWorker {
+struct WorkerLabel {
     worker: String,
 }
 
 /// States of an update that has not ended.
-const UNDER_WAY: [&str; 3] = ["running", "paused", "parked"];
+const IN_PROGRESS: [&str; 3] = ["running", "paused", "parked"];
 /// States of an update that has ended.
 const ENDED: [&str; 4] = ["completed", "failed", "cancelled", "rejected"];
 
 /// The metrics that are derived from the streams.
 #[derive(Default)]
 struct ClusterMetrics {
-    updates: Family<OfState, Gauge>,
-    troubles: Family<OfTrouble, Gauge>,
-    operations: Family<OfOperation, Gauge>,
+    updates: Family<StateLabels, Gauge>,
+    troubles: Family<TroubleLabels, Gauge>,
+    operations: Family<OperationLabels, Gauge>,
     warnings: Family<ClusterLabel, Gauge>,
-    refusals: Family<OfRefusal, Seconds>,
+    rejections: Family<RejectionLabels, Seconds>,
     elections: Family<ClusterLabel, Counter>,
     out_of_service: Family<ClusterLabel, Gauge>,
-    out_since: Family<OfNode, Seconds>,
-    began: Family<ClusterLabel, Seconds>,
+    out_since: Family<NodeLabels, Seconds>,
+    started: Family<ClusterLabel, Seconds>,
     last_event: Family<ClusterLabel, Seconds>,
-    phases: Family<OfPhase, Seconds>,
+    phases: Family<PhaseLabels, Seconds>,
     frozen: Family<ClusterLabel, Gauge>,
     frozen_until: Family<ClusterLabel, Seconds>,
-    heartbeats: Family<OfWorker, Seconds>,
+    heartbeats: Family<WorkerLabel, Seconds>,
 }
 
 fn seconds(at: jiff::Timestamp) -> f64 {
@@ -102,7 +102,7 @@ fn seconds(at: jiff::Timestamp) -> f64 {
 
 /// Renders all metrics in the Prometheus text format. `read` is the time at which the streams were read.
 pub(super) fn text<'a>(
-    board: &Board,
+    cache: &UpdateCache,
     read: Option<jiff::Timestamp>,
     nodes: impl Fn(&ClusterName) -> &'a [NodeStatus],
     refused: &[Summary],
@@ -118,21 +118,21 @@ pub(super) fn text<'a>(
         let help = "Time at which the update streams were last read, which is the age of all update metrics";
         registry.register("last_read_timestamp_seconds", help, last);
     }
-    let told = ClusterMetrics::default();
-    for (name, updates) in &board.clusters {
-        told.cluster(name, updates, nodes(name), clock);
+    let metrics = ClusterMetrics::default();
+    for (name, updates) in &cache.clusters {
+        metrics.cluster(name, updates, nodes(name), clock);
     }
     // The list is newest first. Iterating in reverse lets the newest value overwrite the others.
-    for one in refused.iter().rev() {
-        if let Some((at, reason)) = one.requested_at.zip(one.reasons.first()) {
-            let of = OfRefusal { cluster: one.cluster.to_string(), code: reason.code.clone() };
-            told.refusals.get_or_create(&of).set(seconds(at));
+    for summary in refused.iter().rev() {
+        if let Some((at, reason)) = summary.requested_at.zip(summary.reasons.first()) {
+            let labels = RejectionLabels { cluster: summary.cluster.to_string(), code: reason.code.clone() };
+            metrics.rejections.get_or_create(&labels).set(seconds(at));
         }
     }
-    for (worker, at) in &board.beats {
-        told.heartbeats.get_or_create(&OfWorker { worker: worker.to_string() }).set(seconds(*at));
+    for (worker, at) in &cache.heartbeats {
+        metrics.heartbeats.get_or_create(&WorkerLabel { worker: worker.to_string() }).set(seconds(*at));
     }
-    told.register(&mut registry);
+    metrics.register(&mut registry);
     let call = "Duration of calls";
     registry.register(
         "store_call_duration_seconds",
@@ -167,7 +167,7 @@ impl ClusterMetrics {
         to.register(
             "request_refused_timestamp_seconds",
             "Time of the latest request that was rejected before a worker was assigned, by code",
-            self.refusals,
+            self.rejections,
         );
         to.register("frozen", "1 if a change freeze is in effect for the cluster, otherwise 0", self.frozen);
         to.register("frozen_until_timestamp_seconds", "Time at which the change freeze ends", self.frozen_until);
@@ -182,7 +182,7 @@ impl ClusterMetrics {
             "Time at which an update took the node out of service",
             self.out_since,
         );
-        to.register("update_start_timestamp_seconds", "Time at which the active update was accepted", self.began);
+        to.register("update_start_timestamp_seconds", "Time at which the active update was accepted", self.started);
         to.register(
             "update_last_event_timestamp_seconds",
             "Time of the latest event of the active update",
@@ -200,65 +200,65 @@ impl ClusterMetrics {
         );
     }
 
-    fn cluster(&self, name: &ClusterName, updates: &Updates, nodes: &[NodeStatus], clock: &dyn Clock) {
+    fn cluster(&self, name: &ClusterName, updates: &ClusterUpdates, nodes: &[NodeStatus], clock: &dyn Clock) {
         let cluster = name.to_string();
-        let of = ClusterLabel { cluster: cluster.clone() };
+        let labels = ClusterLabel { cluster: cluster.clone() };
         let freeze = updates.frozen.as_ref().filter(|freeze| freeze.until > clock.wall());
-        self.frozen.get_or_create(&of).set(freeze.is_some().into());
+        self.frozen.get_or_create(&labels).set(freeze.is_some().into());
         if let Some(freeze) = freeze {
-            self.frozen_until.get_or_create(&of).set(seconds(freeze.until));
+            self.frozen_until.get_or_create(&labels).set(seconds(freeze.until));
         }
-        let state = |state| self.updates.get_or_create_owned(&OfState { cluster: cluster.clone(), state });
-        UNDER_WAY.iter().for_each(|word| drop(state(word)));
+        let state = |state| self.updates.get_or_create_owned(&StateLabels { cluster: cluster.clone(), state });
+        IN_PROGRESS.iter().for_each(|label| drop(state(label)));
         // Totals are omitted until every update has been read, because loading would otherwise look like new activity.
-        let is_told = updates.are_complete();
-        if is_told {
-            ENDED.iter().for_each(|word| drop(state(word)));
+        let is_complete = updates.is_complete();
+        if is_complete {
+            ENDED.iter().for_each(|label| drop(state(label)));
             let elections = updates.ended.values().map(|ended| u64::from(ended.elections)).sum::<u64>()
-                + updates.whole.values().map(|whole| u64::from(whole.followed.state().elections)).sum::<u64>();
-            self.elections.get_or_create(&of).inc_by(elections);
+                + updates.loaded.values().map(|loaded| u64::from(loaded.tracked.state().elections)).sum::<u64>();
+            self.elections.get_or_create(&labels).inc_by(elections);
             for ended in updates.ended.values() {
                 state(ended.verdict).inc();
             }
         }
-        for whole in updates.whole.values() {
-            if whole.followed.state().end.is_none() || is_told {
-                state(standing(&account(whole, nodes, clock))).inc();
+        for loaded in updates.loaded.values() {
+            if loaded.tracked.state().end.is_none() || is_complete {
+                state(state_label(&account(loaded, nodes, clock))).inc();
             }
         }
-        let foremost = updates.foremost();
-        let down = foremost.map(|whole| out_of_service(whole, nodes, clock)).unwrap_or_default();
-        self.out_of_service.get_or_create(&of).set(i64::try_from(down.len()).unwrap_or(i64::MAX));
+        let active_or_latest = updates.active_or_latest();
+        let down = active_or_latest.map(|loaded| out_of_service(loaded, nodes, clock)).unwrap_or_default();
+        self.out_of_service.get_or_create(&labels).set(i64::try_from(down.len()).unwrap_or(i64::MAX));
         for node in &down {
             if let Some(since) = node.since {
-                let of = OfNode { cluster: cluster.clone(), node: node.node.to_string() };
-                self.out_since.get_or_create(&of).set(seconds(since));
+                let labels = NodeLabels { cluster: cluster.clone(), node: node.node.to_string() };
+                self.out_since.get_or_create(&labels).set(seconds(since));
             }
         }
-        let Some(whole) = foremost else { return };
-        let Account { progress, trouble, .. } = account(whole, nodes, clock);
+        let Some(loaded) = active_or_latest else { return };
+        let Account { progress, trouble, .. } = account(loaded, nodes, clock);
         if let Some(operation) = progress.operation() {
             self.operations
-                .get_or_create(&OfOperation { cluster: cluster.clone(), operation: operation.name() })
+                .get_or_create(&OperationLabels { cluster: cluster.clone(), operation: operation.name() })
                 .set(1);
         }
-        self.warnings.get_or_create(&of).set(i64::try_from(progress.warnings.len()).unwrap_or(i64::MAX));
-        let of_trouble = |node: Option<NodeName>, code| {
+        self.warnings.get_or_create(&labels).set(i64::try_from(progress.warnings.len()).unwrap_or(i64::MAX));
+        let trouble_gauge = |node: Option<NodeName>, code| {
             let node = node.map(|node| node.to_string()).unwrap_or_default();
-            self.troubles.get_or_create_owned(&OfTrouble { cluster: cluster.clone(), node, code })
+            self.troubles.get_or_create_owned(&TroubleLabels { cluster: cluster.clone(), node, code })
         };
         // A zero is exported if nothing needs attention, so that queries always return a series.
         match trouble {
-            Some(Trouble { node, why, .. }) => of_trouble(node, why.code).set(1),
-            None => of_trouble(None, String::new()).set(0),
+            Some(Trouble { node, why, .. }) => trouble_gauge(node, why.code).set(1),
+            None => trouble_gauge(None, String::new()).set(0),
         };
-        let state = whole.followed.state();
+        let state = loaded.tracked.state();
         if state.end.is_none() {
             if let Some(at) = state.accepted_at {
-                self.began.get_or_create(&of).set(seconds(at));
+                self.started.get_or_create(&labels).set(seconds(at));
             }
             if let Some(at) = state.last_at {
-                self.last_event.get_or_create(&of).set(seconds(at));
+                self.last_event.get_or_create(&labels).set(seconds(at));
             }
         }
         for node in progress.progress.nodes {
@@ -272,15 +272,15 @@ impl ClusterMetrics {
                 ("catch_up", s.catch_up),
             ];
             for (phase, spent) in phases {
-                let of = OfPhase { cluster: cluster.clone(), node: node.name.to_string(), phase };
-                self.phases.get_or_create(&of).set(spent);
+                let labels = PhaseLabels { cluster: cluster.clone(), node: node.name.to_string(), phase };
+                self.phases.get_or_create(&labels).set(spent);
             }
         }
     }
 }
 
 /// Returns the `state` label of an update. Any update that waits for an operator counts as `parked`.
-fn standing(Account { progress, trouble, .. }: &Account) -> &'static str {
+fn state_label(Account { progress, trouble, .. }: &Account) -> &'static str {
     match (progress.waiting.is_some(), trouble) {
         (false, _) => progress.verdict,
         (true, Some(_)) => "parked",

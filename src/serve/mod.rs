@@ -5,22 +5,22 @@
 //! the worker.
 
 mod access;
-mod board;
-mod calls;
+mod cache;
+mod call_metrics;
 mod compat;
-mod does;
+mod effects;
 mod events;
-mod frozen;
+mod freeze;
 mod links;
 mod listen;
 mod metrics;
 mod nodes;
 mod on_demand;
 mod page;
+mod permissions;
 mod plan;
 mod problem;
-mod refused;
-mod rights;
+mod rejected;
 mod routes;
 mod start;
 mod steer;
@@ -37,8 +37,8 @@ use tokio::net::TcpListener;
 pub use access::Access;
 pub use compat::beside;
 
-use self::board::{Board, Summary, WholeUpdate};
-use self::calls::CallMetrics;
+use self::cache::{LoadedUpdate, Summary, UpdateCache};
+use self::call_metrics::CallMetrics;
 use self::nodes::NodeStatus;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
@@ -112,7 +112,7 @@ pub(crate) fn beside_with(
         admins: admins.collect(),
         clock: worker.clock.clone(),
     };
-    let router = routes::router(Shown::new(sights, worker.clusters.clone(), commands, calls, access));
+    let router = routes::router(ServerState::new(sights, worker.clusters.clone(), commands, calls, access));
     tokio::spawn(async move { listen::serve(listen::bind(listen).await, router).await });
     worker
 }
@@ -127,7 +127,7 @@ pub fn for_one(sights: Sights, name: &str, token: &str) -> std::io::Result<Strin
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let listener = TcpListener::from_std(listener)?;
-    let router = routes::router(Shown::new(
+    let router = routes::router(ServerState::new(
         sights,
         Arc::default(),
         KnownCommands::default(),
@@ -139,14 +139,14 @@ pub fn for_one(sights: Sights, name: &str, token: &str) -> std::io::Result<Strin
 }
 
 /// The state that all request handlers share.
-struct Shown {
+struct ServerState {
     me: WorkerName,
     config: Config,
     log: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
     access: Arc<Access>,
     calls: CallMetrics,
-    board: OnDemand<Board>,
+    cache: OnDemand<UpdateCache>,
     /// Requests that were rejected before a worker was assigned.
     refused: OnDemand<Option<Vec<Summary>>>,
     clusters: BTreeMap<ClusterName, ServedCluster>,
@@ -161,7 +161,7 @@ struct ServedCluster {
     names: BTreeMap<Address, NodeName>,
 }
 
-impl Shown {
+impl ServerState {
     fn new(
         sights: Sights,
         handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
@@ -176,8 +176,8 @@ impl Shown {
             Some((name.clone(), ServedCluster { nodes, names: named.collect() }))
         });
         let clusters = clusters.collect();
-        let board = board::board(config.clone(), me.clone(), log.clone(), clock.clone());
-        let refused = refused::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
+        let cache = cache::spawn(config.clone(), me.clone(), log.clone(), clock.clone());
+        let refused = rejected::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
         Arc::new(Self {
             me,
             config,
@@ -185,7 +185,7 @@ impl Shown {
             clock,
             access: Arc::new(access),
             calls,
-            board,
+            cache,
             refused,
             clusters,
             handles,
@@ -194,25 +194,25 @@ impl Shown {
     }
 
     /// Returns the cached updates, and the time of the last successful read, if there was one.
-    async fn board(&self) -> (Arc<Board>, Option<jiff::Timestamp>) {
-        let board = self.board.get(board::PATIENCE).await.map(|look| look.seen).unwrap_or_default();
-        let read = board.read.map(|began| self.clock.wall() - self.clock.now().since(began));
-        (board, read)
+    async fn cache(&self) -> (Arc<UpdateCache>, Option<jiff::Timestamp>) {
+        let cache = self.cache.get(cache::MAX_WAIT).await.map(|snapshot| snapshot.seen).unwrap_or_default();
+        let read = cache.read.map(|started| self.clock.wall() - self.clock.now().since(started));
+        (cache, read)
     }
 
     /// Returns an update with its history, from the cache or else from its stream.
-    async fn update(&self, update: UpdateId) -> Result<WholeUpdate, ApiProblem> {
-        if let Some(whole) = self.board().await.0.whole(update) {
-            return Ok(whole.clone());
+    async fn update(&self, update: UpdateId) -> Result<LoadedUpdate, ApiProblem> {
+        if let Some(loaded) = self.cache().await.0.loaded(update) {
+            return Ok(loaded.clone());
         }
-        let mut followed = Tracked::empty(update);
-        if followed.catch_up(&*self.log, &*self.clock).await? == 0 {
+        let mut tracked = Tracked::empty(update);
+        if tracked.catch_up(&*self.log, &*self.clock).await? == 0 {
             return Err(ApiProblem::new(
                 axum::http::StatusCode::NOT_FOUND,
                 format!("update {update} not found in this event store"),
                 format!("list the updates at {}", links::link("/api/updates")),
             ));
         }
-        Ok(WholeUpdate::of(followed))
+        Ok(LoadedUpdate::of(tracked))
     }
 }

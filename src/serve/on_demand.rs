@@ -11,73 +11,80 @@ use crate::ports::Clock;
 
 /// A value, and the time at which reading it started.
 pub(super) struct Snapshot<T> {
-    pub began: Moment,
+    pub started: Moment,
     pub seen: Arc<T>,
 }
 
 impl<T> Clone for Snapshot<T> {
     fn clone(&self) -> Self {
-        Self { began: self.began, seen: self.seen.clone() }
+        Self { started: self.started, seen: self.seen.clone() }
     }
 }
 
 /// The consumer's side, which requests snapshots.
 pub(super) struct OnDemand<T> {
     last: watch::Receiver<Option<Snapshot<T>>>,
-    ask: Arc<Notify>,
+    demand: Arc<Notify>,
     clock: Arc<dyn Clock>,
-    again_after: Duration,
-    fresh: Duration,
+    refresh_interval: Duration,
+    max_age: Duration,
 }
 
 /// The background task's side, which publishes snapshots.
-pub(super) struct Looker<T> {
+pub(super) struct Publisher<T> {
     last: watch::Sender<Option<Snapshot<T>>>,
-    ask: Arc<Notify>,
+    demand: Arc<Notify>,
 }
 
 /// Creates both sides of a cache.
 ///
 /// A snapshot younger than `max_age` is served immediately. If it is older than `refresh_interval`, the request also
 /// triggers a refresh, which benefits the next request.
-pub(super) fn on_demand<T>(again_after: Duration, fresh: Duration, clock: Arc<dyn Clock>) -> (Looker<T>, OnDemand<T>) {
+pub(super) fn on_demand<T>(
+    refresh_interval: Duration,
+    max_age: Duration,
+    clock: Arc<dyn Clock>,
+) -> (Publisher<T>, OnDemand<T>) {
     let (sender, receiver) = watch::channel(None);
-    let ask = Arc::new(Notify::new());
-    (Looker { last: sender, ask: ask.clone() }, OnDemand { last: receiver, ask, clock, again_after, fresh })
+    let demand = Arc::new(Notify::new());
+    (
+        Publisher { last: sender, demand: demand.clone() },
+        OnDemand { last: receiver, demand, clock, refresh_interval, max_age },
+    )
 }
 
 impl<T> OnDemand<T> {
     /// Returns a fresh snapshot, or the latest one if none arrives within `max_wait`.
-    pub async fn get(&self, patience: Duration) -> Option<Snapshot<T>> {
-        self.get_when(patience, |_| true).await
+    pub async fn get(&self, max_wait: Duration) -> Option<Snapshot<T>> {
+        self.get_when(max_wait, |_| true).await
     }
 
     /// Like [`Self::get`], but also waits for a snapshot that satisfies `is_ready`.
-    pub async fn get_when(&self, patience: Duration, is_ready: impl Fn(&T) -> bool) -> Option<Snapshot<T>> {
+    pub async fn get_when(&self, max_wait: Duration, is_ready: impl Fn(&T) -> bool) -> Option<Snapshot<T>> {
         let mut last = self.last.clone();
-        let asked = self.clock.now();
-        let is_younger = |look: &Option<Snapshot<T>>, than| look.as_ref().is_some_and(|l| asked.since(l.began) < than);
-        if !is_younger(&last.borrow(), self.again_after) {
-            self.ask.notify_one();
+        let now = self.clock.now();
+        let is_younger =
+            |snapshot: &Option<Snapshot<T>>, age| snapshot.as_ref().is_some_and(|l| now.since(l.started) < age);
+        if !is_younger(&last.borrow(), self.refresh_interval) {
+            self.demand.notify_one();
         }
-        let is_usable = |look: &Option<Snapshot<T>>| {
-            is_younger(look, self.fresh) && look.as_ref().is_some_and(|l| is_ready(&l.seen))
+        let is_usable = |snapshot: &Option<Snapshot<T>>| {
+            is_younger(snapshot, self.max_age) && snapshot.as_ref().is_some_and(|l| is_ready(&l.seen))
         };
-        // After a timeout, or if the publisher has stopped, the latest snapshot is returned. The caller can see its
-        // age.
-        drop(timeout(patience, last.wait_for(is_usable)).await);
+        // After a timeout, or if the publisher has stopped, the caller gets the latest snapshot with its age.
+        drop(timeout(max_wait, last.wait_for(is_usable)).await);
         last.borrow().clone()
     }
 }
 
-impl<T> Looker<T> {
+impl<T> Publisher<T> {
     /// Waits until a consumer needs a refresh.
-    pub async fn asked(&self) {
-        self.ask.notified().await;
+    pub async fn requested(&self) {
+        self.demand.notified().await;
     }
 
     /// Publishes a value whose read began at `started`.
-    pub fn show(&self, began: Moment, seen: T) {
-        self.last.send_replace(Some(Snapshot { began, seen: Arc::new(seen) }));
+    pub fn publish(&self, started: Moment, seen: T) {
+        self.last.send_replace(Some(Snapshot { started, seen: Arc::new(seen) }));
     }
 }

@@ -7,7 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 
-use super::Shown;
+use super::ServerState;
 
 /// The path, content type and contents of each file.
 const FILES: [(&str, &str, &str); 5] = [
@@ -18,7 +18,7 @@ const FILES: [(&str, &str, &str); 5] = [
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
 ];
 
-pub(super) fn routes() -> Router<Arc<Shown>> {
+pub(super) fn routes() -> Router<Arc<ServerState>> {
     FILES.into_iter().fold(Router::new(), |router, (path, kind, text)| {
         router.route(path, get(move || async move { ([(CONTENT_TYPE, kind)], text).into_response() }))
     })

@@ -5,10 +5,10 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use serde::Serialize;
 
-use super::Shown;
+use super::ServerState;
+use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use super::rights::{Caller, Permission};
-use super::start::{StartBody, known, wanted_of};
+use super::start::{StartBody, cluster_list, parse_body};
 use crate::app::plan::make_plan;
 use crate::app::sizes::Size;
 use crate::update::event::Window;
@@ -44,30 +44,30 @@ fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
 
 /// Runs the same preflight checks against the cluster and EC2 as a worker does.
 pub(super) async fn plan(
-    shown: &Shown,
+    server: &ServerState,
     caller: &Caller,
     wanted: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<Plan>, ApiProblem> {
-    let by = caller.with(Permission::Start)?;
-    let (submission, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
-    caller.may_do(&spec)?;
+    let by = caller.require(Permission::Start)?;
+    let (submission, spec) = parse_body(wanted)?.into_submission(by, &server.config)?;
+    caller.authorize_operation(&spec)?;
     let cluster = &submission.request.cluster;
-    if !shown.config.clusters.contains_key(cluster) {
+    if !server.config.clusters.contains_key(cluster) {
         let error = format!("unknown cluster `{cluster}`");
-        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
+        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, cluster_list(&server.config)));
     }
-    let Some(handle) = shown.handles.get(cluster) else {
+    let Some(handle) = server.handles.get(cluster) else {
         return Err(ApiProblem::new(
             StatusCode::NOT_IMPLEMENTED,
             "this server has no access to EC2, so it cannot plan",
             "run `esdb-rollout plan`, or send the request to a worker that has this cluster",
         ));
     };
-    let (request, now) = (&submission.request, shown.clock.wall());
-    let others = neighbours(&shown.handles, cluster);
+    let (request, now) = (&submission.request, server.clock.wall());
+    let others = neighbours(&server.handles, cluster);
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let (view, sizes) =
-        make_plan(&submission, &spec, &shown.commands, (handle, &others), &*shown.log, &shown.clock, async { None })
+        make_plan(&submission, &spec, &server.commands, (handle, &others), &*server.log, &server.clock, async { None })
             .await;
     Ok(Json(Plan {
         sizes,

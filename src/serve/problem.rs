@@ -67,16 +67,19 @@ impl From<Failure> for ApiProblem {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
         // By convention, a failure's message has the error first, and the remedy after a semicolon.
-        let told = |status, otherwise: &str| {
-            let (error, remedy) = text.split_once("; ").unwrap_or((&text, otherwise));
+        let split = |status, default_remedy: &str| {
+            let (error, remedy) = text.split_once("; ").unwrap_or((&text, default_remedy));
             ApiProblem::new(status, error, remedy)
         };
         match failure.exit() {
             Exit::Usage => {
                 let fields = link("/api/openapi.json");
-                told(StatusCode::UNPROCESSABLE_ENTITY, &format!("correct the request; {fields} lists the valid fields"))
+                split(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    &format!("correct the request; {fields} lists the valid fields"),
+                )
             }
-            Exit::Refused => told(StatusCode::CONFLICT, "check the update's current status"),
+            Exit::Refused => split(StatusCode::CONFLICT, "check the update's current status"),
             Exit::Unreachable => ApiProblem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 text,

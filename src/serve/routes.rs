@@ -20,22 +20,22 @@ use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::access::{by_own_name, known};
-use super::board::{Board, Summary, Updates};
+use super::access::{authenticate, check_host};
+use super::cache::{ClusterUpdates, Summary, UpdateCache};
 use super::nodes::NodeStatus;
+use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
-use super::rights::{Caller, Permission};
 use super::start::StartBody;
 use super::steer::{SteeringBody, outcome, parse_command};
-use super::view::{ClusterView, Fact, UpdateView};
-use super::{Shown, events, frozen, links, metrics, nodes, page, plan, start};
+use super::view::{ClusterView, EventView, UpdateView};
+use super::{ServerState, events, freeze, links, metrics, nodes, page, plan, start};
 use crate::app::append::append_command;
 use crate::app::names::{fresh_id, update_id};
 use crate::app::steer::SteeringAction;
 use crate::domain::ids::{ClusterName, UpdateId};
 
 /// Default number of updates in a list.
-const LISTED: usize = 100;
+const DEFAULT_LIMIT: usize = 100;
 
 /// Maximum time that a list request waits for every update to be read. After that it returns a partial list.
 const LIST_TIMEOUT: Duration = Duration::from_millis(1400);
@@ -52,9 +52,9 @@ const HEADERS: [(HeaderName, &str); 4] = [
     ),
 ];
 
-pub(super) fn router(shown: Arc<Shown>) -> Router {
+pub(super) fn router(server: Arc<ServerState>) -> Router {
     let api = Router::new()
-        .route("/metrics", get(exposition))
+        .route("/metrics", get(scrape))
         .route(
             "/api/openapi.json",
             get(|| async { ([(CONTENT_TYPE, "application/json")], include_str!("openapi.json")) }),
@@ -71,18 +71,18 @@ pub(super) fn router(shown: Arc<Shown>) -> Router {
         .route("/api/updates/:id/timeline", get(timeline))
         .route("/api/updates/:id/:command", post(steer))
         .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
-        .route_layer(from_fn_with_state(shown.access.clone(), known));
+        .route_layer(from_fn_with_state(server.access.clone(), authenticate));
     api.merge(page::routes())
         .fallback(|| async {
             ApiProblem::new(StatusCode::NOT_FOUND, "path not found", format!("open {}", links::link("/")))
         })
-        .layer(from_fn(links::below))
-        .layer(from_fn_with_state(shown.access.clone(), by_own_name))
-        .layer(map_response(guarded))
-        .with_state(shown)
+        .layer(from_fn(links::with_prefix))
+        .layer(from_fn_with_state(server.access.clone(), check_host))
+        .layer(map_response(add_security_headers))
+        .with_state(server)
 }
 
-async fn guarded(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
@@ -93,25 +93,26 @@ async fn guarded(mut response: Response) -> Response {
 type Id = Result<Path<String>, PathRejection>;
 
 fn id(path: Id) -> Result<UpdateId, ApiProblem> {
-    let wrong = |found: String| {
+    let bad_request = |found: String| {
         ApiProblem::new(
             StatusCode::BAD_REQUEST,
             found,
             "use a UUID from /api/updates, or a new UUID to start an update",
         )
     };
-    let Path(text) = path.map_err(|error| wrong(error.body_text()))?;
-    update_id(&text).map_err(|_| wrong(format!("`{text}` is not a valid update id")))
+    let Path(text) = path.map_err(|error| bad_request(error.body_text()))?;
+    update_id(&text).map_err(|_| bad_request(format!("`{text}` is not a valid update id")))
 }
 
-async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, ApiProblem> {
+async fn scrape(State(server): State<Arc<ServerState>>) -> Result<Response, ApiProblem> {
     // A scrape does not wait for the nodes. The previous poll is recent enough to show whether a node that was left
     // down is back.
-    let looks = (shown.board(), nodes_of_all(&shown, Duration::ZERO), shown.refused.get(Duration::ZERO));
-    let ((board, read), seen, refused) = tokio::join!(looks.0, looks.1, looks.2);
+    let reads = (server.cache(), poll_all_nodes(&server, Duration::ZERO), server.refused.get(Duration::ZERO));
+    let ((cache, read), seen, refused) = tokio::join!(reads.0, reads.1, reads.2);
     let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).map_or(&[][..], |(_, nodes)| nodes);
-    let refused = refused.map(|look| look.seen).unwrap_or_default();
-    let text = metrics::text(&board, read, nodes, refused.as_deref().unwrap_or_default(), &shown.calls, &*shown.clock);
+    let refused = refused.map(|snapshot| snapshot.seen).unwrap_or_default();
+    let text =
+        metrics::text(&cache, read, nodes, refused.as_deref().unwrap_or_default(), &server.calls, &*server.clock);
     let text = text.map_err(|error| {
         ApiProblem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -123,31 +124,31 @@ async fn exposition(State(shown): State<Arc<Shown>>) -> Result<Response, ApiProb
 }
 
 /// Polls the nodes of every cluster. If that takes longer than `max_wait`, the previous results are used.
-async fn nodes_of_all(shown: &Shown, patience: Duration) -> Vec<(&ClusterName, Vec<NodeStatus>)> {
-    let asked = shown.clusters.iter().map(|(name, cluster)| async move {
-        let seen = cluster.nodes.get(patience).await;
-        (name, seen.map(|look| Vec::clone(&look.seen)).unwrap_or_default())
+async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&ClusterName, Vec<NodeStatus>)> {
+    let polls = server.clusters.iter().map(|(name, cluster)| async move {
+        let seen = cluster.nodes.get(max_wait).await;
+        (name, seen.map(|snapshot| Vec::clone(&snapshot.seen)).unwrap_or_default())
     });
-    join_all(asked).await
+    join_all(polls).await
 }
 
-async fn clusters(State(shown): State<Arc<Shown>>, Extension(caller): Extension<Caller>) -> Json<Value> {
-    let ((board, read), seen) = tokio::join!(shown.board(), nodes_of_all(&shown, nodes::PATIENCE));
-    let unread = Updates::default();
+async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Extension<Caller>) -> Json<Value> {
+    let ((cache, read), seen) = tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT));
+    let unread = ClusterUpdates::default();
     let views = seen.iter().map(|(name, nodes)| {
-        let updates = board.clusters.get(name).unwrap_or(&unread);
-        let names = shown.clusters.get(name).map(|cluster| &cluster.names);
-        ClusterView::of(name, updates, nodes, |address| names?.get(address).cloned(), &caller, &*shown.clock)
+        let updates = cache.clusters.get(name).unwrap_or(&unread);
+        let names = server.clusters.get(name).map(|cluster| &cluster.names);
+        ClusterView::of(name, updates, nodes, |address| names?.get(address).cloned(), &caller, &*server.clock)
     });
     Json(json!({
-        "at": shown.clock.wall(),
+        "at": server.clock.wall(),
         "readAt": read,
-        "worker": shown.me,
+        "worker": server.me,
         "version": env!("CARGO_PKG_VERSION"),
         "you": caller.name,
-        "may": caller.rights,
-        "maySteer": caller.rights.contains(&Permission::Steer),
-        "mayPlan": caller.rights.contains(&Permission::Start) && !shown.handles.is_empty(),
+        "may": caller.permissions,
+        "maySteer": caller.permissions.contains(&Permission::Steer),
+        "mayPlan": caller.permissions.contains(&Permission::Start) && !server.handles.is_empty(),
         "clusters": views.collect::<Vec<_>>(),
     }))
 }
@@ -160,10 +161,10 @@ struct ListQuery {
 }
 
 async fn updates(
-    State(shown): State<Arc<Shown>>,
-    listed: Result<Query<ListQuery>, QueryRejection>,
+    State(server): State<Arc<ServerState>>,
+    query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Result<Json<Value>, ApiProblem> {
-    let Query(ListQuery { cluster, limit }) = listed.map_err(|error| {
+    let Query(ListQuery { cluster, limit }) = query.map_err(|error| {
         ApiProblem::new(
             StatusCode::BAD_REQUEST,
             error.body_text(),
@@ -171,104 +172,104 @@ async fn updates(
         )
     })?;
     let wanted = cluster.map(ClusterName);
-    if let Some(name) = wanted.as_ref().filter(|name| !shown.clusters.contains_key(name)) {
+    if let Some(name) = wanted.as_ref().filter(|name| !server.clusters.contains_key(name)) {
         return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
             format!("unknown cluster `{name}`"),
-            start::known(&shown.config),
+            start::cluster_list(&server.config),
         ));
     }
     let is_wanted = |name: &ClusterName| wanted.as_ref().is_none_or(|wanted| wanted == name);
     let is_loading =
-        |board: &Board| board.clusters.iter().any(|(name, updates)| is_wanted(name) && updates.is_loading());
-    let board = shown.board.get_when(LIST_TIMEOUT, |board| !is_loading(board));
-    let (board, refused) = tokio::join!(board, shown.refused.get(LIST_TIMEOUT));
-    let loading = board.as_ref().is_none_or(|board| is_loading(&board.seen)) || refused.is_none();
-    let board = board.map(|look| look.seen).unwrap_or_default();
-    let refused = refused.map(|look| look.seen).unwrap_or_default();
+        |cache: &UpdateCache| cache.clusters.iter().any(|(name, updates)| is_wanted(name) && updates.is_loading());
+    let cache = server.cache.get_when(LIST_TIMEOUT, |cache| !is_loading(cache));
+    let (cache, refused) = tokio::join!(cache, server.refused.get(LIST_TIMEOUT));
+    let loading = cache.as_ref().is_none_or(|cache| is_loading(&cache.seen)) || refused.is_none();
+    let cache = cache.map(|snapshot| snapshot.seen).unwrap_or_default();
+    let refused = refused.map(|snapshot| snapshot.seen).unwrap_or_default();
     let mut found: Vec<Summary> = Vec::new();
-    let mut complete = board.read.is_some() && refused.is_some();
-    for (name, updates) in board.clusters.iter().filter(|(name, _)| is_wanted(name)) {
-        complete &= updates.are_complete() && updates.trouble.is_none();
-        found.extend(updates.summaries(name, &*shown.clock));
+    let mut complete = cache.read.is_some() && refused.is_some();
+    for (name, updates) in cache.clusters.iter().filter(|(name, _)| is_wanted(name)) {
+        complete &= updates.is_complete() && updates.read_error.is_none();
+        found.extend(updates.summaries(name, &*server.clock));
     }
     let is_new = |one: &&Summary| is_wanted(&one.cluster) && found.iter().all(|known| known.update != one.update);
     let refused: Vec<Summary> = refused.iter().flatten().filter(is_new).cloned().collect();
     found.extend(refused);
     found.sort_by_key(|summary| std::cmp::Reverse(summary.requested_at));
-    found.truncate(limit.unwrap_or(LISTED));
+    found.truncate(limit.unwrap_or(DEFAULT_LIMIT));
     Ok(Json(json!({ "complete": complete, "loading": loading, "updates": found })))
 }
 
 async fn update(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     path: Id,
 ) -> Result<Json<UpdateView>, ApiProblem> {
-    let whole = shown.update(id(path)?).await?;
-    Ok(Json(UpdateView::of(&whole, &[], &caller, &*shown.clock)))
+    let loaded = server.update(id(path)?).await?;
+    Ok(Json(UpdateView::of(&loaded, &[], &caller, &*server.clock)))
 }
 
-async fn history(State(shown): State<Arc<Shown>>, path: Id) -> Result<Json<Vec<Fact>>, ApiProblem> {
-    let whole = shown.update(id(path)?).await?;
-    let history = &whole.followed.history;
-    Ok(Json(history.recorded().iter().map(|recorded| Fact::of(recorded, history)).collect()))
+async fn history(State(server): State<Arc<ServerState>>, path: Id) -> Result<Json<Vec<EventView>>, ApiProblem> {
+    let loaded = server.update(id(path)?).await?;
+    let history = &loaded.tracked.history;
+    Ok(Json(history.recorded().iter().map(|recorded| EventView::of(recorded, history)).collect()))
 }
 
-async fn follow(State(shown): State<Arc<Shown>>, path: Id, headers: HeaderMap) -> Result<Response, ApiProblem> {
-    events::follow(shown, id(path)?, &headers).await
+async fn follow(State(server): State<Arc<ServerState>>, path: Id, headers: HeaderMap) -> Result<Response, ApiProblem> {
+    events::follow(server, id(path)?, &headers).await
 }
 
 async fn start(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<StartBody>, JsonRejection>,
+    body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
-    start::start(&shown, &caller, UpdateId(fresh_id()), wanted).await
+    start::start(&server, &caller, UpdateId(fresh_id()), body).await
 }
 
 /// A cluster name in a URL path.
 type Name = Result<Path<String>, PathRejection>;
 
 async fn freeze(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     name: Name,
-    asked: Result<Json<frozen::FreezeBody>, JsonRejection>,
+    body: Result<Json<freeze::FreezeBody>, JsonRejection>,
 ) -> Result<Json<Value>, ApiProblem> {
-    frozen::steer(&shown, &caller, named(name)?, true, asked).await
+    freeze::set_or_lift(&server, &caller, cluster_name(name)?, true, body).await
 }
 
 async fn thaw(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     name: Name,
-    asked: Result<Json<frozen::FreezeBody>, JsonRejection>,
+    body: Result<Json<freeze::FreezeBody>, JsonRejection>,
 ) -> Result<Json<Value>, ApiProblem> {
-    frozen::steer(&shown, &caller, named(name)?, false, asked).await
+    freeze::set_or_lift(&server, &caller, cluster_name(name)?, false, body).await
 }
 
-fn named(path: Name) -> Result<String, ApiProblem> {
-    let wrong =
+fn cluster_name(path: Name) -> Result<String, ApiProblem> {
+    let bad_request =
         |error: PathRejection| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use a cluster name");
-    path.map(|Path(name)| name).map_err(wrong)
+    path.map(|Path(name)| name).map_err(bad_request)
 }
 
 async fn plan(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<StartBody>, JsonRejection>,
+    body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<plan::Plan>, ApiProblem> {
-    plan::plan(&shown, &caller, wanted).await
+    plan::plan(&server, &caller, body).await
 }
 
 async fn start_as(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     path: Id,
-    wanted: Result<Json<StartBody>, JsonRejection>,
+    body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
-    start::start(&shown, &caller, id(path)?, wanted).await
+    start::start(&server, &caller, id(path)?, body).await
 }
 
 #[derive(Deserialize)]
@@ -278,16 +279,17 @@ struct TimeZoneQuery {
 }
 
 /// Parses the optional `timeZone` query parameter.
-fn zone(reader: Result<Query<TimeZoneQuery>, QueryRejection>) -> Result<Option<TimeZone>, ApiProblem> {
-    let wrong = |found: String| {
+fn zone(query: Result<Query<TimeZoneQuery>, QueryRejection>) -> Result<Option<TimeZone>, ApiProblem> {
+    let bad_request = |found: String| {
         ApiProblem::new(
             StatusCode::BAD_REQUEST,
             found,
             "set `timeZone` to an IANA name such as Europe/Madrid, or omit it",
         )
     };
-    let Query(TimeZoneQuery { time_zone }) = reader.map_err(|error| wrong(error.body_text()))?;
-    let zone = time_zone.map(|name| TimeZone::get(&name).map_err(|_| wrong(format!("unknown time zone `{name}`"))));
+    let Query(TimeZoneQuery { time_zone }) = query.map_err(|error| bad_request(error.body_text()))?;
+    let zone =
+        time_zone.map(|name| TimeZone::get(&name).map_err(|_| bad_request(format!("unknown time zone `{name}`"))));
     zone.transpose()
 }
 
@@ -295,53 +297,53 @@ const HTML: &str = "text/html; charset=utf-8";
 
 /// Returns the report as a download, because the content security policy would block its inline styles here.
 async fn report(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     path: Id,
-    reader: Result<Query<TimeZoneQuery>, QueryRejection>,
+    query: Result<Query<TimeZoneQuery>, QueryRejection>,
 ) -> Result<Response, ApiProblem> {
-    let (zone, whole) = (zone(reader)?, shown.update(id(path)?).await?);
-    let account = whole.account(&*shown.clock);
-    let html = crate::report::render(&account, &whole.followed.history, shown.clock.wall(), zone.as_ref());
-    let name = format!("attachment; filename=\"update-{}.html\"", whole.followed.update);
+    let (zone, loaded) = (zone(query)?, server.update(id(path)?).await?);
+    let account = loaded.account(&*server.clock);
+    let html = crate::report::render(&account, &loaded.tracked.history, server.clock.wall(), zone.as_ref());
+    let name = format!("attachment; filename=\"update-{}.html\"", loaded.tracked.update);
     let headers = [(CONTENT_TYPE, HTML.to_owned()), (CONTENT_DISPOSITION, name)];
     Ok((headers, html).into_response())
 }
 
 /// Returns the timeline as an HTML fragment, which the page's stylesheet formats.
 async fn timeline(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     path: Id,
-    reader: Result<Query<TimeZoneQuery>, QueryRejection>,
+    query: Result<Query<TimeZoneQuery>, QueryRejection>,
 ) -> Result<Response, ApiProblem> {
-    let (zone, whole) = (zone(reader)?.unwrap_or(TimeZone::UTC), shown.update(id(path)?).await?);
-    let account = whole.account(&*shown.clock);
-    let html = crate::report::timeline(&account, &whole.followed.history, shown.clock.wall(), &zone);
+    let (zone, loaded) = (zone(query)?.unwrap_or(TimeZone::UTC), server.update(id(path)?).await?);
+    let account = loaded.account(&*server.clock);
+    let html = crate::report::timeline(&account, &loaded.tracked.history, server.clock.wall(), &zone);
     Ok(([(CONTENT_TYPE, HTML)], html).into_response())
 }
 
 async fn steer(
-    State(shown): State<Arc<Shown>>,
+    State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     path: Result<Path<(String, String)>, PathRejection>,
-    asked: Result<Json<SteeringBody>, JsonRejection>,
+    body: Result<Json<SteeringBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
     let Path((update, name)) = path
         .map_err(|error| ApiProblem::new(StatusCode::BAD_REQUEST, error.body_text(), "use /api/updates/ID/COMMAND"))?;
     let (update, wanted) = (id(Ok(Path(update)))?, parse_command(&name)?);
-    let whole = shown.update(update).await?;
-    let state = whole.followed.state();
-    let by = caller.may(wanted, state)?.to_owned();
-    let Json(asked) = asked.map_err(|error| {
+    let loaded = server.update(update).await?;
+    let state = loaded.tracked.state();
+    let by = caller.authorize(wanted, state)?.to_owned();
+    let Json(body) = body.map_err(|error| {
         ApiProblem::invalid_body(error, "send JSON, such as {\"why\": \"month-end run\"}, as application/json")
     })?;
-    match outcome(update, whole.followed.history.update(), wanted, asked, by)? {
+    match outcome(update, loaded.tracked.history.update(), wanted, body, by)? {
         SteeringAction::Append(event) => {
-            let revision = append_command(&*shown.log, &*shown.clock, update, &event).await?;
+            let revision = append_command(&*server.log, &*server.clock, update, &event).await?;
             Ok((StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response())
         }
         SteeringAction::Start(follow_up) => {
-            caller.may_do(&follow_up.spec)?;
-            start::start_anew(&shown, UpdateId(fresh_id()), follow_up).await
+            caller.authorize_operation(&follow_up.spec)?;
+            start::start_follow_up(&server, UpdateId(fresh_id()), follow_up).await
         }
     }
 }

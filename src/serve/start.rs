@@ -13,10 +13,10 @@ use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::Shown;
+use super::ServerState;
 use super::links::link;
+use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use super::rights::{Caller, Permission};
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::follow_up::FollowUp;
@@ -29,7 +29,7 @@ use crate::ports::{AppendError, Expected, NewEvent};
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
 /// request immediately if another update is active.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The document that `start --from` reads, plus the fields for waivers.
 #[derive(Debug, Deserialize)]
@@ -45,19 +45,19 @@ pub(super) struct StartBody {
 }
 
 impl StartBody {
-    pub fn wish(self, by: &str, config: &Config) -> Result<(Submission, Spec), ApiProblem> {
+    pub fn into_submission(self, by: &str, config: &Config) -> Result<(Submission, Spec), ApiProblem> {
         let Self { waive, waive_until, why, mut document } = self;
-        let unfit = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
+        let invalid = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
-            return Err(unfit(
+            return Err(invalid(
                 "the request does not specify a cluster".into(),
-                format!("add `cluster`; {}", known(config)),
+                format!("add `cluster`; {}", cluster_list(config)),
             ));
         }
         // The requester is always the token's owner, whatever the document says.
         document.remove("by");
         let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
-        let waive = waive.map_err(|remedy| unfit("`waive` contains an invalid entry".into(), remedy))?;
+        let waive = waive.map_err(|remedy| invalid("`waive` contains an invalid entry".into(), remedy))?;
         let mut document = Value::Object(document);
         let spec = take_spec(&mut document)?;
         let by = Some(by.to_owned());
@@ -68,64 +68,68 @@ impl StartBody {
 }
 
 /// Extracts the JSON body of a start or plan request.
-pub(super) fn wanted_of(sent: Result<Json<StartBody>, JsonRejection>) -> Result<StartBody, ApiProblem> {
+pub(super) fn parse_body(body: Result<Json<StartBody>, JsonRejection>) -> Result<StartBody, ApiProblem> {
     let remedy = "send a request as JSON, such as {\"targetInstanceType\": \"m6i.xlarge\"}, as application/json";
-    sent.map(|Json(wanted)| wanted).map_err(|error| ApiProblem::invalid_body(error, remedy))
+    body.map(|Json(body)| body).map_err(|error| ApiProblem::invalid_body(error, remedy))
 }
 
 /// Lists the configured clusters, as the remedy for a missing or unknown one.
-pub(super) fn known(config: &Config) -> String {
+pub(super) fn cluster_list(config: &Config) -> String {
     let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
     format!("this worker's clusters: {}", names.join(", "))
 }
 
 /// Starts an update. A repeated request gets the same response as the first.
 pub(super) async fn start(
-    shown: &Shown,
+    server: &ServerState,
     caller: &Caller,
     update: UpdateId,
-    wanted: Result<Json<StartBody>, JsonRejection>,
+    body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
-    let by = caller.with(Permission::Start)?;
-    let (submission, spec) = wanted_of(wanted)?.wish(by, &shown.config)?;
-    caller.may_do(&spec)?;
+    let by = caller.require(Permission::Start)?;
+    let (submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
+    caller.authorize_operation(&spec)?;
     if !submission.waivers.is_empty() {
-        caller.with(Permission::Waive)?;
+        caller.require(Permission::Waive)?;
     }
     if submission.request.supersedes.is_some() {
         // Superseding an update cancels it.
-        caller.with(Permission::Steer)?;
+        caller.require(Permission::Steer)?;
     }
-    let events = encode_request(update, &submission, &spec, &*shown.clock)?;
+    let events = encode_request(update, &submission, &spec, &*server.clock)?;
     // Check for a repeated request before validating it, because validation could now fail for an update that has
     // already started.
-    let first = shown.log.read(&update.stream(), Revision(0), 1).await?;
+    let first = server.log.read(&update.stream(), Revision(0), 1).await?;
     if let Some(first) = first.first() {
         let is_repeated = events.first().is_some_and(|event| event.id == first.id);
-        return if is_repeated { answer(shown, update, Duration::ZERO).await } else { Err(taken(update)) };
+        return if is_repeated { respond(server, update, Duration::ZERO).await } else { Err(id_in_use(update)) };
     }
     let cluster = &submission.request.cluster;
-    if !shown.config.clusters.contains_key(cluster) {
+    if !server.config.clusters.contains_key(cluster) {
         let error = format!("unknown cluster `{cluster}`");
-        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, known(&shown.config)));
+        return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, cluster_list(&server.config)));
     }
-    let reasons = validate(&submission, &spec, &shown.commands, &*shown.log, &*shown.clock).await;
+    let reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
     if !reasons.is_empty() {
         return Err(reasons.into());
     }
-    append(shown, update, events).await
+    append(server, update, events).await
 }
 
 /// Starts the update that retries or rolls back an ended one.
-pub(super) async fn start_anew(shown: &Shown, update: UpdateId, follow_up: FollowUp) -> Result<Response, ApiProblem> {
+pub(super) async fn start_follow_up(
+    server: &ServerState,
+    update: UpdateId,
+    follow_up: FollowUp,
+) -> Result<Response, ApiProblem> {
     let (submission, spec) = follow_up.into_parts();
-    append(shown, update, encode_request(update, &submission, &spec, &*shown.clock)?).await
+    append(server, update, encode_request(update, &submission, &spec, &*server.clock)?).await
 }
 
-async fn append(shown: &Shown, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
-    match shown.log.append(&update.stream(), Expected::NoStream, events).await {
-        Ok(_) => answer(shown, update, ANSWER_WITHIN).await,
-        Err(AppendError::Conflict { .. }) => Err(taken(update)),
+async fn append(server: &ServerState, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
+    match server.log.append(&update.stream(), Expected::NoStream, events).await {
+        Ok(_) => respond(server, update, RESPONSE_TIMEOUT).await,
+        Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),
         Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(ApiProblem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             error.to_string(),
@@ -144,15 +148,15 @@ fn path_of(update: UpdateId) -> String {
 }
 
 /// Builds the response for a stored request: 201, or the worker's rejection if it arrives within `timeout`.
-async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Response, ApiProblem> {
-    let followed = match await_response(&*shown.log, &*shown.clock, update, within).await {
-        Ok(followed) => followed,
+async fn respond(server: &ServerState, update: UpdateId, timeout: Duration) -> Result<Response, ApiProblem> {
+    let tracked = match await_response(&*server.log, &*server.clock, update, timeout).await {
+        Ok(tracked) => tracked,
         Err(error) => {
             tracing::debug!(%update, %error, "cannot read the worker's response");
             return Ok(started(update));
         }
     };
-    let Some(reasons) = rejection(followed.state()) else { return Ok(started(update)) };
+    let Some(reasons) = rejection(tracked.state()) else { return Ok(started(update)) };
     let ApiProblem { status, error, remedy } = reasons.to_vec().into();
     Err(ApiProblem::new(
         status,
@@ -163,11 +167,11 @@ async fn answer(shown: &Shown, update: UpdateId, within: Duration) -> Result<Res
 
 fn started(update: UpdateId) -> Response {
     let at = path_of(update);
-    let told = json!({ "update": update, "status": at, "events": format!("{at}/events") });
-    (StatusCode::CREATED, [(LOCATION, at)], Json(told)).into_response()
+    let body = json!({ "update": update, "status": at, "events": format!("{at}/events") });
+    (StatusCode::CREATED, [(LOCATION, at)], Json(body)).into_response()
 }
 
-fn taken(update: UpdateId) -> ApiProblem {
+fn id_in_use(update: UpdateId) -> ApiProblem {
     ApiProblem::new(
         StatusCode::CONFLICT,
         format!("update {update} already exists, with another request or requester"),
@@ -183,10 +187,10 @@ mod tests {
     use crate::app::request::{FIELDS, TASK_FIELDS};
 
     #[test]
-    fn the_api_s_document_has_the_fields_of_a_request() {
+    fn openapi_lists_every_request_field() {
         let document: Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
-        let told = document["components"]["schemas"]["Request"]["properties"].as_object().unwrap();
-        let told: BTreeSet<&str> = told.keys().map(String::as_str).collect();
-        assert_eq!(told, FIELDS.iter().chain(TASK_FIELDS).copied().chain(["waive", "waiveUntil"]).collect());
+        let fields = document["components"]["schemas"]["Request"]["properties"].as_object().unwrap();
+        let fields: BTreeSet<&str> = fields.keys().map(String::as_str).collect();
+        assert_eq!(fields, FIELDS.iter().chain(TASK_FIELDS).copied().chain(["waive", "waiveUntil"]).collect());
     }
 }

@@ -40,22 +40,22 @@ pub(super) fn awaited(state: &State) -> Option<Revision> {
 /// Returns the commands that apply to the update in its current state.
 pub(super) fn offered(update: UpdateId, folded: &Update) -> Vec<SteeringCommand> {
     let state = folded.state();
-    let goes_on = state.end.is_none() && state.cancelled.is_none();
-    let makes_sense = |command: &SteeringCommand| match command {
+    let is_active = state.end.is_none() && state.cancelled.is_none();
+    let applies = |command: &SteeringCommand| match command {
         SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
             action_for(update, folded, *command, None, None, None).is_ok()
         }
-        SteeringCommand::Approve => goes_on && state.awaited.is_some(),
-        SteeringCommand::Retry => goes_on && retryable_revision(state).is_some(),
-        SteeringCommand::Resume => goes_on && state.paused.is_some(),
-        SteeringCommand::Pause => goes_on && state.paused.is_none() && state.plan.is_some(),
+        SteeringCommand::Approve => is_active && state.awaited.is_some(),
+        SteeringCommand::Retry => is_active && retryable_revision(state).is_some(),
+        SteeringCommand::Resume => is_active && state.paused.is_some(),
+        SteeringCommand::Pause => is_active && state.paused.is_none() && state.plan.is_some(),
         SteeringCommand::Rollback if !folded.spec().operation.is_reversible() => false,
         SteeringCommand::Rollback => {
-            goes_on && state.rollback.is_none() && (state.in_hand.is_some() || state.to_roll_back().next().is_some())
+            is_active && state.rollback.is_none() && (state.in_hand.is_some() || state.to_roll_back().next().is_some())
         }
-        SteeringCommand::Cancel => goes_on,
+        SteeringCommand::Cancel => is_active,
     };
-    SteeringCommand::ALL.into_iter().filter(makes_sense).collect()
+    SteeringCommand::ALL.into_iter().filter(applies).collect()
 }
 
 /// Validates the body of a command, and decides what to write for it.
@@ -63,10 +63,10 @@ pub(super) fn outcome(
     update: UpdateId,
     folded: &Update,
     command: SteeringCommand,
-    asked: SteeringBody,
+    body: SteeringBody,
     by: String,
 ) -> Result<SteeringAction, ApiProblem> {
-    let why = asked.why.trim();
+    let why = body.why.trim();
     // Pausing can be urgent and is harmless, so neither it nor resuming requires a reason.
     if why.is_empty() && !matches!(command, SteeringCommand::Pause | SteeringCommand::Resume) {
         return Err(ApiProblem::new(
@@ -77,7 +77,7 @@ pub(super) fn outcome(
     }
     let (by, why) = (Some(by), Some(why.to_owned()).filter(|why| !why.is_empty()));
     let conflict = |error: String, remedy: &str| ApiProblem::new(StatusCode::CONFLICT, error, remedy);
-    action_for(update, folded, command, asked.answers, by, why).map_err(|error| match error {
+    action_for(update, folded, command, body.answers, by, why).map_err(|error| match error {
         SteeringError::Ended => conflict(
             format!("update {update} has ended: {}", verdict_word(folded.state())),
             "start a new update, or use `retry` or `rollback` on this one",

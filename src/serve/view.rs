@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::board::{Updates, WholeUpdate};
-use super::does::{Now, does};
+use super::cache::{ClusterUpdates, LoadedUpdate};
+use super::effects::{EffectContext, describe_effect};
 use super::nodes::NodeStatus;
-use super::rights::Caller;
+use super::permissions::Caller;
 use super::steer::{SteeringCommand, awaited, offered};
 use crate::aggregate::{History, NewEntry};
 use crate::domain::cluster::NodeState;
@@ -44,25 +44,26 @@ pub(super) struct UpdateView {
 
 impl UpdateView {
     /// `nodes` is the latest poll of the update's cluster.
-    pub fn of(whole: &WholeUpdate, nodes: &[NodeStatus], caller: &Caller, clock: &dyn Clock) -> Self {
-        let state = whole.followed.state();
-        let update = whole.followed.history.update();
+    pub fn of(loaded: &LoadedUpdate, nodes: &[NodeStatus], caller: &Caller, clock: &dyn Clock) -> Self {
+        let state = loaded.tracked.state();
+        let update = loaded.tracked.history.update();
         let operation = &update.spec().operation;
-        let offered = offered(whole.followed.update, update).into_iter();
-        let goes_on = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
-        let commands: Vec<SteeringCommand> = offered.filter(|command| caller.may(*command, state).is_ok()).collect();
-        let account = account(whole, nodes, clock);
+        let offered = offered(loaded.tracked.update, update).into_iter();
+        let continues = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
+        let commands: Vec<SteeringCommand> =
+            offered.filter(|command| caller.authorize(*command, state).is_ok()).collect();
+        let account = account(loaded, nodes, clock);
         let leader = nodes.iter().find(|node| node.state == Some(NodeState::Leader)).map(|node| &node.address);
         let mut members = state.plan.iter().flat_map(|plan| &plan.members);
         let leader = members.find(|member| Some(&member.address) == leader).map(|member| &member.node);
-        let current = state.in_hand.as_ref().map(|hand| &hand.node);
+        let current = state.in_hand.as_ref().map(|current| &current.node);
         let gate = update.parked_gate().filter(|_| state.end.is_none());
         let skipped = gate.and_then(|gate| Override::of(gate, update.hook_node().or(current)));
-        let now = Now { leader, operation, skipped: skipped.as_ref() };
+        let context = EffectContext { leader, operation, skipped: skipped.as_ref() };
         Self {
-            does: commands.iter().map(|command| (*command, does(*command, state, now))).collect(),
+            does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
             account,
-            next: state.remaining().filter(|_| goes_on).cloned().collect(),
+            next: state.remaining().filter(|_| continues).cloned().collect(),
             commands,
             awaited_gate: state.awaited.as_ref().filter(|_| state.end.is_none()).map(|awaited| awaited.gate),
             retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
@@ -72,12 +73,12 @@ impl UpdateView {
 }
 
 /// Builds an update's status, corrected by the latest poll. A node that the update left down may be back in service.
-pub(super) fn account(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Account {
-    let mut heard = whole.heard.clone();
-    let current = current_node(whole.followed.state(), nodes);
+pub(super) fn account(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Account {
+    let mut heard = loaded.heard.clone();
+    let current = current_node(loaded.tracked.state(), nodes);
     heard.current_node_unresponsive = current.is_some_and(|node| node.state.is_none() && node.tls_error.is_none());
-    let mut account = whole.followed.account(&heard, clock);
-    if whole.followed.state().end.is_some() && !nodes.is_empty() && out_of_service(whole, nodes, clock).is_empty() {
+    let mut account = loaded.tracked.account(&heard, clock);
+    if loaded.tracked.state().end.is_some() && !nodes.is_empty() && out_of_service(loaded, nodes, clock).is_empty() {
         account.trouble = None;
     }
     account
@@ -92,7 +93,7 @@ fn current_node<'a>(state: &State, nodes: &'a [NodeStatus]) -> Option<&'a NodeSt
 /// An event of an update.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Fact {
+pub(super) struct EventView {
     pub revision: Revision,
     pub at: jiff::Timestamp,
     #[serde(rename = "type")]
@@ -104,7 +105,7 @@ pub(super) struct Fact {
     pub data: Option<serde_json::Value>,
 }
 
-impl Fact {
+impl EventView {
     /// Builds the view of one event in `history`.
     pub fn of(recorded: &Recorded, history: &History) -> Self {
         let Line { at, revision, type_name, node, essence } = Line::in_history(recorded, history);
@@ -137,22 +138,22 @@ pub(super) struct OutOfService {
 /// The current node counts from its stop until it has caught up. A node that an ended update left down counts until it
 /// serves again. During a command or scavenge, a node counts only while it is not serving, or while a declared restart
 /// is outstanding.
-pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
-    let state = whole.followed.state();
+pub(super) fn out_of_service(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
+    let state = loaded.tracked.state();
     let Some(end) = &state.end else {
-        let history = &whole.followed.history;
+        let history = &loaded.tracked.history;
         let awaits_restart = history.update().awaited_restart().is_some();
-        let hand = state.in_hand.as_ref().filter(|hand| hand.step.out_of_service() || awaits_restart);
-        let Some(hand) = hand else { return Vec::new() };
-        let mut since = down_since(history, &hand.node);
+        let current = state.in_hand.as_ref().filter(|current| current.step.out_of_service() || awaits_restart);
+        let Some(current) = current else { return Vec::new() };
+        let mut since = down_since(history, &current.node);
         let condition = Condition::of(state, history);
-        if condition == Some(Condition::InTask) || condition == Some(Condition::Up) && hand.ran_on() {
+        if condition == Some(Condition::InTask) || condition == Some(Condition::Up) && current.ran_on() {
             let polled = current_node(state, nodes).filter(|node| !node.state.is_some_and(is_in_service));
             let Some(polled) = polled else { return Vec::new() };
             since = since.max(polled.unresponsive_since.or(Some(clock.wall())));
         }
-        let comes_back = whole.account(clock).trouble.is_none();
-        return vec![OutOfService { node: hand.node.clone(), since, comes_back }];
+        let comes_back = loaded.account(clock).trouble.is_none();
+        return vec![OutOfService { node: current.node.clone(), since, comes_back }];
     };
     let left = match end {
         End::Completed(e) => &e.not_running,
@@ -167,7 +168,7 @@ pub(super) fn out_of_service(whole: &WholeUpdate, nodes: &[NodeStatus], clock: &
         node.and_then(|node| node.state).is_some_and(is_in_service)
     };
     let left = left.iter().filter(|name| !serves(name));
-    let since = |node| down_since(&whole.followed.history, node).or(state.last_at);
+    let since = |node| down_since(&loaded.tracked.history, node).or(state.last_at);
     left.map(|node| OutOfService { node: node.clone(), since: since(node), comes_back: false }).collect()
 }
 
@@ -208,7 +209,7 @@ pub(super) struct ClusterView {
     frozen: Option<Freeze>,
     /// AWS scheduled events, each with the command that moves the node to another host beforehand.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
-    announced: Vec<AwsNotice>,
+    aws_events: Vec<AwsNotice>,
     nodes: Vec<NodeView>,
     out_of_service: Vec<OutOfService>,
     /// The active update, or else the latest.
@@ -219,14 +220,14 @@ impl ClusterView {
     /// `names` gives the configured name of an address.
     pub fn of(
         name: &ClusterName,
-        updates: &Updates,
+        updates: &ClusterUpdates,
         nodes: &[NodeStatus],
         names: impl Fn(&Address) -> Option<NodeName>,
         caller: &Caller,
         clock: &dyn Clock,
     ) -> Self {
-        let whole = updates.foremost();
-        let state = whole.map(|whole| whole.followed.state());
+        let loaded = updates.active_or_latest();
+        let state = loaded.map(|loaded| loaded.tracked.state());
         let members = || state.and_then(|state| state.plan.as_ref()).into_iter().flat_map(|plan| &plan.members);
         let named = |address: &Address| {
             let planned = members().find(|member| member.address == *address).map(|member| member.node.clone());
@@ -257,16 +258,16 @@ impl ClusterView {
         nodes_seen.sort_by(|a, b| a.name.cmp(&b.name));
         Self {
             name: name.clone(),
-            trouble: updates.trouble.clone(),
+            trouble: updates.read_error.clone(),
             frozen: updates.frozen.clone(),
-            announced: updates
-                .announced
+            aws_events: updates
+                .aws_events
                 .iter()
                 .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name) })
                 .collect(),
             nodes: nodes_seen,
-            out_of_service: whole.map(|whole| out_of_service(whole, nodes, clock)).unwrap_or_default(),
-            update: whole.map(|whole| UpdateView::of(whole, nodes, caller, clock)),
+            out_of_service: loaded.map(|loaded| out_of_service(loaded, nodes, clock)).unwrap_or_default(),
+            update: loaded.map(|loaded| UpdateView::of(loaded, nodes, caller, clock)),
         }
     }
 }

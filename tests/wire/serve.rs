@@ -66,7 +66,7 @@ impl Served {
         (worker, Served { at, client: Client::new(), token: tokens.map(|_| ADA) })
     }
 
-    fn ask(&self, method: Method, path: &str) -> RequestBuilder {
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let request = self.client.request(method, format!("http://{}{path}", self.at));
         match self.token {
             Some(token) => request.bearer_auth(token),
@@ -77,24 +77,24 @@ impl Served {
     async fn get(&self, path: &str) -> Response {
         // The server binds its socket shortly after the worker is created.
         loop {
-            match self.ask(Method::GET, path).send().await {
-                Ok(answer) => return answer,
+            match self.request(Method::GET, path).send().await {
+                Ok(response) => return response,
                 Err(error) => assert!(error.is_connect(), "{path}: {error}"),
             }
         }
     }
 
     async fn json(&self, path: &str) -> Value {
-        let answer = self.get(path).await;
-        assert_eq!(answer.status(), 200, "{path}");
-        answer.json().await.unwrap()
+        let response = self.get(path).await;
+        assert_eq!(response.status(), 200, "{path}");
+        response.json().await.unwrap()
     }
 
     /// Polls until `condition` holds, because the first read can take longer than a request waits.
-    async fn until(&self, path: &str, so: impl Fn(&Value) -> bool) -> Value {
+    async fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
         loop {
             let found = self.json(path).await;
-            if so(&found) {
+            if condition(&found) {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -102,8 +102,8 @@ impl Served {
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value) -> (u16, Value) {
-        let answer = self.ask(method, path).json(body).send().await.unwrap();
-        (answer.status().as_u16(), answer.json().await.unwrap())
+        let response = self.request(method, path).json(body).send().await.unwrap();
+        (response.status().as_u16(), response.json().await.unwrap())
     }
 
     async fn steer(&self, update: UpdateId, command: &str, body: Value) -> (u16, Value) {
@@ -153,17 +153,17 @@ impl Document {
 
     /// Validates `value`, and adds any violations to `errors`. It supports only the parts of JSON Schema that the
     /// document uses.
-    fn check(&self, schema: &Value, value: &Value, at: &str, wrong: &mut Vec<String>) {
+    fn check(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
         let schema = self.resolve(schema);
         if let Some(any) = schema["anyOf"].as_array() {
             let fits = |one: &Value| {
-                let mut wrong = Vec::new();
-                self.check(one, value, at, &mut wrong);
-                wrong
+                let mut errors = Vec::new();
+                self.check(one, value, at, &mut errors);
+                errors
             };
             let found: Vec<Vec<String>> = any.iter().map(fits).collect();
-            if found.iter().all(|wrong| !wrong.is_empty()) {
-                wrong.extend(found.into_iter().flatten());
+            if found.iter().all(|errors| !errors.is_empty()) {
+                errors.extend(found.into_iter().flatten());
             }
             return;
         }
@@ -179,24 +179,24 @@ impl Document {
         let is_kind = |wanted: &Value| wanted == kind || wanted == "number" && kind == "integer";
         let kinds = &schema["type"];
         if !(is_kind(kinds) || kinds.as_array().is_some_and(|kinds| kinds.iter().any(is_kind))) {
-            wrong.push(format!("{at}: expected {kinds}, found {value}"));
+            errors.push(format!("{at}: expected {kinds}, found {value}"));
         }
         if let (Some(words), Value::String(_)) = (schema["enum"].as_array(), value)
             && !words.contains(value)
         {
-            wrong.push(format!("{at}: {value} is none of {words:?}"));
+            errors.push(format!("{at}: {value} is none of {words:?}"));
         }
         for (n, item) in value.as_array().into_iter().flatten().enumerate() {
-            self.check(&schema["items"], item, &format!("{at}/{n}"), wrong);
+            self.check(&schema["items"], item, &format!("{at}/{n}"), errors);
         }
         if let (Some(properties), Value::Object(found)) = (schema["properties"].as_object(), value) {
             let required = schema["required"].as_array().unwrap();
             let missing = required.iter().filter(|name| !found.contains_key(name.as_str().unwrap()));
-            wrong.extend(missing.map(|name| format!("{at}: {name} is missing")));
+            errors.extend(missing.map(|name| format!("{at}: {name} is missing")));
             for (name, inner) in found {
                 match properties.get(name) {
-                    Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), wrong),
-                    None => wrong.push(format!("{at}: {name} is undocumented")),
+                    Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), errors),
+                    None => errors.push(format!("{at}: {name} is undocumented")),
                 }
             }
         }
@@ -204,39 +204,39 @@ impl Document {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_api_is_as_its_document_says() {
+async fn the_api_conforms_to_its_openapi_document() {
     let (first, second, mut served) = two_updates().await;
     served.until("/api/updates", |found| found["complete"] == true).await;
     let document = Document::read();
     assert_eq!(served.json("/api/openapi.json").await, document.0);
 
     let routes = include_str!("../../src/serve/routes.rs").split(".route(").skip(1);
-    let told = |path: &str| {
+    let to_template = |path: &str| {
         path.split('/')
             .map(|part| part.strip_prefix(':').map_or(part.into(), |p| format!("{{{p}}}")))
             .collect::<Vec<_>>()
             .join("/")
     };
-    let served_at: BTreeSet<String> = routes.filter_map(|rest| rest.split('"').nth(1)).map(told).collect();
+    let served_at: BTreeSet<String> = routes.filter_map(|rest| rest.split('"').nth(1)).map(to_template).collect();
     let documented: BTreeSet<String> = document.0["paths"].as_object().unwrap().keys().cloned().collect();
     assert_eq!(documented, served_at);
 
-    let mut wrong = Vec::new();
-    let json_of = |answer: &Value| answer["content"]["application/json"]["schema"].clone();
+    let mut errors = Vec::new();
+    let json_of = |response: &Value| response["content"]["application/json"]["schema"].clone();
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let Some(responses) = methods["get"]["responses"].as_object() else { continue };
         let schema = json_of(&responses["200"]);
         for update in [first.update, second.update].iter().filter(|_| !schema.is_null() && path != "/api/openapi.json")
         {
-            let answer = served.json(&path.replace("{id}", &update.to_string())).await;
-            document.check(&schema, &answer, path, &mut wrong);
+            let response = served.json(&path.replace("{id}", &update.to_string())).await;
+            document.check(&schema, &response, path, &mut errors);
         }
         for (unknown, status) in
             [(Uuid::nil().to_string(), "404"), ("x".into(), "400")].iter().filter(|_| path.contains("{id}"))
         {
-            let answer = served.get(&path.replace("{id}", unknown)).await;
-            assert_eq!(answer.status().as_str(), *status, "{path}");
-            document.check(&json_of(&responses[*status]), &answer.json().await.unwrap(), path, &mut wrong);
+            let response = served.get(&path.replace("{id}", unknown)).await;
+            assert_eq!(response.status().as_str(), *status, "{path}");
+            document.check(&json_of(&responses[*status]), &response.json().await.unwrap(), path, &mut errors);
         }
     }
 
@@ -244,31 +244,31 @@ async fn the_api_is_as_its_document_says() {
     served.token = Some(PROMETHEUS);
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let at = path.replace("{id}", &second.update.to_string()).replace("{command}", "pause");
-        for (method, told) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "get") {
+        for (method, operation) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "get") {
             let method: Method = method.to_uppercase().parse().unwrap();
             let (status, problem) = served.send(method.clone(), &at, &json!({ "why": "x" })).await;
             assert_eq!(status, 403, "{path}: {problem}");
-            document.check(&json_of(&told["responses"]["403"]), &problem, path, &mut wrong);
+            document.check(&json_of(&operation["responses"]["403"]), &problem, path, &mut errors);
 
             served.token = Some(ADA);
             let oversized = json!({ "why": "x".repeat(16 << 10) });
             let (status, problem) = served.send(method, &at.replace("{name}", "prod"), &oversized).await;
             assert!(status == 413 && problem["error"].to_string().contains("16 KiB"), "{path}: {problem}");
-            document.check(&json_of(&told["responses"]["413"]), &problem, path, &mut wrong);
+            document.check(&json_of(&operation["responses"]["413"]), &problem, path, &mut errors);
             served.token = Some(PROMETHEUS);
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
+async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let (first, second, served) = two_updates().await;
     let found = served.until("/api/updates", |found| found["complete"] == true).await;
-    let told: Vec<(&Value, &Value)> =
+    let actual: Vec<(&Value, &Value)> =
         found["updates"].as_array().unwrap().iter().map(|u| (&u["update"], &u["verdict"])).collect();
     let (one, two) = (json!(first.update), json!(second.update));
-    assert_eq!(told, [(&two, &json!("running")), (&one, &json!("completed"))]);
+    assert_eq!(actual, [(&two, &json!("running")), (&one, &json!("completed"))]);
     let clusters = served.json("/api/clusters").await;
     let cluster = &clusters["clusters"][0];
     let down = cluster["outOfService"][0]["node"].as_str().expect("a node is down");
@@ -291,7 +291,7 @@ async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
     // The event stream resumes after `Last-Event-ID`, and delivers the operator's command next.
     let last = second.history().await.last().unwrap().revision;
     let events = format!("/api/updates/{}/events", second.update);
-    let mut stream = served.ask(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
+    let mut stream = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
     assert_eq!(stream.headers()["x-accel-buffering"], "no", "nginx would buffer the events");
     let why = "month-end run <b>&amp;</b>";
     let (status, written) = served.steer(second.update, "pause", json!({ "why": why })).await;
@@ -321,10 +321,10 @@ async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
     // A rollback of an ended update starts a new update.
     let (status, started) = served.steer(first.update, "rollback", json!({ "why": "slower" })).await;
     assert_eq!(status, 201, "{started}");
-    let anew = served.json(started["status"].as_str().unwrap()).await;
-    assert_eq!([&anew["targetInstanceType"], &anew["by"], &anew["why"]], ["m6i.large", "ada", "slower"]);
+    let follow_up = served.json(started["status"].as_str().unwrap()).await;
+    assert_eq!([&follow_up["targetInstanceType"], &follow_up["by"], &follow_up["why"]], ["m6i.large", "ada", "slower"]);
     let pause = format!("/api/updates/{}/pause", second.update);
-    let form = served.ask(Method::POST, &pause).header(CONTENT_TYPE, "text/plain").body(r#"{"why":"x"}"#);
+    let form = served.request(Method::POST, &pause).header(CONTENT_TYPE, "text/plain").body(r#"{"why":"x"}"#);
     assert_eq!(form.send().await.unwrap().status(), 415, "a cross-site form can send this content type");
     assert_eq!(second.history().await.last().unwrap().revision, last.next());
 
@@ -334,19 +334,19 @@ async fn whoever_looks_sees_the_node_that_is_down_and_whoever_may_steer_does() {
     let history = first.history().await;
     assert_eq!(whole.matches("event: fact\n").count(), history.len());
     let last = history.last().unwrap().revision;
-    let none = served.ask(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
+    let none = served.request(Method::GET, &events).header("last-event-id", last.0).send().await.unwrap();
     assert_eq!(none.status(), 204);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_report_is_saved_and_tells_the_time_where_its_reader_is() {
+async fn the_report_is_a_download_in_the_requested_time_zone() {
     let (first, _second, served) = two_updates().await;
     let report = format!("/api/updates/{}/report", first.update);
-    let answer = served.get(&format!("{report}?timeZone=Europe%2FMadrid")).await;
-    assert_eq!(answer.status(), 200);
+    let response = served.get(&format!("{report}?timeZone=Europe%2FMadrid")).await;
+    assert_eq!(response.status(), 200);
     let name = format!("attachment; filename=\"update-{}.html\"", first.update);
-    assert_eq!(answer.headers()["content-disposition"], name.as_str());
-    let html = answer.text().await.unwrap();
+    assert_eq!(response.headers()["content-disposition"], name.as_str());
+    let html = response.text().await.unwrap();
     assert!(html.contains("All 4 nodes of prod run as m6i.xlarge.") && html.contains(" in Europe/Madrid"), "{html}");
     assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));
     assert_eq!(served.get(&format!("{report}?timeZone=Nowhere")).await.status(), 400);
@@ -359,7 +359,7 @@ async fn a_report_is_saved_and_tells_the_time_where_its_reader_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_start_sees_the_plan_before_and_who_may_steer_freezes_the_cluster() {
+async fn the_api_plans_updates_and_freezes_clusters() {
     let rig = Rig::new(quick_world(79));
     let (_worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -400,8 +400,8 @@ async fn who_may_start_sees_the_plan_before_and_who_may_steer_freezes_the_cluste
         assert!(metrics.contains(&format!("esdb_rollout_{series}")), "{metrics}");
     }
     let plan = served.send(Method::POST, "/api/plan", &json!({ "strategy": "Scavenge" })).await.1;
-    let told = [&plan["strategy"], &plan["verdict"], &plan["reasons"][0]["code"], &plan["freeze"]["until"]];
-    assert_eq!(told, ["Scavenge", "refused", "frozen", until]);
+    let actual = [&plan["strategy"], &plan["verdict"], &plan["reasons"][0]["code"], &plan["freeze"]["until"]];
+    assert_eq!(actual, ["Scavenge", "refused", "frozen", until]);
     assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
     served.until("/api/clusters", |found| frozen(found).is_null()).await;
     let metrics = served.get("/metrics").await.text().await.unwrap();
@@ -410,7 +410,7 @@ async fn who_may_start_sees_the_plan_before_and_who_may_steer_freezes_the_cluste
 }
 
 #[tokio::test]
-async fn who_is_let_in() {
+async fn tokens_and_host_names_control_access() {
     let rig = Rig::new(quick_world(72));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (_worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
@@ -445,13 +445,13 @@ async fn who_is_let_in() {
         "without tokens the API is read-only"
     );
     for path in ["/", "/api/clusters", "/metrics"] {
-        let by_another_name = open.ask(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
+        let by_another_name = open.request(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
         assert_eq!(by_another_name.status(), 403, "{path}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_sends_a_request_again_starts_one_update() {
+async fn a_repeated_request_starts_one_update() {
     let rig = Rig::new(quick_world(74));
     assert!(rig.history().await.is_empty(), "the event store is available");
     let (_worker, served) = Served::start(rig.worker(0), Some(TOKENS));
@@ -462,16 +462,17 @@ async fn whoever_sends_a_request_again_starts_one_update() {
     let (one, two) = tokio::join!(served.start_once(rig.update, &request), served.start_once(rig.update, &request));
     assert_eq!((one.0, &one), (201, &two));
     let document = Document::read();
-    let mut wrong = Vec::new();
-    document.check(&document.0["components"]["schemas"]["Started"], &one.1, "started", &mut wrong);
-    assert!(wrong.is_empty(), "{wrong:?}");
+    let mut errors = Vec::new();
+    document.check(&document.0["components"]["schemas"]["Started"], &one.1, "started", &mut errors);
+    assert!(errors.is_empty(), "{errors:?}");
 
     let (_worker, mut served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/").await;
     assert_eq!(served.start_once(rig.update, &request).await, one, "the response is the same after a restart");
-    let told = served.json(&format!("/api/updates/{}/history", rig.update)).await;
-    let told: Vec<(&Value, &Value)> = told.as_array().unwrap().iter().map(|e| (&e["type"], &e["data"]["by"])).collect();
-    assert_eq!(told, [(&json!("UpdateRequested"), &json!("ada")), (&json!("CheckWaived"), &json!("ada"))]);
+    let actual = served.json(&format!("/api/updates/{}/history", rig.update)).await;
+    let actual: Vec<(&Value, &Value)> =
+        actual.as_array().unwrap().iter().map(|e| (&e["type"], &e["data"]["by"])).collect();
+    assert_eq!(actual, [(&json!("UpdateRequested"), &json!("ada")), (&json!("CheckWaived"), &json!("ada"))]);
 
     let type_of = |target: &str| json!({ "targetInstanceType": target });
     let with = |field: &str, value: Value| {
@@ -479,7 +480,7 @@ async fn whoever_sends_a_request_again_starts_one_update() {
         request[field] = value;
         request
     };
-    for (token, request, status, said) in [
+    for (token, request, status, expected) in [
         (ADA, type_of("m6i.2xlarge"), 409, "another request"),
         (ALARMS, request, 403, "`waive`"),
         (ALARMS, with("supersedes", json!(rig.update)), 403, "`steer`"),
@@ -487,7 +488,10 @@ async fn whoever_sends_a_request_again_starts_one_update() {
     ] {
         served.token = Some(token);
         let (found, problem) = served.start_once(rig.update, &request).await;
-        assert!(found == status && problem["error"].as_str().unwrap().contains(said), "{problem}, expected {said}");
+        assert!(
+            found == status && problem["error"].as_str().unwrap().contains(expected),
+            "{problem}, expected {expected}"
+        );
     }
     // Running a command requires its own permission.
     let command = json!({ "strategy": "Command", "run": { "command": "upgrade" } });
@@ -498,17 +502,17 @@ async fn whoever_sends_a_request_again_starts_one_update() {
         (ADA, &json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 101 } }), 422),
     ] {
         served.token = Some(token);
-        let (found, told) = served.send(Method::POST, "/api/updates", request).await;
-        assert_eq!(found, status, "{told}");
-        if let Some(update) = told["update"].as_str() {
-            let told = served.json(&format!("/api/updates/{update}/history")).await;
-            let data = &told[0]["data"];
+        let (found, actual) = served.send(Method::POST, "/api/updates", request).await;
+        assert_eq!(found, status, "{actual}");
+        if let Some(update) = actual["update"].as_str() {
+            let actual = served.json(&format!("/api/updates/{update}/history")).await;
+            let data = &actual[0]["data"];
             let field = if token == EVE { "run" } else { "scavenge" };
-            assert_eq!([&data["strategy"], &data[field]], [&request["strategy"], &request[field]], "{told}");
+            assert_eq!([&data["strategy"], &data[field]], [&request["strategy"], &request[field]], "{actual}");
         }
     }
     served.token = Some(ADA);
-    for (request, status, said) in [
+    for (request, status, expected) in [
         (json!({}), 409, "targetTypeMissing"),
         (with("dwellSeconds", json!(-1)), 409, "badNumber"),
         (json!({ "targetInstanceType": "m6i.xlarge", "why": "x", "waive": ["votersDiffer"] }), 409, "notWaivable"),
@@ -520,26 +524,30 @@ async fn whoever_sends_a_request_again_starts_one_update() {
         (json!([]), 422, "invalid type"),
     ] {
         let (found, problem) = served.send(Method::POST, "/api/updates", &request).await;
-        assert!(found == status && problem["error"].as_str().unwrap().contains(said), "{problem}, expected {said}");
+        assert!(
+            found == status && problem["error"].as_str().unwrap().contains(expected),
+            "{problem}, expected {expected}"
+        );
         assert!(!problem["remedy"].as_str().unwrap().is_empty(), "{problem}");
     }
-    let answer = served.ask(Method::POST, "/api/updates").json(&type_of("m6i.xlarge")).send().await.unwrap();
-    let at = answer.headers()[LOCATION].to_str().unwrap().to_owned();
-    assert_eq!((answer.status().as_u16(), served.json(&at).await["by"].as_str()), (201, Some("ada")));
+    let response = served.request(Method::POST, "/api/updates").json(&type_of("m6i.xlarge")).send().await.unwrap();
+    let at = response.headers()[LOCATION].to_str().unwrap().to_owned();
+    assert_eq!((response.status().as_u16(), served.json(&at).await["by"].as_str()), (201, Some("ada")));
 
     // Links include the path prefix of a reverse proxy.
     let below = |request: RequestBuilder| request.header("X-Forwarded-Prefix", "/rollout/");
-    let answer = below(served.ask(Method::POST, "/api/updates")).json(&type_of("m6i.xlarge")).send().await.unwrap();
-    let at = answer.headers()[LOCATION].to_str().unwrap().to_owned();
-    let told: Value = answer.json().await.unwrap();
-    assert_eq!(at, format!("/rollout/api/updates/{}", told["update"].as_str().unwrap()));
-    assert_eq!([&told["status"], &told["events"]], [&json!(at), &json!(format!("{at}/events"))]);
-    let nothing: Value = below(served.ask(Method::GET, "/old")).send().await.unwrap().json().await.unwrap();
+    let response =
+        below(served.request(Method::POST, "/api/updates")).json(&type_of("m6i.xlarge")).send().await.unwrap();
+    let at = response.headers()[LOCATION].to_str().unwrap().to_owned();
+    let actual: Value = response.json().await.unwrap();
+    assert_eq!(at, format!("/rollout/api/updates/{}", actual["update"].as_str().unwrap()));
+    assert_eq!([&actual["status"], &actual["events"]], [&json!(at), &json!(format!("{at}/events"))]);
+    let nothing: Value = below(served.request(Method::GET, "/old")).send().await.unwrap().json().await.unwrap();
     assert_eq!(nothing["remedy"], "open /rollout/");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_starts_an_update_while_another_is_active_is_told() {
+async fn a_request_for_a_busy_cluster_is_rejected() {
     let rig = Rig::new(quick_world(77));
     let later = "2040-01-01T00:00:00Z".parse().ok();
     rig.append(UpdateRequested { not_before: later, ..request("m6i.xlarge") }.into(), 1).await;
@@ -557,8 +565,8 @@ async fn who_starts_an_update_while_another_is_active_is_told() {
 
     // Other clients see the rejection in the list and in the metrics.
     let listed = served.until("/api/updates", |found| found["updates"][0]["verdict"] == "rejected").await;
-    let told = &listed["updates"][0];
-    assert_eq!([&told["update"], &told["reasons"][0]["code"]], [&json!(update), &json!("clusterBusy")], "{listed}");
+    let actual = &listed["updates"][0];
+    assert_eq!([&actual["update"], &actual["reasons"][0]["code"]], [&json!(update), &json!("clusterBusy")], "{listed}");
     let series = "esdb_rollout_request_refused_timestamp_seconds{cluster=\"prod\",code=\"clusterBusy\"} ";
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains(series), "{metrics}");
@@ -569,7 +577,7 @@ async fn who_starts_an_update_while_another_is_active_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rollback_is_called_one_among_the_earlier_updates() {
+async fn the_list_labels_a_rolled_back_update() {
     let rig = Rig::new(quick_world(78));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
@@ -587,11 +595,11 @@ async fn a_rollback_is_called_one_among_the_earlier_updates() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asked_for_an_update_does_not_approve_it() {
+async fn a_requester_cannot_approve_with_approve_others() {
     let rig = Rig::new(quick_world(75));
     let gates = Some(vec![Gate::AfterFirst]);
-    let asked = UpdateRequested { gates, by: Some("Ada".into()), ..request("m6i.xlarge") };
-    rig.append(asked.into(), 1).await;
+    let requested = UpdateRequested { gates, by: Some("Ada".into()), ..request("m6i.xlarge") };
+    rig.append(requested.into(), 1).await;
     let (worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
     let (_stop, stopped) = watch::channel(Stop::No);
     let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
@@ -680,9 +688,10 @@ async fn ended(rig: &Rig, count: u128) {
     let mut last = None;
     for n in 0..count {
         let update = UpdateId(Uuid::from_u128(0xa00_0000 + n));
-        let asked = encode_command(&request("m6i.xlarge").into(), Uuid::from_u128(0xb00_0000 + n), json!({})).unwrap();
-        let first = (Revision(0), asked.id);
-        let mut events = vec![asked];
+        let requested =
+            encode_command(&request("m6i.xlarge").into(), Uuid::from_u128(0xb00_0000 + n), json!({})).unwrap();
+        let first = (Revision(0), requested.id);
+        let mut events = vec![requested];
         events.extend(encode_facts(update, std::slice::from_ref(&end), Some(first), &writer, at).unwrap());
         while rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.is_err() {}
         for event in [AdmissionEvent::UpdateAdmitted, AdmissionEvent::UpdateReleased] {
@@ -698,7 +707,7 @@ async fn ended(rig: &Rig, count: u128) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn updates_that_have_ended_are_read_once_and_nothing_while_nobody_looks() {
+async fn ended_updates_are_read_once_and_only_on_demand() {
     const MANY: usize = 300;
     let rig = Rig::new(quick_world(73));
     ended(&rig, MANY as u128).await;
@@ -755,7 +764,7 @@ async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
 
 /// An alert depends on this: an unreadable event store must not appear to have been read recently.
 #[tokio::test(start_paused = true)]
-async fn a_look_that_failed_does_not_count_as_the_last_one() {
+async fn a_failed_read_does_not_advance_the_last_read_time() {
     let away = Arc::new(Away::default());
     let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), away.clone()).worker(0), None);
     tokio::time::resume();
@@ -793,16 +802,16 @@ fn promtool(line: &[&str], input: &str) {
     let mut running = piped(Command::new(tool).args(line)).expect("promtool runs");
     running.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = running.wait_with_output().unwrap();
-    let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    assert!(output.status.success() && said[1].is_empty(), "{line:?}\n{}", said.join("\n"));
+    let printed = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    assert!(output.status.success() && printed[1].is_empty(), "{line:?}\n{}", printed.join("\n"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn alerts_and_dashboard_rest_on_what_is_told() {
+async fn alerts_and_dashboard_use_only_exported_metrics() {
     let (_first, _second, served) = two_updates().await;
     served.until("/api/updates", |found| found["complete"] == true).await;
     let text = served.get("/metrics").await.text().await.unwrap();
-    let told: BTreeMap<&str, &str> =
+    let actual: BTreeMap<&str, &str> =
         text.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.rsplit_once(' ')).collect();
     for (series, value) in [
         ("esdb_rollout_updates{cluster=\"prod\",state=\"completed\"}", "1"),
@@ -811,7 +820,7 @@ async fn alerts_and_dashboard_rest_on_what_is_told() {
         ("esdb_rollout_nodes_out_of_service{cluster=\"prod\"}", "1"),
         ("esdb_rollout_elections_total{cluster=\"prod\"}", "1"),
     ] {
-        assert_eq!(told.get(series), Some(&value), "{series}\n{text}");
+        assert_eq!(actual.get(series), Some(&value), "{series}\n{text}");
     }
     // `projections` has a default implementation, so the instrumented port must forward it explicitly.
     assert!(text.contains("{call=\"projections\",outcome=\"ok\"}"), "{text}");
@@ -822,10 +831,11 @@ async fn alerts_and_dashboard_rest_on_what_is_told() {
     let dashboard: Value = serde_json::from_str(include_str!("../../packaging/grafana/esdb-rollout.json")).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();
     let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap());
-    let asked: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
-    assert!(asked.len() > 8, "{asked:?}");
+    let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
+    assert!(queries.len() > 8, "{queries:?}");
     let known = metrics_in(&text);
-    for expression in asked.iter().copied().chain([include_str!("../../packaging/prometheus/esdb-rollout.rules.yml")]) {
+    for expression in queries.iter().copied().chain([include_str!("../../packaging/prometheus/esdb-rollout.rules.yml")])
+    {
         let unknown: Vec<&str> = metrics_in(expression).into_iter().filter(|name| !known.contains(name)).collect();
         assert!(unknown.is_empty(), "{unknown:?} is not exported, but is used in: {expression}");
     }
@@ -835,7 +845,7 @@ async fn alerts_and_dashboard_rest_on_what_is_told() {
         json!({ "record": format!("x:{:x}", Uuid::new_v5(&Uuid::nil(), expression.as_bytes()).as_u128()), "expr": expression })
     };
     let group =
-        json!({ "groups": [{ "name": "dashboard", "rules": asked.into_iter().map(rule).collect::<Vec<_>>() }] });
+        json!({ "groups": [{ "name": "dashboard", "rules": queries.into_iter().map(rule).collect::<Vec<_>>() }] });
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("dashboard.yml");
     std::fs::write(&file, group.to_string()).unwrap();

@@ -7,51 +7,51 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A top-level module of `esdb_rollout`, which may be a separate crate, and the layers that it may depend on.
-struct Room {
+struct Layer {
     name: &'static str,
-    may_know: &'static [&'static str],
+    dependencies: &'static [&'static str],
     pure: bool,
 }
 
-const fn room(name: &'static str, may_know: &'static [&'static str]) -> Room {
-    Room { name, may_know, pure: false }
+const fn layer(name: &'static str, dependencies: &'static [&'static str]) -> Layer {
+    Layer { name, dependencies, pure: false }
 }
 
-const fn pure(name: &'static str, may_know: &'static [&'static str]) -> Room {
-    Room { name, may_know, pure: true }
+const fn pure(name: &'static str, dependencies: &'static [&'static str]) -> Layer {
+    Layer { name, dependencies, pure: true }
 }
 
 /// The allowed dependencies. `ports` may use `update::action`, which only describes calls as data.
-const HOUSE: &[Room] = &[
+const LAYERS: &[Layer] = &[
     pure("domain", &[]),
     pure("update", &["domain"]),
     pure("aggregate", &["domain", "update"]),
     pure("lease", &["domain"]),
     pure("views", &["domain", "update", "aggregate", "lease"]),
-    room("ports", &["domain", "update::action"]),
-    room("codec", &["domain", "update", "aggregate", "lease", "ports"]),
-    room("worker", &["domain", "update", "aggregate", "lease", "views", "codec", "ports"]),
-    room("esdb", &["domain", "codec", "ports"]),
-    room("ec2", &["domain", "codec", "ports"]),
-    room("sim", &["domain", "ports"]),
-    room("wire", &["domain", "sim"]),
-    room("exit", &["domain", "update", "aggregate"]),
-    room("config", &["domain"]),
-    room("runner", &["domain", "update", "aggregate", "views", "ports", "worker", "config"]),
-    room("report", &["domain", "update", "aggregate", "views"]),
-    room("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config"]),
-    room(
+    layer("ports", &["domain", "update::action"]),
+    layer("codec", &["domain", "update", "aggregate", "lease", "ports"]),
+    layer("worker", &["domain", "update", "aggregate", "lease", "views", "codec", "ports"]),
+    layer("esdb", &["domain", "codec", "ports"]),
+    layer("ec2", &["domain", "codec", "ports"]),
+    layer("sim", &["domain", "ports"]),
+    layer("wire", &["domain", "sim"]),
+    layer("exit", &["domain", "update", "aggregate"]),
+    layer("config", &["domain"]),
+    layer("runner", &["domain", "update", "aggregate", "views", "ports", "worker", "config"]),
+    layer("report", &["domain", "update", "aggregate", "views"]),
+    layer("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config"]),
+    layer(
         "app",
         &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "exit", "config", "runner"],
     ),
-    room(
+    layer(
         "serve",
         &["domain", "update", "aggregate", "views", "codec", "ports", "worker", "report", "exit", "config", "app"],
     ),
-    room("rehearsal", ANYTHING),
-    room("cli", ANYTHING),
-    room("lib", ANYTHING),
-    room("main", ANYTHING),
+    layer("rehearsal", ANYTHING),
+    layer("cli", ANYTHING),
+    layer("lib", ANYTHING),
+    layer("main", ANYTHING),
 ];
 
 const ANYTHING: &[&str] = &["*"];
@@ -79,13 +79,13 @@ const OWNED: &[(&str, &str)] = &[("eventstore::", "esdb"), ("aws_", "ec2"), ("rq
 
 /// A violation of a rule, and its location.
 #[derive(Debug, PartialEq, Eq)]
-struct Breach {
+struct Violation {
     file: String,
     line: usize,
     rule: String,
 }
 
-impl fmt::Display for Breach {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: {}", self.file, self.line, self.rule)
     }
@@ -97,21 +97,21 @@ const CRATES: [&str; 6] = ["views", "worker", "esdb", "ec2", "sim", "wire"];
 /// Returns every source file, with a name that starts with its layer, such as `domain/ids.rs`.
 fn sources() -> Vec<(String, PathBuf)> {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let rooms = [("".to_owned(), top.join("src")), ("".to_owned(), top.join("crates/core/src"))].into_iter();
+    let layers = [("".to_owned(), top.join("src")), ("".to_owned(), top.join("crates/core/src"))].into_iter();
     let crates = CRATES.map(|name| (format!("{name}/"), top.join(format!("crates/{name}/src"))));
     let mut sources = Vec::new();
-    for (room, below) in rooms.chain(crates) {
+    for (layer, directory) in layers.chain(crates) {
         let mut found = Vec::new();
-        files(&below, &mut found);
-        assert!(!found.is_empty(), "no source files in {}", below.display());
+        files(&directory, &mut found);
+        assert!(!found.is_empty(), "no source files in {}", directory.display());
         sources.extend(found.into_iter().map(|path| {
             let file = path
-                .strip_prefix(&below)
+                .strip_prefix(&directory)
                 .expect("a path in the source directory")
                 .to_str()
                 .expect("UTF-8")
                 .replace('\\', "/");
-            (format!("{room}{file}"), path)
+            (format!("{layer}{file}"), path)
         }));
     }
     sources.sort();
@@ -119,7 +119,7 @@ fn sources() -> Vec<(String, PathBuf)> {
 }
 
 /// Returns the layer that a file belongs to.
-fn room_of(file: &str) -> &str {
+fn layer_of(file: &str) -> &str {
     let first = file.split('/').next().unwrap_or(file);
     first.strip_suffix(".rs").unwrap_or(first)
 }
@@ -200,7 +200,7 @@ fn is_word(c: char) -> bool {
 }
 
 /// Returns the offsets at which `word` occurs as a whole word, or as a prefix if it ends with `_` or `:`.
-fn says<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
+fn occurrences<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     code.match_indices(word).map(|(at, _)| at).filter(move |at| {
         let before = code[..*at].chars().next_back().is_none_or(|c| !is_word(c));
         let open = word.ends_with(['_', ':']);
@@ -239,55 +239,56 @@ fn paths(rest: &str) -> Vec<String> {
 }
 
 /// Returns the rule violations in one file.
-fn check(file: &str, source: &str) -> Vec<Breach> {
+fn check(file: &str, source: &str) -> Vec<Violation> {
     let code = code_only(source);
-    let mut breaches = Vec::new();
-    let mut breach =
-        |at: usize, rule: String| breaches.push(Breach { file: file.to_owned(), line: line_of(&code, at), rule });
-    let name = room_of(file);
-    let Some(room) = HOUSE.iter().find(|r| r.name == name) else {
-        breach(0, format!("`{name}` has no dependency rule; add it to LAYERS"));
-        return breaches;
+    let mut violations = Vec::new();
+    let mut violation =
+        |at: usize, rule: String| violations.push(Violation { file: file.to_owned(), line: line_of(&code, at), rule });
+    let name = layer_of(file);
+    let Some(layer) = LAYERS.iter().find(|r| r.name == name) else {
+        violation(0, format!("`{name}` has no dependency rule; add it to LAYERS"));
+        return violations;
     };
     for root in ["crate::", "esdb_rollout::", "esdb_rollout_core::"] {
-        for at in says(&code, root) {
+        for at in occurrences(&code, root) {
             for path in paths(&code[at + root.len()..]) {
                 let top = path.split("::").next().unwrap_or_default();
-                let known = HOUSE.iter().any(|r| r.name == top);
+                let known = LAYERS.iter().any(|r| r.name == top);
                 let allowed = top == name
-                    || room.may_know.contains(&"*")
-                    || room.may_know.contains(&top)
-                    || room.may_know.contains(&path.as_str());
+                    || layer.dependencies.contains(&"*")
+                    || layer.dependencies.contains(&top)
+                    || layer.dependencies.contains(&path.as_str());
                 if known && !allowed {
-                    let may = if room.may_know.is_empty() { "none".into() } else { room.may_know.join(", ") };
-                    breach(at, format!("`{name}` must not depend on `{path}` (allowed: {may})"));
+                    let list =
+                        if layer.dependencies.is_empty() { "none".into() } else { layer.dependencies.join(", ") };
+                    violation(at, format!("`{name}` must not depend on `{path}` (allowed: {list})"));
                 }
             }
         }
     }
-    for word in IMPURE.iter().filter(|_| room.pure) {
-        for at in says(&code, word) {
-            breach(at, format!("`{name}` is pure and must not use `{word}`"));
+    for word in IMPURE.iter().filter(|_| layer.pure) {
+        for at in occurrences(&code, word) {
+            violation(at, format!("`{name}` is pure and must not use `{word}`"));
         }
     }
     for word in FRONT_END.iter().filter(|_| name == "app") {
-        for at in says(&code, word) {
-            breach(at, format!("`app` must not use `{word}`, which belongs to a front end"));
+        for at in occurrences(&code, word) {
+            violation(at, format!("`app` must not use `{word}`, which belongs to a front end"));
         }
     }
     for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
-        for at in says(&code, word) {
+        for at in occurrences(&code, word) {
             // After `::`, the word is one of our modules or variants, not an external crate.
             if !code[..at].ends_with("::") || code[..at].ends_with("use ::") {
-                breach(at, format!("only `{owner}` may use `{word}`"));
+                violation(at, format!("only `{owner}` may use `{word}`"));
             }
         }
     }
-    breaches
+    violations
 }
 
-fn files(below: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(below).unwrap_or_else(|e| panic!("{}: {e}", below.display())) {
+fn files(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap_or_else(|e| panic!("{}: {e}", directory.display())) {
         let path = entry.expect("an entry of the directory").path();
         if path.is_dir() {
             files(&path, found);
@@ -299,20 +300,20 @@ fn files(below: &Path, found: &mut Vec<PathBuf>) {
 
 #[test]
 fn dependencies_point_inwards() {
-    let mut breaches = Vec::new();
-    let mut rooms = BTreeSet::new();
+    let mut violations = Vec::new();
+    let mut layers = BTreeSet::new();
     for (file, path) in sources() {
         // This code is generated from the server's protocol definitions.
         if file.starts_with("wire/proto/") {
             continue;
         }
-        rooms.insert(room_of(&file).to_owned());
-        breaches.extend(check(&file, &fs::read_to_string(path).unwrap_or_else(|e| panic!("{file}: {e}"))));
+        layers.insert(layer_of(&file).to_owned());
+        violations.extend(check(&file, &fs::read_to_string(path).unwrap_or_else(|e| panic!("{file}: {e}"))));
     }
-    let shown: Vec<String> = breaches.iter().map(ToString::to_string).collect();
-    assert!(breaches.is_empty(), "\n{}\n", shown.join("\n"));
-    for room in HOUSE {
-        assert!(rooms.contains(room.name), "LAYERS lists `{}`, which does not exist", room.name);
+    let shown: Vec<String> = violations.iter().map(ToString::to_string).collect();
+    assert!(violations.is_empty(), "\n{}\n", shown.join("\n"));
+    for layer in LAYERS {
+        assert!(layers.contains(layer.name), "LAYERS lists `{}`, which does not exist", layer.name);
     }
 }
 
@@ -323,8 +324,8 @@ fn product_code(source: &str) -> String {
 
 /// The statements of a file that re-export items of a `compat` module, with their offsets.
 fn compat_exports(code: &str) -> Vec<(usize, &str)> {
-    let statements = says(code, "pub use").filter_map(|at| Some((at, &code[at..at + code[at..].find(';')?])));
-    statements.filter(|(_, statement)| says(statement, "compat").next().is_some()).collect()
+    let statements = occurrences(code, "pub use").filter_map(|at| Some((at, &code[at..at + code[at..].find(';')?])));
+    statements.filter(|(_, statement)| occurrences(statement, "compat").next().is_some()).collect()
 }
 
 /// The module that a file defines, and the names under which it re-exports items of a `compat` module.
@@ -338,35 +339,35 @@ fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
 }
 
 /// Uses of a `compat` module, directly or by a released path, in a file that is not part of one.
-fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<Breach> {
+fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<Violation> {
     if file.split(['/', '.']).any(|part| part == "compat") {
         return Vec::new();
     }
     let code = product_code(source);
     let exports = compat_exports(&code);
     let is_export = |at: usize| exports.iter().any(|(from, text)| (*from..from + text.len()).contains(&at));
-    let direct = says(&code, "compat").filter(|at| !code[..*at].ends_with("mod "));
+    let direct = occurrences(&code, "compat").filter(|at| !code[..*at].ends_with("mod "));
     let mut uses: Vec<(usize, String)> = direct.map(|at| (at, "compat".to_owned())).collect();
     for (module, name) in released {
         let prefix = format!("{module}::");
         let names_it = |at: &usize| {
             paths(&code[at + prefix.len()..]).iter().any(|path| path.split("::").next() == Some(name.as_str()))
         };
-        uses.extend(says(&code, &prefix).filter(names_it).map(|at| (at, format!("{prefix}{name}"))));
+        uses.extend(occurrences(&code, &prefix).filter(names_it).map(|at| (at, format!("{prefix}{name}"))));
     }
     // In the file that re-exports it, a name needs no path.
     for (_, name) in released_names(file, source) {
         let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']) && !code[..*at].ends_with("fn ");
         let is_used =
             |at: &usize| code[at + name.len()..].starts_with('(') || code[at + name.len()..].starts_with("::");
-        uses.extend(says(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));
+        uses.extend(occurrences(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));
     }
-    let breach = |(at, name): (usize, String)| Breach {
+    let violation = |(at, name): (usize, String)| Violation {
         file: file.to_owned(),
         line: line_of(&code, at),
         rule: format!("`{name}` remains only for compatibility: use what it delegates to"),
     };
-    uses.into_iter().filter(|(at, _)| !is_export(*at)).map(breach).collect()
+    uses.into_iter().filter(|(at, _)| !is_export(*at)).map(violation).collect()
 }
 
 #[test]
@@ -381,8 +382,8 @@ fn nothing_imports_a_compat_module() {
     }
     // A method needs no re-export.
     released.push(("Notify".into(), "load".into()));
-    let breaches = own.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
-    let shown: Vec<String> = breaches.map(|breach| breach.to_string()).collect();
+    let violations = own.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
+    let shown: Vec<String> = violations.map(|violation| violation.to_string()).collect();
     assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));
 
     for (source, count) in [
@@ -399,26 +400,26 @@ fn nothing_imports_a_compat_module() {
 /// The image build sees only what `Dockerfile` copies and `.dockerignore` allows. An `include_str!` of any other file
 /// would break only that build, which runs rarely.
 #[test]
-fn the_image_is_built_from_all_that_the_sources_take_in() {
+fn the_docker_context_has_every_included_file() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |name: &str| fs::read_to_string(top.join(name)).unwrap_or_else(|e| panic!("{name}: {e}"));
     let (dockerfile, ignore) = (read("Dockerfile"), read(".dockerignore"));
     let seen = |dir: &str| {
         dockerfile.lines().any(|l| l == format!("COPY {dir} {dir}")) && ignore.lines().any(|l| l == format!("!{dir}"))
     };
-    let mut taken = BTreeSet::new();
+    let mut included = BTreeSet::new();
     for (_, path) in &sources() {
         let source = fs::read_to_string(path).expect("a source");
         for named in source.split("include_str!(\"").skip(1).filter_map(|rest| rest.split('"').next()) {
             let file = path.with_file_name("").join(named).canonicalize().unwrap_or_else(|e| panic!("{named}: {e}"));
             let file =
                 file.strip_prefix(top.canonicalize().expect("a path")).expect("a path in the workspace").to_owned();
-            taken.insert(file.iter().next().expect("a name").to_str().expect("UTF-8").to_owned());
+            included.insert(file.iter().next().expect("a name").to_str().expect("UTF-8").to_owned());
         }
     }
-    assert!(taken.contains("projections"), "{taken:?}");
+    assert!(included.contains("projections"), "{included:?}");
     // The image is built without tests.
-    for dir in taken.iter().filter(|d| *d != "tests") {
+    for dir in included.iter().filter(|d| *d != "tests") {
         assert!(seen(dir), "the sources include a file from {dir}, which Dockerfile and .dockerignore exclude");
     }
 }
@@ -501,7 +502,7 @@ fn every_test_file_belongs_to_a_test_binary() {
 }
 
 #[test]
-fn the_checker_finds_what_is_wrong() {
+fn the_checker_reports_violations() {
     let table = [
         (
             "domain/x.rs",
@@ -548,7 +549,7 @@ fn the_checker_finds_what_is_wrong() {
 }
 
 #[test]
-fn the_checker_leaves_alone_what_is_right() {
+fn the_checker_accepts_valid_code() {
     let table = [
         ("update/x.rs", "use crate::domain::ids::NodeName;\nuse super::event::*;\nuse crate::update::state;"),
         ("ports/x.rs", "use crate::update::action::Call; use tokio::sync::mpsc;"),

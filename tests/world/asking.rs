@@ -39,7 +39,7 @@ async fn start(rig: &Rig, line: &[&str]) -> Result<Exit, Failure> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_while_another_update_is_active_is_told_and_finds_it_again() {
+async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     let rig = Rig::new(quick_world(81));
     run_init(&rig).await;
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -50,13 +50,13 @@ async fn who_asks_while_another_update_is_active_is_told_and_finds_it_again() {
     let began = rig.clock.now();
     let failure = start(&rig, &["--target-type", "m6i.2xlarge"]).await.unwrap_err();
     assert!(rig.clock.now().since(began) < Duration::from_secs(5), "`start` returns as soon as the worker responds");
-    let said = failure.to_string();
+    let message = failure.to_string();
     assert_eq!(failure.exit(), Exit::Refused);
-    assert!(said.contains("clusterBusy") && said.contains(&format!("--supersede {}", rig.update)), "{said}");
+    assert!(message.contains("clusterBusy") && message.contains(&format!("--supersede {}", rig.update)), "{message}");
     let clusters = [ClusterName::from("prod")];
     let found = refused(&*rig.log, &*rig.clock, &clusters, 5).await.unwrap();
     let [found] = found.as_slice() else { panic!("{found:?}") };
-    assert!(said.contains(&found.update.to_string()) && matches!(found.state.end, Some(End::Rejected(_))));
+    assert!(message.contains(&found.update.to_string()) && matches!(found.state.end, Some(End::Rejected(_))));
     assert!(refused(&*rig.log, &*rig.clock, &["test".into()], 5).await.unwrap().is_empty());
 
     // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
@@ -69,14 +69,14 @@ async fn who_asks_while_another_update_is_active_is_told_and_finds_it_again() {
     let other = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     other.append(UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") }.into(), 3).await;
     for named in [ShortId::Begins(rig.update.to_string()[..8].to_owned()), ShortId::TheOnly] {
-        let said = find(named).await.unwrap_err();
-        assert!([&rig, &other].iter().all(|rig| said.contains(&rig.update.to_string())), "{said}");
+        let message = find(named).await.unwrap_err();
+        assert!([&rig, &other].iter().all(|rig| message.contains(&rig.update.to_string())), "{message}");
     }
     assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("begins with none"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_nobody_would_obey_it_is_said_before_and_after() {
+async fn a_missing_worker_is_reported_with_its_cause() {
     let rig = Rig::new(quick_world(82));
     let prod = ClusterName::from("prod");
     let why = async || unattended(&*rig.log, &*rig.clock, &prod).await.map(|reason| (reason.code, reason.found));
@@ -104,7 +104,7 @@ async fn where_nobody_would_obey_it_is_said_before_and_after() {
 
 /// Any client can append a request, so the worker tolerates loose formatting.
 #[tokio::test(start_paused = true)]
-async fn a_request_that_others_append_is_taken_as_it_was_meant() {
+async fn a_request_from_another_client_is_normalized() {
     let rig = Rig::new(quick_world(83));
     let append = async |n: u128, data: serde_json::Value| {
         let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..rig.share() };

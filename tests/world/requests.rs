@@ -28,7 +28,7 @@ fn config() -> Config {
     parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
-fn again(rig: &Rig) -> AgainArgs {
+fn same_update(rig: &Rig) -> AgainArgs {
     AgainArgs { id: rig.update, asked: ByAndWhy::default() }
 }
 
@@ -212,7 +212,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     freeze(until, &config(), &*rig.log, &*rig.clock).await.unwrap();
     spec["rollbackOf"] = json!(rig.update);
 
-    rollback(again(&rig), &*rig.log, &*rig.clock).await.unwrap();
+    rollback(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap();
     let (back, request) = newest(&rig).await;
     assert_eq!(spec_of(&request), spec);
     back.until("NodeUpdated", 1).await;
@@ -220,7 +220,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     back.ended(LIMIT).await;
     assert!(!article(&back).await.to_string().to_lowercase().contains("rollback"), "`--from` gets no exemption");
 
-    retry(again(&back), &*rig.log, &*rig.clock).await.unwrap();
+    retry(same_update(&back), &*rig.log, &*rig.clock).await.unwrap();
     let (retried, request) = newest(&rig).await;
     assert_eq!(spec_of(&request), spec);
     let (history, state) = retried.ended(LIMIT).await;
@@ -242,7 +242,7 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
     for in_window in [false, true] {
         let mut when = RollbackArgs::default();
         when.in_window = in_window;
-        let failure = rollback_when(again(&rig), when, &*rig.log, &*rig.clock).await.unwrap_err();
+        let failure = rollback_when(same_update(&rig), when, &*rig.log, &*rig.clock).await.unwrap_err();
         assert!(failure.exit() == Exit::Refused && failure.to_string().ends_with(&expected), "{failure}");
     }
     assert_eq!(newest(&rig).await.0.update, rig.update, "no other update was requested");

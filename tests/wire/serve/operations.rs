@@ -149,12 +149,12 @@ impl Running {
             cluster["update"].is_object() && [1, 2].iter().any(|n| cluster["nodes"][n]["serves"] == true)
         };
         self.served.until("/api/clusters", is_read).await;
-        let (document, mut wrong) = (Document::read(), Vec::new());
+        let (document, mut errors) = (Document::read(), Vec::new());
         for path in ["/api/clusters", "/api/updates"] {
             let schema = &document.0["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]["schema"];
-            document.check(schema, &self.served.json(path).await, path, &mut wrong);
+            document.check(schema, &self.served.json(path).await, path, &mut errors);
         }
-        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+        assert!(errors.is_empty(), "{}", errors.join("\n"));
         self.served.json("/api/clusters").await["clusters"][0].take()
     }
 
@@ -266,7 +266,7 @@ async fn a_node_is_down_while_it_reboots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_that_never_comes_is_awaited_and_then_a_warning_everywhere() {
+async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     let mut request = command("patch");
     request["nodes"] = json!([FIRST.0]);
     let mut running = Running::start(Rig::new(quick_world(504)), request, Some("drain")).await;
@@ -332,11 +332,11 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     running.rig.until("NodeUpdated", 1).await;
     running.rig.append(RollbackRequested::default().into(), 2).await;
     let status = running.status_at("cancelled").await;
-    let says = "was undone, since the command `tune` cannot be rolled back: esdb-4 stays changed";
+    let expected = "was undone, since the command `tune` cannot be rolled back: esdb-4 stays changed";
     let ended = running.message("ended").await;
     assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
     for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
-        assert_contains(&text, &[says]);
+        assert_contains(&text, &[expected]);
         assert_lacks(&text, &["rolled back to", "was rolled back", "Rolled back"]);
     }
 }
@@ -419,7 +419,7 @@ async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_do
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_nodes_that_do_not_answer_are_recorded_as_a_field_and_drawn_from_it() {
+async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
     let resize = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [FIRST.0, "esdb-2"], "gates": ["afterFirst"] });
     let mut running = Running::start(Rig::new(quick_world(508)), resize, None).await;
     running.status_at("approvalAwaited").await;

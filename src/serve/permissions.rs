@@ -56,9 +56,9 @@ impl Permission {
     }
 
     /// Parses a permission in any common spelling: `approve-others`, `approve_others` or `ApproveOthers`.
-    pub fn read(word: &str) -> Option<Self> {
-        let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
-        Self::ALL.into_iter().find(|right| plain(right.name()) == plain(word))
+    pub fn parse(word: &str) -> Option<Self> {
+        let normalize = |text: &str| text.replace(['-', '_'], "").to_lowercase();
+        Self::ALL.into_iter().find(|permission| normalize(permission.name()) == normalize(word))
     }
 }
 
@@ -67,68 +67,68 @@ impl Permission {
 pub(super) struct Caller {
     /// The token's name, or `None` if the server has no tokens.
     pub name: Option<String>,
-    pub rights: BTreeSet<Permission>,
+    pub permissions: BTreeSet<Permission>,
 }
 
-fn refused(error: String, remedy: String) -> ApiProblem {
+fn forbidden(error: String, remedy: String) -> ApiProblem {
     ApiProblem::new(StatusCode::FORBIDDEN, error, remedy)
 }
 
 impl Caller {
-    pub fn new(name: Option<&str>, rights: impl IntoIterator<Item = Permission>) -> Self {
-        Self { name: name.map(str::to_owned), rights: rights.into_iter().chain([Permission::Look]).collect() }
+    pub fn new(name: Option<&str>, permissions: impl IntoIterator<Item = Permission>) -> Self {
+        Self { name: name.map(str::to_owned), permissions: permissions.into_iter().chain([Permission::Look]).collect() }
     }
 
     /// Checks one permission, and returns the caller's name.
-    pub fn with(&self, right: Permission) -> Result<&str, ApiProblem> {
-        let needed = right.name();
+    pub fn require(&self, permission: Permission) -> Result<&str, ApiProblem> {
+        let needed = permission.name();
         let Some(name) = &self.name else {
-            return Err(refused(
+            return Err(forbidden(
                 format!("the `{needed}` permission is required, but this worker has no tokens and is read-only"),
                 "use the command line, or start the worker with --tokens FILE".to_owned(),
             ));
         };
-        if self.rights.contains(&right) {
+        if self.permissions.contains(&permission) {
             return Ok(name);
         }
-        Err(refused(format!("{name} does not have the `{needed}` permission"), given_to(name, needed)))
+        Err(forbidden(format!("{name} does not have the `{needed}` permission"), how_to_grant(name, needed)))
     }
 
     /// Checks that the caller may send `command` to an update in this state, and returns the caller's name.
-    pub fn may(&self, command: SteeringCommand, state: &State) -> Result<&str, ApiProblem> {
+    pub fn authorize(&self, command: SteeringCommand, state: &State) -> Result<&str, ApiProblem> {
         match command {
             SteeringCommand::Approve => {
-                let doubted = state.awaited.as_ref().is_some_and(|awaited| awaited.gate == Gate::DataUnknown);
-                if doubted {
-                    self.with(Permission::Waive)?;
+                let is_data_unknown = state.awaited.as_ref().is_some_and(|awaited| awaited.gate == Gate::DataUnknown);
+                if is_data_unknown {
+                    self.require(Permission::Waive)?;
                 }
-                self.may_approve(state)
+                self.authorize_approval(state)
             }
             // These commands start a new update.
             SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
-                self.with(Permission::Steer)?;
-                self.with(Permission::Start)
+                self.require(Permission::Steer)?;
+                self.require(Permission::Start)
             }
             SteeringCommand::Pause
             | SteeringCommand::Resume
             | SteeringCommand::Retry
             | SteeringCommand::Rollback
-            | SteeringCommand::Cancel => self.with(Permission::Steer),
+            | SteeringCommand::Cancel => self.require(Permission::Steer),
         }
     }
 
     /// Checks that the caller may request this operation.
-    pub fn may_do(&self, spec: &Spec) -> Result<(), ApiProblem> {
+    pub fn authorize_operation(&self, spec: &Spec) -> Result<(), ApiProblem> {
         if let Operation::Run(_) = spec.operation {
-            self.with(Permission::Run)?;
+            self.require(Permission::Run)?;
         }
         Ok(())
     }
 
-    fn may_approve(&self, state: &State) -> Result<&str, ApiProblem> {
-        let others_alone =
-            self.rights.contains(&Permission::ApproveOthers) && !self.rights.contains(&Permission::Approve);
-        let Some(name) = self.name.as_deref().filter(|_| others_alone) else { return self.with(Permission::Approve) };
+    fn authorize_approval(&self, state: &State) -> Result<&str, ApiProblem> {
+        let only_others =
+            self.permissions.contains(&Permission::ApproveOthers) && !self.permissions.contains(&Permission::Approve);
+        let Some(name) = self.name.as_deref().filter(|_| only_others) else { return self.require(Permission::Approve) };
         let by = state.request.as_ref().and_then(|request| request.by.as_deref()).map(str::trim);
         let found = match by.filter(|by| !by.is_empty()) {
             Some(by) if by.to_lowercase() != name.to_lowercase() => return Ok(name),
@@ -137,13 +137,13 @@ impl Caller {
                 "this update does not record its requester, and {name} may approve only updates requested by others"
             ),
         };
-        let remedy = format!("ask a user with the `approve` permission, or {}", given_to(name, "approve"));
-        Err(refused(found, remedy))
+        let remedy = format!("ask a user with the `approve` permission, or {}", how_to_grant(name, "approve"));
+        Err(forbidden(found, remedy))
     }
 }
 
-fn given_to(name: &str, right: &str) -> String {
-    format!("add `{right}` to the permissions of {name} in the worker's --tokens file, and restart the worker")
+fn how_to_grant(name: &str, permission: &str) -> String {
+    format!("add `{permission}` to the permissions of {name} in the worker's --tokens file, and restart the worker")
 }
 
 #[cfg(test)]
@@ -161,45 +161,46 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_read_as_people_write_them() {
-        for right in Permission::ALL {
-            assert_eq!(json!(right), right.name());
-            assert_eq!(Permission::read(&right.name().to_uppercase()), Some(right));
+    fn permissions_parse_in_any_common_spelling() {
+        for permission in Permission::ALL {
+            assert_eq!(json!(permission), permission.name());
+            assert_eq!(Permission::parse(&permission.name().to_uppercase()), Some(permission));
         }
         for word in ["approve_others", "ApproveOthers", "approveothers"] {
-            assert_eq!(Permission::read(word), Some(Permission::ApproveOthers), "{word}");
+            assert_eq!(Permission::parse(word), Some(Permission::ApproveOthers), "{word}");
         }
-        assert_eq!([Permission::read("admin"), Permission::read("")], [None, None]);
+        assert_eq!([Permission::parse("admin"), Permission::parse("")], [None, None]);
     }
 
     #[test]
-    fn who_approves_only_what_others_asked_for_is_known_by_name() {
+    fn approve_others_excludes_the_requester() {
         let others = Caller::new(Some("Ada"), [Permission::ApproveOthers]);
         let both = Caller::new(Some("Ada"), [Permission::ApproveOthers, Permission::Approve]);
         let neither = Caller::new(Some("Ada"), [Permission::Steer, Permission::Start]);
-        for (by, said) in [
+        for (by, expected) in [
             (Some("bob"), None),
             (Some(" ada "), Some("Ada requested this update")),
             (Some(" "), Some("does not record its requester")),
             (None, Some("does not record its requester")),
         ] {
             let state = state(by, Gate::BeforeLeader);
-            let found = others.may(SteeringCommand::Approve, &state).err().map(|problem| problem.error);
-            assert_eq!(found.is_some(), said.is_some(), "{by:?}: {found:?}");
-            assert!(found.unwrap_or_default().contains(said.unwrap_or_default()));
-            assert_eq!(both.may(SteeringCommand::Approve, &state), Ok("Ada"));
-            let problem = neither.may(SteeringCommand::Approve, &state).unwrap_err();
+            let found = others.authorize(SteeringCommand::Approve, &state).err().map(|problem| problem.error);
+            assert_eq!(found.is_some(), expected.is_some(), "{by:?}: {found:?}");
+            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()));
+            assert_eq!(both.authorize(SteeringCommand::Approve, &state), Ok("Ada"));
+            let problem = neither.authorize(SteeringCommand::Approve, &state).unwrap_err();
             assert!(problem.error.contains("`approve`") && problem.remedy.contains("--tokens"), "{problem:?}");
         }
     }
 
     #[test]
-    fn a_doubt_about_data_is_approved_by_who_may_waive() {
+    fn approving_unverified_data_requires_waive() {
         let state = state(Some("bob"), Gate::DataUnknown);
         let approves = Caller::new(Some("ada"), [Permission::Approve]);
-        assert!(approves.may(SteeringCommand::Approve, &state).unwrap_err().error.contains("`waive`"));
+        assert!(approves.authorize(SteeringCommand::Approve, &state).unwrap_err().error.contains("`waive`"));
         assert_eq!(
-            Caller::new(Some("ada"), [Permission::Approve, Permission::Waive]).may(SteeringCommand::Approve, &state),
+            Caller::new(Some("ada"), [Permission::Approve, Permission::Waive])
+                .authorize(SteeringCommand::Approve, &state),
             Ok("ada")
         );
     }

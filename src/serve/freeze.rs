@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Shown;
+use super::ServerState;
+use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use super::rights::{Caller, Permission};
-use super::start::known;
+use super::start::cluster_list;
 use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::ClusterName;
 use crate::worker::{Freeze, Thaw};
@@ -27,35 +27,35 @@ pub(super) struct FreezeBody {
 }
 
 /// Sets a change freeze if `freezes` is true, and lifts it otherwise.
-pub(super) async fn steer(
-    shown: &Shown,
+pub(super) async fn set_or_lift(
+    server: &ServerState,
     caller: &Caller,
     cluster: String,
     freezes: bool,
-    asked: Result<Json<FreezeBody>, JsonRejection>,
+    body: Result<Json<FreezeBody>, JsonRejection>,
 ) -> Result<Json<Value>, ApiProblem> {
-    let by = Some(caller.with(Permission::Steer)?.to_owned());
+    let by = Some(caller.require(Permission::Steer)?.to_owned());
     let cluster = ClusterName(cluster);
-    if !shown.config.clusters.contains_key(&cluster) {
+    if !server.config.clusters.contains_key(&cluster) {
         return Err(ApiProblem::new(
             StatusCode::NOT_FOUND,
             format!("unknown cluster `{cluster}`"),
-            known(&shown.config),
+            cluster_list(&server.config),
         ));
     }
-    let unfit = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
+    let invalid = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
     let example =
         "send JSON, such as {\"until\": \"2026-12-28T08:00:00Z\", \"why\": \"Christmas sales\"}, as application/json";
-    let Json(asked) = asked.map_err(|error| ApiProblem::invalid_body(error, example))?;
-    let why = Some(asked.why.trim().to_owned()).filter(|why| !why.is_empty());
-    let (log, clock) = (&*shown.log, &*shown.clock);
+    let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, example))?;
+    let why = Some(body.why.trim().to_owned()).filter(|why| !why.is_empty());
+    let (log, clock) = (&*server.log, &*server.clock);
     if !freezes {
         lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
         return Ok(Json(json!({ "frozen": null })));
     }
-    let Some(until) = asked.until else { return Err(unfit("`until` is missing".into(), example)) };
+    let Some(until) = body.until else { return Err(invalid("`until` is missing".into(), example)) };
     if until <= clock.wall() {
-        return Err(unfit(format!("{until} is in the past"), "use a time in the future"));
+        return Err(invalid(format!("{until} is in the past"), "use a time in the future"));
     }
     let freeze = Freeze::until(until, by, why);
     set_freeze(log, clock, &cluster, &freeze).await?;

@@ -9,11 +9,11 @@ use crate::views::gate::Override;
 use crate::views::operation::with_arguments;
 
 /// The impact of a leader election, as measured on clusters with three voters.
-const NO_WRITES: &str = "writes pause for 1 to 2 s";
+const ELECTION_IMPACT: &str = "writes pause for 1 to 2 s";
 
 /// The facts that a description needs in addition to the update's state.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Now<'a> {
+pub(super) struct EffectContext<'a> {
     /// The leader, if known.
     pub leader: Option<&'a NodeName>,
     pub operation: &'a Operation,
@@ -32,18 +32,18 @@ fn verb<'a>(nodes: &[&NodeName], one: &'a str, more: &'a str) -> &'a str {
 }
 
 /// Describes the update of one node, such as `esdb-2 is resized to m6i.xlarge.`
-fn turn(state: &State, node: &NodeName, now: Now<'_>) -> String {
+fn node_update(state: &State, node: &NodeName, context: EffectContext<'_>) -> String {
     let member = state.member(node);
     let to = member.map(|member| if state.goes_back() { &member.old_type } else { &member.new_type });
-    let done = match (now.operation, to) {
+    let done = match (context.operation, to) {
         (Operation::Resize, Some(to)) => format!("is resized to {to}"),
         (Operation::Resize, None) => "is resized".to_owned(),
         (Operation::Restart, _) => "is stopped and started".to_owned(),
         (Operation::Reboot, _) => "is rebooted".to_owned(),
         (operation, _) => format!("runs the {}", with_arguments(operation)),
     };
-    if now.leader == Some(node) {
-        format!("{node} resigns as leader ({NO_WRITES}), and then {done}.")
+    if context.leader == Some(node) {
+        format!("{node} resigns as leader ({ELECTION_IMPACT}), and then {done}.")
     } else {
         format!("{node} {done}.")
     }
@@ -51,41 +51,44 @@ fn turn(state: &State, node: &NodeName, now: Now<'_>) -> String {
 
 /// Returns the current node if it has not been stopped yet, or else the next node.
 fn next(state: &State) -> Option<&NodeName> {
-    let hand = state.in_hand.as_ref().filter(|hand| hand.step < Step::Stopping).map(|hand| &hand.node);
-    hand.or_else(|| if state.goes_back() { state.to_roll_back().next() } else { state.remaining().next() })
+    let current = state.in_hand.as_ref().filter(|current| current.step < Step::Stopping).map(|current| &current.node);
+    current.or_else(|| if state.goes_back() { state.to_roll_back().next() } else { state.remaining().next() })
 }
 
 /// Describes what happens to the current node when its update is abandoned.
-fn let_go(hand: &InHand, operation: &Operation) -> String {
-    let node = &hand.node;
-    match hand.step {
+fn abandon(current: &InHand, operation: &Operation) -> String {
+    let node = &current.node;
+    match current.step {
         step if step < Step::Stopping => format!("{node} is in service and stays unchanged. "),
-        _ if hand.has_a_task() && operation.leaves_the_node_serving() => format!("The scavenge of {node} is stopped. "),
-        step if step < Step::Starting => format!("{node} is started again as {} first. ", hand.old_type),
+        _ if current.has_a_task() && operation.leaves_the_node_serving() => {
+            format!("The scavenge of {node} is stopped. ")
+        }
+        step if step < Step::Starting => format!("{node} is started again as {} first. ", current.old_type),
         _ => format!("{node} is returned to service first. "),
     }
 }
 
-fn paused(state: &State, now: Now<'_>) -> String {
+fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
     let first = match &state.in_hand {
-        Some(hand) if hand.has_a_task() && now.operation.leaves_the_node_serving() => {
-            format!("The scavenge of {} is suspended. ", hand.node)
+        Some(current) if current.has_a_task() && context.operation.leaves_the_node_serving() => {
+            format!("The scavenge of {} is suspended. ", current.node)
         }
-        Some(hand) if hand.step >= Step::Stopping => format!("{} is finished first. ", hand.node),
-        Some(hand) => format!("{} is in service and is not stopped. ", hand.node),
+        Some(current) if current.step >= Step::Stopping => format!("{} is finished first. ", current.node),
+        Some(current) => format!("{} is in service and is not stopped. ", current.node),
         None => String::new(),
     };
     let next = next(state).filter(|_| state.in_hand.is_none()).map(|next| format!(" {next} would be next."));
     format!("{first}No other node is changed until the update is resumed.{}", next.unwrap_or_default())
 }
 
-fn rolled_back(state: &State, now: Now<'_>) -> String {
-    let is_over = state.end.is_some();
-    let hand = state.in_hand.as_ref();
-    let in_hand = hand.filter(|hand| hand.step >= Step::Starting && !hand.rolling_back).map(|hand| &hand.node);
+fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
+    let has_ended = state.end.is_some();
+    let current = state.in_hand.as_ref();
+    let changed =
+        current.filter(|current| current.step >= Step::Starting && !current.rolling_back).map(|current| &current.node);
     let nodes: Vec<&NodeName> =
-        if is_over { state.left_changed().collect() } else { state.to_roll_back().chain(in_hand).collect() };
-    let first = hand.map(|hand| let_go(hand, now.operation)).unwrap_or_default();
+        if has_ended { state.left_changed().collect() } else { state.to_roll_back().chain(changed).collect() };
+    let first = current.map(|current| abandon(current, context.operation)).unwrap_or_default();
     let mut types: Vec<&InstanceType> = nodes.iter().filter_map(|node| Some(&state.member(node)?.old_type)).collect();
     types.dedup();
     let back = if let [one] = types.as_slice() { one.as_str() } else { "their previous types" };
@@ -94,34 +97,35 @@ fn rolled_back(state: &State, now: Now<'_>) -> String {
         [one] => format!("{one} is rolled back to {back}. "),
         some => format!("{} are rolled back to {back}, one at a time. ", list(some)),
     };
-    let leader = now.leader.filter(|leader| nodes.contains(leader));
-    let leader =
-        leader.map(|leader| format!("{leader} is the leader and resigns first ({NO_WRITES}). ")).unwrap_or_default();
+    let leader = context.leader.filter(|leader| nodes.contains(leader));
+    let leader = leader
+        .map(|leader| format!("{leader} is the leader and resigns first ({ELECTION_IMPACT}). "))
+        .unwrap_or_default();
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
     let window = if has_window { "The rollback ignores the maintenance window. " } else { "" };
-    let end = if is_over { "This starts a new update." } else { "Then the update ends." };
+    let end = if has_ended { "This starts a new update." } else { "Then the update ends." };
     format!("{first}{back}{leader}{window}{end}")
 }
 
-fn cancelled(state: &State, now: Now<'_>) -> String {
+fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {
     if state.plan.is_none() {
         return "The update is cancelled before it starts.".to_owned();
     }
     let changed: Vec<&NodeName> = state.left_changed().collect();
     let untouched: Vec<&NodeName> = state.remaining().collect();
-    let so = |nodes: &[&NodeName], one: &str, more: &str| match nodes {
+    let sentence = |nodes: &[&NodeName], one: &str, more: &str| match nodes {
         [] => String::new(),
         some => format!("{} {}. ", list(some), verb(some, one, more)),
     };
     format!(
         "{}{}{}Then the update ends.",
-        state.in_hand.as_ref().map(|hand| let_go(hand, now.operation)).unwrap_or_default(),
-        so(&changed, "keeps the new type", "keep the new type"),
-        so(&untouched, "stays unchanged", "stay unchanged")
+        state.in_hand.as_ref().map(|current| abandon(current, context.operation)).unwrap_or_default(),
+        sentence(&changed, "keeps the new type", "keep the new type"),
+        sentence(&untouched, "stays unchanged", "stay unchanged")
     )
 }
 
-fn tried_again(state: &State) -> String {
+fn retry_effect(state: &State) -> String {
     if state.end.is_some() && state.plan.is_none() {
         return "The same request is submitted again.".to_owned();
     }
@@ -146,39 +150,40 @@ fn tried_again(state: &State) -> String {
         return format!("A new update continues with {}.{done}", list(&left));
     }
     match &state.in_hand {
-        Some(hand) => format!("The current step is retried on {}.", hand.node),
+        Some(current) => format!("The current step is retried on {}.", current.node),
         None if failed.is_empty() => "The current step is retried.".to_owned(),
         None => format!("{} {} retried. Then the update continues.", list(&failed), verb(&failed, "is", "are")),
     }
 }
 
 /// Describes what `command` would do in the update's current state.
-pub(super) fn does(command: SteeringCommand, state: &State, now: Now<'_>) -> String {
-    let goes_on =
-        |node: Option<&NodeName>, now| node.map_or("The update continues.".to_owned(), |node| turn(state, node, now));
+pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: EffectContext<'_>) -> String {
+    let continues = |node: Option<&NodeName>, context| {
+        node.map_or("The update continues.".to_owned(), |node| node_update(state, node, context))
+    };
     match command {
-        SteeringCommand::Pause => paused(state, now),
+        SteeringCommand::Pause => pause_effect(state, context),
         SteeringCommand::Resume => {
             let accepts =
                 state.foreign.as_ref().map(|change| format!("The external change to {} is accepted. ", change.node));
-            format!("{}{}", accepts.unwrap_or_default(), goes_on(next(state), now))
+            format!("{}{}", accepts.unwrap_or_default(), continues(next(state), context))
         }
         SteeringCommand::Approve => {
             let awaited = state.awaited.as_ref();
             let node = awaited.and_then(|awaited| awaited.node.as_ref()).or(next(state));
             let gate = awaited.map(|awaited| awaited.gate);
             // This gate applies only to the leader.
-            let leader = if gate == Some(Gate::BeforeLeader) { node } else { now.leader };
-            let doubted: Vec<&NodeName> = state.data_unknown.iter().map(|(_, node)| node).collect();
-            let doubt = if gate == Some(Gate::DataUnknown) {
-                format!("{} {} assumed to have intact data. ", list(&doubted), verb(&doubted, "is", "are"))
+            let leader = if gate == Some(Gate::BeforeLeader) { node } else { context.leader };
+            let unverified: Vec<&NodeName> = state.data_unknown.iter().map(|(_, node)| node).collect();
+            let assumption = if gate == Some(Gate::DataUnknown) {
+                format!("{} {} assumed to have intact data. ", list(&unverified), verb(&unverified, "is", "are"))
             } else {
                 String::new()
             };
-            format!("{doubt}{}", goes_on(node, Now { leader, ..now }))
+            format!("{assumption}{}", continues(node, EffectContext { leader, ..context }))
         }
-        SteeringCommand::Retry => now.skipped.map_or_else(|| tried_again(state), |skipped| skipped.effect.clone()),
-        SteeringCommand::Rollback => rolled_back(state, now),
-        SteeringCommand::Cancel => cancelled(state, now),
+        SteeringCommand::Retry => context.skipped.map_or_else(|| retry_effect(state), |skipped| skipped.effect.clone()),
+        SteeringCommand::Rollback => rollback_effect(state, context),
+        SteeringCommand::Cancel => cancel_effect(state, context),
     }
 }

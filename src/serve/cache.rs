@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::future::{join, join_all, join4};
 use serde::Serialize;
 
-use super::on_demand::{Looker, OnDemand, on_demand};
+use super::on_demand::{OnDemand, Publisher, on_demand};
 use crate::aggregate::{Operation, Warning};
 use crate::app::admissions::{admissions_without_leader, queue_wait_in};
 use crate::app::tracked::{Tracked, read_many};
@@ -28,20 +28,20 @@ use crate::worker::{
 };
 
 /// Minimum interval between refreshes, regardless of the number of clients.
-const AGAIN_AFTER: Duration = Duration::from_millis(250);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum age of a snapshot that is served without waiting. A client that polls every second gets the snapshot that
 /// its previous request triggered.
-const FRESH: Duration = Duration::from_secs(2);
+const MAX_AGE: Duration = Duration::from_secs(2);
 
 /// Time that a request waits for a refresh. After that it gets the last snapshot, with its age.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Interval between checks of why queued updates have no worker.
-const QUEUE_EVERY: Duration = Duration::from_secs(10);
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Number of ended updates that are read before the running ones are refreshed again.
-const A_TURN: usize = 200;
+const BATCH_SIZE: usize = 200;
 
 /// The verdict of an update whose stream the event store refuses to read.
 const UNREADABLE: &str = "unreadable";
@@ -100,66 +100,66 @@ impl Summary {
 
 /// An update with its full history, and observations from other streams.
 #[derive(Clone, Debug)]
-pub(super) struct WholeUpdate {
-    pub followed: Arc<Tracked>,
+pub(super) struct LoadedUpdate {
+    pub tracked: Arc<Tracked>,
     /// Monitors the heartbeats of the lease holder.
-    hearing: Option<Hearing>,
+    monitor: Option<Hearing>,
     /// The lease holder's liveness, and the reason why no worker has picked up the update.
     pub heard: Heard,
 }
 
-impl WholeUpdate {
+impl LoadedUpdate {
     /// Wraps an update that has no observations yet.
-    pub fn of(followed: Tracked) -> Self {
-        Self { followed: Arc::new(followed), hearing: None, heard: Heard::default() }
+    pub fn of(tracked: Tracked) -> Self {
+        Self { tracked: Arc::new(tracked), monitor: None, heard: Heard::default() }
     }
 
     /// Whether the update is still waiting for a worker.
-    fn is_untaken(&self) -> bool {
-        self.followed.state().holder.is_none() && self.followed.state().end.is_none()
+    fn is_unassigned(&self) -> bool {
+        self.tracked.state().holder.is_none() && self.tracked.state().end.is_none()
     }
 
     /// Builds the update's current status.
     pub fn account(&self, clock: &dyn Clock) -> Account {
-        self.followed.account(&self.heard, clock)
+        self.tracked.account(&self.heard, clock)
     }
 }
 
 /// The updates of one cluster.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Updates {
+pub(super) struct ClusterUpdates {
     /// Every admitted update, oldest first, followed by the one that is waiting to supersede the active update.
     pub order: Vec<UpdateId>,
     /// The active update.
     pub active: Option<UpdateId>,
     /// The running updates and the latest update.
-    pub whole: BTreeMap<UpdateId, WholeUpdate>,
+    pub loaded: BTreeMap<UpdateId, LoadedUpdate>,
     /// Summaries of the older updates that have been read so far.
     pub ended: BTreeMap<UpdateId, Arc<Summary>>,
     /// The change freeze that is in effect.
     pub frozen: Option<Freeze>,
     /// AWS scheduled events for the cluster's instances.
-    pub announced: Vec<AwsEvent>,
+    pub aws_events: Vec<AwsEvent>,
     /// The error of the last refresh, if it failed.
-    pub trouble: Option<String>,
+    pub read_error: Option<String>,
     /// Whether the last attempt to read the ended updates failed.
     pub ended_unreadable: bool,
 }
 
-impl Updates {
+impl ClusterUpdates {
     /// Returns the active update, or else the latest.
-    pub fn foremost(&self) -> Option<&WholeUpdate> {
-        self.active.as_ref().or(self.order.last()).and_then(|id| self.whole.get(id))
+    pub fn active_or_latest(&self) -> Option<&LoadedUpdate> {
+        self.active.as_ref().or(self.order.last()).and_then(|id| self.loaded.get(id))
     }
 
     /// Whether every update has been read.
-    pub fn are_complete(&self) -> bool {
-        self.order.len() == self.whole.len() + self.ended.len()
+    pub fn is_complete(&self) -> bool {
+        self.order.len() == self.loaded.len() + self.ended.len()
     }
 
     /// Whether some updates are still being read. After a failed read they are missing, but not loading.
     pub fn is_loading(&self) -> bool {
-        !self.are_complete() && self.trouble.is_none() && !self.ended_unreadable
+        !self.is_complete() && self.read_error.is_none() && !self.ended_unreadable
     }
 
     /// Returns summaries of the updates that have been read, newest first.
@@ -168,8 +168,8 @@ impl Updates {
         cluster: &'a ClusterName,
         clock: &'a dyn Clock,
     ) -> impl Iterator<Item = Summary> + 'a {
-        self.order.iter().rev().filter_map(move |id| match self.whole.get(id) {
-            Some(whole) => Some(Summary::of(cluster, whole.account(clock))),
+        self.order.iter().rev().filter_map(move |id| match self.loaded.get(id) {
+            Some(loaded) => Some(Summary::of(cluster, loaded.account(clock))),
             None => self.ended.get(id).map(|ended| Summary::clone(ended)),
         })
     }
@@ -177,31 +177,31 @@ impl Updates {
 
 /// A snapshot of everything that the server reads from the event store.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Board {
-    pub clusters: BTreeMap<ClusterName, Updates>,
+pub(super) struct UpdateCache {
+    pub clusters: BTreeMap<ClusterName, ClusterUpdates>,
     /// The last heartbeat of this worker and of each lease holder.
-    pub beats: BTreeMap<WorkerName, jiff::Timestamp>,
+    pub heartbeats: BTreeMap<WorkerName, jiff::Timestamp>,
     /// The start of the last successful refresh, for the cluster where that is oldest.
     pub read: Option<Moment>,
 }
 
-impl Board {
+impl UpdateCache {
     /// Returns an update if its full history is cached.
-    pub fn whole(&self, update: UpdateId) -> Option<&WholeUpdate> {
-        self.clusters.values().find_map(|updates| updates.whole.get(&update))
+    pub fn loaded(&self, update: UpdateId) -> Option<&LoadedUpdate> {
+        self.clusters.values().find_map(|updates| updates.loaded.get(&update))
     }
 }
 
 /// The background task that refreshes the cache.
-struct BoardReader {
-    ways: Ways,
+struct CacheReader {
+    context: ReadContext,
     clusters: Vec<ClusterReader>,
     /// The admissions of all clusters, and the time at which they were read.
     queue: (Queue, Option<Moment>),
 }
 
 /// The dependencies that every read needs.
-struct Ways {
+struct ReadContext {
     config: Config,
     me: WorkerName,
     log: Arc<dyn EventLog>,
@@ -211,37 +211,43 @@ struct Ways {
 struct ClusterReader {
     name: ClusterName,
     admissions: Admissions,
-    updates: Updates,
+    updates: ClusterUpdates,
     /// The start of the last successful refresh.
     read: Option<Moment>,
     /// The start of the first refresh that has failed since then.
-    unread: Option<Moment>,
+    failing_since: Option<Moment>,
 }
 
 /// Starts the task that refreshes the cache. It reads nothing until a client requests a snapshot.
-pub(super) fn board(config: Config, me: WorkerName, log: Arc<dyn EventLog>, clock: Arc<dyn Clock>) -> OnDemand<Board> {
-    let (looker, board) = on_demand(AGAIN_AFTER, FRESH, clock.clone());
+pub(super) fn spawn(
+    config: Config,
+    me: WorkerName,
+    log: Arc<dyn EventLog>,
+    clock: Arc<dyn Clock>,
+) -> OnDemand<UpdateCache> {
+    let (publisher, cache) = on_demand(REFRESH_INTERVAL, MAX_AGE, clock.clone());
     let of = |name: &ClusterName| ClusterReader {
         name: name.clone(),
         admissions: Admissions::default(),
-        updates: Updates::default(),
+        updates: ClusterUpdates::default(),
         read: None,
-        unread: None,
+        failing_since: None,
     };
     let clusters = config.clusters.keys().map(of).collect();
-    let reader = BoardReader { ways: Ways { config, me, log, clock }, clusters, queue: (Queue::default(), None) };
-    tokio::spawn(reader.run(looker));
-    board
+    let reader =
+        CacheReader { context: ReadContext { config, me, log, clock }, clusters, queue: (Queue::default(), None) };
+    tokio::spawn(reader.run(publisher));
+    cache
 }
 
-impl BoardReader {
-    async fn run(mut self, looker: Looker<Board>) {
+impl CacheReader {
+    async fn run(mut self, publisher: Publisher<UpdateCache>) {
         loop {
-            looker.asked().await;
+            publisher.requested().await;
             loop {
-                let began = self.ways.clock.now();
-                let board = self.read_board().await;
-                looker.show(began, board);
+                let started = self.context.clock.now();
+                let cache = self.refresh().await;
+                publisher.publish(started, cache);
                 if !self.read_ended().await {
                     break;
                 }
@@ -250,36 +256,38 @@ impl BoardReader {
     }
 
     /// Reads the new events of all running updates, concurrently.
-    async fn read_board(&mut self) -> Board {
-        let Self { ways, clusters, queue } = self;
-        let workers = holders(clusters).chain([ways.me.clone()]).collect::<BTreeSet<_>>();
-        let looks = clusters.iter_mut().map(|cluster| async {
-            let began = ways.clock.now();
-            let looked = cluster.read_updates(ways).await;
-            if looked.is_ok() {
-                (cluster.read, cluster.unread) = (Some(began), None);
-            } else if let Err(ReadError::Unavailable { .. }) = &looked {
-                let since = *cluster.unread.get_or_insert(began);
-                cluster.look_without_leader(ways.clock.now().since(since), ways).await;
+    async fn refresh(&mut self) -> UpdateCache {
+        let Self { context, clusters, queue } = self;
+        let workers = holders(clusters).chain([context.me.clone()]).collect::<BTreeSet<_>>();
+        let refreshes = clusters.iter_mut().map(|cluster| async {
+            let started = context.clock.now();
+            let result = cluster.read_updates(context).await;
+            if result.is_ok() {
+                (cluster.read, cluster.failing_since) = (Some(started), None);
+            } else if let Err(ReadError::Unavailable { .. }) = &result {
+                let since = *cluster.failing_since.get_or_insert(started);
+                cluster.refresh_without_leader(context.clock.now().since(since), context).await;
             }
-            cluster.updates.trouble = looked.err().map(|error| error.to_string());
+            cluster.updates.read_error = result.err().map(|error| error.to_string());
         });
-        let (_, beats) = join(join_all(looks), join_all(workers.into_iter().map(|worker| ways.beat(worker)))).await;
-        let untaken = clusters.iter_mut().flat_map(|c| c.updates.whole.values_mut()).filter(|whole| whole.is_untaken());
-        ways.say_what_holds_back(untaken.collect(), queue).await;
-        Board {
+        let (_, heartbeats) =
+            join(join_all(refreshes), join_all(workers.into_iter().map(|worker| context.last_heartbeat(worker)))).await;
+        let unassigned =
+            clusters.iter_mut().flat_map(|c| c.updates.loaded.values_mut()).filter(|loaded| loaded.is_unassigned());
+        context.explain_queued(unassigned.collect(), queue).await;
+        UpdateCache {
             read: clusters.iter().map(|c| c.read).min().flatten(),
             clusters: clusters.iter().map(|c| (c.name.clone(), c.updates.clone())).collect(),
-            beats: beats.into_iter().flatten().collect(),
+            heartbeats: heartbeats.into_iter().flatten().collect(),
         }
     }
 
     /// Reads a batch of ended updates for each cluster. Returns whether the result needs to be published.
     async fn read_ended(&mut self) -> bool {
         let mut changed = false;
-        for cluster in self.clusters.iter_mut().filter(|cluster| cluster.updates.trouble.is_none()) {
+        for cluster in self.clusters.iter_mut().filter(|cluster| cluster.updates.read_error.is_none()) {
             let before = (cluster.updates.ended.len(), cluster.updates.ended_unreadable);
-            cluster.read_ended(&self.ways).await;
+            cluster.read_ended(&self.context).await;
             changed |= before != (cluster.updates.ended.len(), cluster.updates.ended_unreadable);
         }
         changed
@@ -288,87 +296,87 @@ impl BoardReader {
 
 /// Returns the lease holders as of the last refresh.
 fn holders(clusters: &[ClusterReader]) -> impl Iterator<Item = WorkerName> {
-    let states = clusters.iter().flat_map(|c| c.updates.whole.values()).map(|whole| whole.followed.state());
+    let states = clusters.iter().flat_map(|c| c.updates.loaded.values()).map(|loaded| loaded.tracked.state());
     states.filter(|state| state.end.is_none()).filter_map(|state| Some(state.holder.as_ref()?.worker.clone()))
 }
 
-impl Ways {
+impl ReadContext {
     /// Returns the time of a worker's last heartbeat, if it can be read.
-    async fn beat(&self, worker: WorkerName) -> Option<(WorkerName, jiff::Timestamp)> {
+    async fn last_heartbeat(&self, worker: WorkerName) -> Option<(WorkerName, jiff::Timestamp)> {
         let last = self.log.read_last(&worker.stream()).await.ok().flatten()?;
         Some((worker, written_at(&last)))
     }
 
     /// Reads the new events of an update, and checks its lease holder's heartbeat.
-    async fn read_on(&self, mut whole: WholeUpdate) -> Result<WholeUpdate, ReadError> {
+    async fn catch_up(&self, mut loaded: LoadedUpdate) -> Result<LoadedUpdate, ReadError> {
         let (log, clock) = (&*self.log, &*self.clock);
-        let news =
-            read_entries(log, whole.followed.update, whole.followed.history.next_revision(), clock.now()).await?;
-        if !news.is_empty() {
-            Arc::make_mut(&mut whole.followed).history.extend(news);
+        let entries =
+            read_entries(log, loaded.tracked.update, loaded.tracked.history.next_revision(), clock.now()).await?;
+        if !entries.is_empty() {
+            Arc::make_mut(&mut loaded.tracked).history.extend(entries);
         }
-        let held_back = whole.heard.held_back.take().filter(|_| whole.is_untaken());
-        let state = whole.followed.state();
+        let held_back = loaded.heard.held_back.take().filter(|_| loaded.is_unassigned());
+        let state = loaded.tracked.state();
         let Some(holder) = state.holder.as_ref().filter(|_| state.end.is_none()) else {
-            (whole.hearing, whole.heard) = (None, Heard::default());
-            whole.heard.held_back = held_back;
-            return Ok(whole);
+            (loaded.monitor, loaded.heard) = (None, Heard::default());
+            loaded.heard.held_back = held_back;
+            return Ok(loaded);
         };
-        let same = whole.hearing.take().filter(|hearing| hearing.incarnation() == holder.incarnation);
-        let mut hearing = same.unwrap_or_else(|| Hearing::of(holder, clock.now()));
-        listen(&mut hearing, log, clock).await;
-        whole.heard = hearing.heard(clock.now());
+        let same = loaded.monitor.take().filter(|monitor| monitor.incarnation() == holder.incarnation);
+        let mut monitor = same.unwrap_or_else(|| Hearing::of(holder, clock.now()));
+        listen(&mut monitor, log, clock).await;
+        loaded.heard = monitor.heard(clock.now());
         if holder.worker == self.me
-            && let Some(silent) = whole.heard.silent.take()
+            && let Some(silent) = loaded.heard.silent.take()
         {
             // This worker is evidently alive, so its heartbeats are missing because the event store does not accept
             // them.
-            whole.heard = Heard::with_store_away(Duration::from_secs_f64(silent));
+            loaded.heard = Heard::with_store_away(Duration::from_secs_f64(silent));
         }
-        whole.hearing = Some(hearing);
-        Ok(whole)
+        loaded.monitor = Some(monitor);
+        Ok(loaded)
     }
 
     /// Determines why queued updates have no worker. This reads other clusters' streams and rarely changes, so it is
     /// rate-limited.
-    async fn say_what_holds_back(&self, untaken: Vec<&mut WholeUpdate>, (queue, read): &mut (Queue, Option<Moment>)) {
+    async fn explain_queued(&self, unassigned: Vec<&mut LoadedUpdate>, (queue, read): &mut (Queue, Option<Moment>)) {
         let now = self.clock.now();
-        if untaken.is_empty() || read.is_some_and(|read| now.since(read) < QUEUE_EVERY) {
+        if unassigned.is_empty() || read.is_some_and(|read| now.since(read) < QUEUE_CHECK_INTERVAL) {
             return;
         }
         // The next refresh retries a failed read.
         if queue.read(&*self.log, self.config.clusters.keys()).await.is_err() {
             return;
         }
-        for whole in untaken {
-            let why = queue_wait_in(queue, &*self.log, &*self.clock, &self.config, whole.followed.update).await;
-            whole.heard.held_back = why.unwrap_or_default();
+        for loaded in unassigned {
+            let why = queue_wait_in(queue, &*self.log, &*self.clock, &self.config, loaded.tracked.update).await;
+            loaded.heard.held_back = why.unwrap_or_default();
         }
         *read = Some(now);
     }
 }
 
 impl ClusterReader {
-    async fn read_updates(&mut self, ways: &Ways) -> Result<(), ReadError> {
+    async fn read_updates(&mut self, context: &ReadContext) -> Result<(), ReadError> {
         let next = self.admissions.last.map_or(Revision(0), Revision::next);
         let stream = self.name.admission_stream();
-        let known = self.updates.whole.values().filter(|whole| whole.followed.state().end.is_none());
-        let known: Vec<WholeUpdate> = known.cloned().collect();
+        let known = self.updates.loaded.values().filter(|loaded| loaded.tracked.state().end.is_none());
+        let known: Vec<LoadedUpdate> = known.cloned().collect();
         let name = self.name.clone();
-        let frozen = frozen(&*ways.log, &name, ways.clock.wall());
-        let announced = events_of_aws(&*ways.log, &name, ways.clock.wall());
-        let (admitted, read, frozen, announced) =
-            join4(read_all(&*ways.log, &stream, next), self.read_on(known, ways), frozen, announced).await;
+        let frozen = frozen(&*context.log, &name, context.clock.wall());
+        let aws_events = events_of_aws(&*context.log, &name, context.clock.wall());
+        let (admitted, read, frozen, aws_events) =
+            join4(read_all(&*context.log, &stream, next), self.catch_up(known, context), frozen, aws_events).await;
         self.admissions.read_on(&admitted?);
         read?;
         self.updates.frozen = frozen?;
         // A user who cannot read the AWS events can still see the updates.
-        self.updates.announced = announced.unwrap_or_default();
+        self.updates.aws_events = aws_events.unwrap_or_default();
         let Admissions { active, ever, .. } = &self.admissions;
-        let heir = match active.and_then(|active| self.updates.whole.get(&active)) {
+        let heir = match active.and_then(|active| self.updates.loaded.get(&active)) {
             // A superseding update exists only if the active one was cancelled in its favour.
-            Some(whole) if whole.followed.state().cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
-                let heir = heir(&*ways.log, &*ways.clock, whole.followed.update, &self.name).await?;
+            Some(loaded) if loaded.tracked.state().cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
+                let heir = heir(&*context.log, &*context.clock, loaded.tracked.update, &self.name).await?;
                 heir.filter(|heir| !ever.contains(heir))
             }
             Some(_) | None => None,
@@ -376,58 +384,58 @@ impl ClusterReader {
         self.updates.order = ever.iter().copied().chain(heir).collect();
         self.updates.active = *active;
         let kept: BTreeSet<UpdateId> = active.iter().chain(ever.last()).chain(&heir).copied().collect();
-        let whole = std::mem::take(&mut self.updates.whole);
-        let (whole, let_go): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            whole.into_iter().partition(|(id, _)| kept.contains(id));
-        self.updates.whole = whole;
-        for (id, whole) in let_go.into_iter().filter(|(id, _)| ever.contains(id)) {
-            let summary = Summary::of(&self.name, whole.followed.account(&Heard::default(), &*ways.clock));
+        let loaded = std::mem::take(&mut self.updates.loaded);
+        let (loaded, evicted): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            loaded.into_iter().partition(|(id, _)| kept.contains(id));
+        self.updates.loaded = loaded;
+        for (id, loaded) in evicted.into_iter().filter(|(id, _)| ever.contains(id)) {
+            let summary = Summary::of(&self.name, loaded.tracked.account(&Heard::default(), &*context.clock));
             self.updates.ended.insert(id, Arc::new(summary));
         }
-        let unread = |id: UpdateId| WholeUpdate::of(Tracked::empty(id));
-        let new = kept.into_iter().filter(|id| !self.updates.whole.contains_key(id)).map(unread).collect();
-        self.read_on(new, ways).await
+        let unread = |id: UpdateId| LoadedUpdate::of(Tracked::empty(id));
+        let new = kept.into_iter().filter(|id| !self.updates.loaded.contains_key(id)).map(unread).collect();
+        self.catch_up(new, context).await
     }
 
     /// Reads the running updates from individual nodes, while the event store has had no leader for `away`.
-    async fn look_without_leader(&mut self, away: Duration, ways: &Ways) {
-        if self.read.is_none() && self.updates.whole.is_empty() {
+    async fn refresh_without_leader(&mut self, away: Duration, context: &ReadContext) {
+        if self.read.is_none() && self.updates.loaded.is_empty() {
             // The cache is empty if the page is first opened during the outage, as happens after an alert.
-            let Admissions { active, ever, .. } = admissions_without_leader(&*ways.log, &self.name).await;
+            let Admissions { active, ever, .. } = admissions_without_leader(&*context.log, &self.name).await;
             (self.updates.active, self.updates.order) = (active, ever);
-            self.updates.whole =
-                active.map(|active| (active, WholeUpdate::of(Tracked::empty(active)))).into_iter().collect();
+            self.updates.loaded =
+                active.map(|active| (active, LoadedUpdate::of(Tracked::empty(active)))).into_iter().collect();
         }
-        let under_way = self.updates.whole.values_mut().filter(|whole| whole.followed.state().end.is_none());
-        join_all(under_way.map(|whole| async move {
-            let update = whole.followed.update;
-            let Some((history, heard)) = read_without_leader(&*ways.log, &*ways.clock, update, away).await else {
-                whole.heard = Heard::with_store_away(away);
+        let running = self.updates.loaded.values_mut().filter(|loaded| loaded.tracked.state().end.is_none());
+        join_all(running.map(|loaded| async move {
+            let update = loaded.tracked.update;
+            let Some((history, heard)) = read_without_leader(&*context.log, &*context.clock, update, away).await else {
+                loaded.heard = Heard::with_store_away(away);
                 return;
             };
             // The nodes that respond can lag behind what has already been read.
-            if history.next_revision() >= whole.followed.history.next_revision() {
-                whole.followed = Arc::new(Tracked { update, history });
+            if history.next_revision() >= loaded.tracked.history.next_revision() {
+                loaded.tracked = Arc::new(Tracked { update, history });
             }
-            whole.heard = heard;
+            loaded.heard = heard;
         }))
         .await;
     }
 
-    async fn read_on(&mut self, updates: Vec<WholeUpdate>, ways: &Ways) -> Result<(), ReadError> {
-        for read in join_all(updates.into_iter().map(|whole| ways.read_on(whole))).await {
-            let whole = read?;
-            self.updates.whole.insert(whole.followed.update, whole);
+    async fn catch_up(&mut self, updates: Vec<LoadedUpdate>, context: &ReadContext) -> Result<(), ReadError> {
+        for read in join_all(updates.into_iter().map(|loaded| context.catch_up(loaded))).await {
+            let loaded = read?;
+            self.updates.loaded.insert(loaded.tracked.update, loaded);
         }
         Ok(())
     }
 
     /// Reads the newest batch of ended updates that have no summary yet.
-    async fn read_ended(&mut self, ways: &Ways) {
-        let Updates { order, whole, ended, ended_unreadable, .. } = &mut self.updates;
-        let missing = order.iter().rev().filter(|id| !whole.contains_key(id) && !ended.contains_key(id));
-        let mut reads = read_many(&*ways.log, &*ways.clock, missing.copied().take(A_TURN).collect());
-        let summarize = |tracked: Tracked| Summary::of(&self.name, tracked.account(&Heard::default(), &*ways.clock));
+    async fn read_ended(&mut self, context: &ReadContext) {
+        let ClusterUpdates { order, loaded, ended, ended_unreadable, .. } = &mut self.updates;
+        let missing = order.iter().rev().filter(|id| !loaded.contains_key(id) && !ended.contains_key(id));
+        let mut reads = read_many(&*context.log, &*context.clock, missing.copied().take(BATCH_SIZE).collect());
+        let summarize = |tracked: Tracked| Summary::of(&self.name, tracked.account(&Heard::default(), &*context.clock));
         *ended_unreadable = false;
         while let Some((id, read)) = reads.next().await {
             let summary = match read {

@@ -59,69 +59,69 @@ impl CallMetrics {
         let calls = CallMetrics::default();
         let clock = &worker.clock;
         let clusters = worker.clusters.iter().map(|(name, handle)| {
-            let admin = Arc::new(Counted::new(&handle.admin, &calls.nodes, clock));
-            let fleet = Arc::new(Counted::new(&handle.fleet, &calls.ec2, clock));
+            let admin = Arc::new(Instrumented::new(&handle.admin, &calls.nodes, clock));
+            let fleet = Arc::new(Instrumented::new(&handle.fleet, &calls.ec2, clock));
             (name.clone(), ClusterHandle { admin, fleet, ..handle.clone() })
         });
         let clusters = Arc::new(clusters.collect());
-        let log = Arc::new(Counted::new(&worker.log, &calls.store, clock));
+        let log = Arc::new(Instrumented::new(&worker.log, &calls.store, clock));
         (Worker { clusters, log, ..worker }, calls)
     }
 }
 
 /// A port that records the duration and outcome of each call.
-struct Counted<P: ?Sized> {
+struct Instrumented<P: ?Sized> {
     inner: Arc<P>,
     durations: Durations,
     clock: Arc<dyn Clock>,
 }
 
 /// Records a call when it is dropped, so that an abandoned call is also counted.
-struct UnderWay<'a> {
+struct CallTimer<'a> {
     durations: &'a Durations,
     clock: &'a dyn Clock,
-    began: Moment,
+    started: Moment,
     call: CallLabels,
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for CallTimer<'_> {
     fn drop(&mut self) {
-        let took = self.clock.now().since(self.began);
-        self.durations.get_or_create(&self.call).observe(took.as_secs_f64());
+        let elapsed = self.clock.now().since(self.started);
+        self.durations.get_or_create(&self.call).observe(elapsed.as_secs_f64());
     }
 }
 
-impl<P: ?Sized> Counted<P> {
+impl<P: ?Sized> Instrumented<P> {
     fn new(inner: &Arc<P>, durations: &Durations, clock: &Arc<dyn Clock>) -> Self {
         Self { inner: inner.clone(), durations: durations.clone(), clock: clock.clone() }
     }
 
-    async fn count<A>(
+    async fn measure<A>(
         &self,
         call: &'static str,
         outcome: fn(&A) -> &'static str,
-        answer: impl Future<Output = A>,
+        result: impl Future<Output = A>,
     ) -> A {
-        let mut under_way = UnderWay {
+        let mut timer = CallTimer {
             durations: &self.durations,
             clock: &*self.clock,
-            began: self.clock.now(),
+            started: self.clock.now(),
             call: CallLabels { call, outcome: "abandoned" },
         };
-        let answer = answer.await;
-        under_way.call.outcome = outcome(&answer);
-        answer
+        let result = result.await;
+        timer.call.outcome = outcome(&result);
+        result
     }
 }
 
 const OK: &str = "ok";
 
-fn told<T>(_: &T) -> &'static str {
+fn always_ok<T>(_: &T) -> &'static str {
     OK
 }
 
-fn read<T>(answer: &Result<T, ReadError>) -> &'static str {
-    match answer {
+fn read<T>(result: &Result<T, ReadError>) -> &'static str {
+    match result {
         Ok(_) => OK,
         Err(ReadError::Unavailable { .. }) => "unavailable",
         Err(ReadError::Denied { .. }) => "denied",
@@ -129,8 +129,8 @@ fn read<T>(answer: &Result<T, ReadError>) -> &'static str {
     }
 }
 
-fn appended<T>(answer: &Result<T, AppendError>) -> &'static str {
-    match answer {
+fn appended<T>(result: &Result<T, AppendError>) -> &'static str {
+    match result {
         Ok(_) => OK,
         Err(AppendError::Conflict { .. }) => "conflict",
         Err(AppendError::Unavailable { .. }) => "unavailable",
@@ -140,8 +140,8 @@ fn appended<T>(answer: &Result<T, AppendError>) -> &'static str {
     }
 }
 
-fn node<T>(answer: &Result<T, NodeError>) -> &'static str {
-    match answer {
+fn node<T>(result: &Result<T, NodeError>) -> &'static str {
+    match result {
         Ok(_) => OK,
         Err(NodeError::Refused { .. }) => "refused",
         Err(NodeError::TimedOut { .. }) => "timeout",
@@ -151,8 +151,8 @@ fn node<T>(answer: &Result<T, NodeError>) -> &'static str {
     }
 }
 
-fn ec2<T>(answer: &Result<T, FleetError>) -> &'static str {
-    let Err(error) = answer else { return OK };
+fn ec2<T>(result: &Result<T, FleetError>) -> &'static str {
+    let Err(error) = result else { return OK };
     match error.class {
         CallClass::Retry => "retry",
         CallClass::Unknown => "unknown",
@@ -165,94 +165,94 @@ fn ec2<T>(answer: &Result<T, FleetError>) -> &'static str {
 }
 
 #[async_trait]
-impl EventLog for Counted<dyn EventLog> {
+impl EventLog for Instrumented<dyn EventLog> {
     async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
-        self.count("append", appended, self.inner.append(s, e, v)).await
+        self.measure("append", appended, self.inner.append(s, e, v)).await
     }
     async fn read(&self, s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
-        self.count("read", read, self.inner.read(s, from, max)).await
+        self.measure("read", read, self.inner.read(s, from, max)).await
     }
     async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
-        self.count("read_last", read, self.inner.read_last(s)).await
+        self.measure("read_last", read, self.inner.read_last(s)).await
     }
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
-        self.count("end_of_log", read, self.inner.end_of_log()).await
+        self.measure("end_of_log", read, self.inner.end_of_log()).await
     }
-    async fn read_back(&self, p: &[&str], max: usize, look: usize) -> Result<(Vec<StoredEvent>, usize), ReadError> {
-        self.count("read_back", read, self.inner.read_back(p, max, look)).await
+    async fn read_back(&self, p: &[&str], max: usize, snapshot: usize) -> Result<(Vec<StoredEvent>, usize), ReadError> {
+        self.measure("read_back", read, self.inner.read_back(p, max, snapshot)).await
     }
     async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
         // A subscription is not measured, because it lasts as long as the worker and reconnects automatically.
         self.inner.subscribe(from, p).await
     }
     async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {
-        self.count("set_max_count", appended, self.inner.set_max_count(s, n)).await
+        self.measure("set_max_count", appended, self.inner.set_max_count(s, n)).await
     }
     async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.count("let_read_all", appended, self.inner.let_read_all(user)).await
+        self.measure("let_read_all", appended, self.inner.let_read_all(user)).await
     }
     async fn has_user(&self, name: &str) -> Option<bool> {
-        self.count("has_user", told, self.inner.has_user(name)).await
+        self.measure("has_user", always_ok, self.inner.has_user(name)).await
     }
     async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
-        self.count("read_everywhere", told, self.inner.read_everywhere(s)).await
+        self.measure("read_everywhere", always_ok, self.inner.read_everywhere(s)).await
     }
     async fn probe(&self) -> StoreProbe {
-        self.count("probe", told, self.inner.probe()).await
+        self.measure("probe", always_ok, self.inner.probe()).await
     }
 }
 
 #[async_trait]
-impl ClusterAdmin for Counted<dyn ClusterAdmin> {
+impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
-        self.count("gossip", node, self.inner.gossip(n)).await
+        self.measure("gossip", node, self.inner.gossip(n)).await
     }
     async fn live(&self, n: &Address) -> Result<bool, NodeError> {
-        self.count("live", node, self.inner.live(n)).await
+        self.measure("live", node, self.inner.live(n)).await
     }
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
-        self.count("cluster_size", node, self.inner.cluster_size(n)).await
+        self.measure("cluster_size", node, self.inner.cluster_size(n)).await
     }
     async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.count("replication", node, self.inner.replication(n)).await
+        self.measure("replication", node, self.inner.replication(n)).await
     }
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
-        self.count("scavenge", node, self.inner.scavenge(n)).await
+        self.measure("scavenge", node, self.inner.scavenge(n)).await
     }
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
-        self.count("start_scavenge", node, self.inner.start_scavenge(n, how, sync_only)).await
+        self.measure("start_scavenge", node, self.inner.start_scavenge(n, how, sync_only)).await
     }
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
-        self.count("stop_scavenge", node, self.inner.stop_scavenge(n, id)).await
+        self.measure("stop_scavenge", node, self.inner.stop_scavenge(n, id)).await
     }
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
-        self.count("scavenged", node, self.inner.scavenged(n, id)).await
+        self.measure("scavenged", node, self.inner.scavenged(n, id)).await
     }
     async fn projections(&self, leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
-        self.count("projections", node, self.inner.projections(leader)).await
+        self.measure("projections", node, self.inner.projections(leader)).await
     }
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
-        self.count("process_start", node, self.inner.process_start(n)).await
+        self.measure("process_start", node, self.inner.process_start(n)).await
     }
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
-        self.count("disk", node, self.inner.disk(n)).await
+        self.measure("disk", node, self.inner.disk(n)).await
     }
     async fn usage(&self, n: &Address) -> Result<Option<Usage>, NodeError> {
-        self.count("usage", node, self.inner.usage(n)).await
+        self.measure("usage", node, self.inner.usage(n)).await
     }
     async fn set_priority(&self, n: &Address, priority: i32) -> Result<(), NodeError> {
-        self.count("set_priority", node, self.inner.set_priority(n, priority)).await
+        self.measure("set_priority", node, self.inner.set_priority(n, priority)).await
     }
     async fn resign(&self, n: &Address) -> Result<(), NodeError> {
-        self.count("resign", node, self.inner.resign(n)).await
+        self.measure("resign", node, self.inner.resign(n)).await
     }
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
-        self.count("resolve", node, self.inner.resolve(host)).await
+        self.measure("resolve", node, self.inner.resolve(host)).await
     }
 }
 
 #[async_trait]
-impl Fleet for Counted<dyn Fleet> {
+impl Fleet for Instrumented<dyn Fleet> {
     fn own_instance(&self) -> Option<&InstanceId> {
         self.inner.own_instance()
     }
@@ -263,42 +263,42 @@ impl Fleet for Counted<dyn Fleet> {
         self.inner.region()
     }
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        self.count("describe", ec2, self.inner.describe(ids)).await
+        self.measure("describe", ec2, self.inner.describe(ids)).await
     }
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        self.count("find", ec2, self.inner.find(wanted)).await
+        self.measure("find", ec2, self.inner.find(wanted)).await
     }
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
-        self.count("type_info", ec2, self.inner.type_info(instance_type)).await
+        self.measure("type_info", ec2, self.inner.type_info(instance_type)).await
     }
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        self.count("inspect", told, self.inner.inspect(instances)).await
+        self.measure("inspect", always_ok, self.inner.inspect(instances)).await
     }
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.count("stop", ec2, self.inner.stop(id)).await
+        self.measure("stop", ec2, self.inner.stop(id)).await
     }
     async fn modify_type(&self, id: &InstanceId, to: &InstanceType) -> Result<Done, FleetError> {
-        self.count("modify_type", ec2, self.inner.modify_type(id, to)).await
+        self.measure("modify_type", ec2, self.inner.modify_type(id, to)).await
     }
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.count("start", ec2, self.inner.start(id)).await
+        self.measure("start", ec2, self.inner.start(id)).await
     }
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.count("reboot", ec2, self.inner.reboot(id)).await
+        self.measure("reboot", ec2, self.inner.reboot(id)).await
     }
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        self.count("tag", ec2, self.inner.tag(id, value)).await
+        self.measure("tag", ec2, self.inner.tag(id, value)).await
     }
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        self.count("untag", ec2, self.inner.untag(id, value)).await
+        self.measure("untag", ec2, self.inner.untag(id, value)).await
     }
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
-        self.count("reserve", ec2, self.inner.reserve(place)).await
+        self.measure("reserve", ec2, self.inner.reserve(place)).await
     }
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
-        self.count("reserved", ec2, self.inner.reserved(update)).await
+        self.measure("reserved", ec2, self.inner.reserved(update)).await
     }
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
-        self.count("cancel_reservation", ec2, self.inner.cancel_reservation(id)).await
+        self.measure("cancel_reservation", ec2, self.inner.cancel_reservation(id)).await
     }
 }
