@@ -9,7 +9,7 @@ use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::update::event::{NodeOutcome, NodeResult, ResumedNode, UpdateRequested};
 use crate::update::state::End;
 use crate::update::strategy::wanted_text;
-use crate::views::operation::irreversible;
+use crate::views::operation::cannot_roll_back;
 
 /// A request that retries or undoes an earlier update. It keeps that update's operation and options.
 pub(crate) struct FollowUp {
@@ -146,7 +146,5 @@ pub(crate) fn rollback_request_in_window(
 
 /// Explains that a rollback undoes nothing, and which nodes stay changed. Returns `None` for a reversible operation.
 pub(crate) fn irreversibility_notice(update: &Update) -> Option<String> {
-    let operation = Some(&update.spec().operation).filter(|operation| !operation.is_reversible())?;
-    let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();
-    Some(format!("nothing is undone, since {}", irreversible(operation, &changed)))
+    (!update.spec().operation.is_reversible()).then(|| format!("nothing is undone, since {}", cannot_roll_back(update)))
 }
