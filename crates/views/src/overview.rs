@@ -95,6 +95,9 @@ pub struct Overview {
     all_running: bool,
     #[serde(skip)]
     possibly_changed: Vec<NodeName>,
+    /// Whether a rollback request is cancelling the update, because its operation cannot be undone.
+    #[serde(skip)]
+    rollback_cancels: bool,
 }
 
 /// Serializes the derived fields and overwrites `strategy`, because [`Progress`] has no value for a reboot, command or
@@ -162,6 +165,7 @@ impl Overview {
             seconds_left: seconds_left(&progress, state, estimate),
             all_running: progress.not_running.is_empty(),
             possibly_changed: Vec::new(),
+            rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
             spec,
             progress,
         }
@@ -250,7 +254,8 @@ impl Overview {
             let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
             let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
             let status = self.status_text(self.operation().is_none_or(Operation::is_reversible));
-            return self.headline_with(self.operation(), status + &left);
+            let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
+            return self.headline_with(self.operation(), status + &left) + cancelling;
         };
         let (status, took) = (self.standing(), short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
@@ -386,5 +391,18 @@ mod tests {
         let expected_line = "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, all nodes running\n";
         assert!(ended.to_string().contains(expected_line), "{ended}");
         assert_eq!((ended.standing(), ended.verdict), ("rolled back", "cancelled"));
+    }
+
+    #[test]
+    fn a_rollback_of_an_irreversible_operation_is_shown_as_cancelling() {
+        let headline = |builder: &HistoryBuilder| {
+            let (state, spec) = (fold(&builder.history), Spec::new(Operation::Reboot));
+            Overview::with_spec(of(builder), &state, Some(spec), None).headline()
+        };
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower);
+        assert_eq!(headline(&builder), "Reboot of prod: running after 1s, 0 of 4 nodes updated");
+        builder.push(RollbackRequested::default());
+        assert_eq!(headline(&builder), "Reboot of prod: running after 1s, 0 of 4 nodes updated, cancelling");
     }
 }
