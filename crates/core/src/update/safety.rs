@@ -315,10 +315,13 @@ fn every_other_voter_is_ready(cluster: &Scene<'_>, node: &NodeName) -> Vec<Block
 /// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although it is up and has
 /// caught up. Nothing blocks if `node` is already down, or if stopping it loses the quorum anyway.
 pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
-    if cluster.plan.voters.0 < 3 || !cluster.is_voter(node) || cluster.is_down(node) {
-        return None;
-    }
-    cluster.other_voters(node).filter_map(|n| cluster.restarted(n)).min_by_key(|found| found.runs_for)
+    restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
+}
+
+/// All voters that [`restarted_beside`] chooses from.
+pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> impl Iterator<Item = Restarted> {
+    let applies = cluster.plan.voters.0 >= 3 && cluster.is_voter(node) && !cluster.is_down(node);
+    cluster.other_voters(node).filter(move |_| applies).filter_map(|n| cluster.restarted(n))
 }
 
 /// Whether unready voters explain every doubt about the leader. Their own blockers are then more informative.

@@ -7,7 +7,7 @@ use super::{account, automation, cluster, estimate, instance, instance_type, map
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
-use crate::update::state::CAPACITY_NOT_HELD;
+use crate::update::state::{CAPACITY_NOT_HELD, VOTER_RESTARTED};
 
 /// The check can be waived.
 const W: u8 = 1;
@@ -115,6 +115,10 @@ pub const CATALOGUE: &[Check] = &[
         "members have caught up",
         "every member caught up with the leader",
         "wait for the node to catch up; otherwise a voter that lags is updated first"]),
+    check(Theme::Cluster, VOTER_RESTARTED, Warn, W, Member(cluster::voter_restarted), [
+        "no recent restarts",
+        "five minutes of uptime on a voter before another voter is stopped",
+        "let the update wait; or, if the restart was intended, as on a new cluster, waive this check"]),
     check(Theme::Cluster, "leaderNotAgreed", Refuse, 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",

@@ -9,7 +9,7 @@ use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::Role;
-use crate::update::limits::SILENT_FOR;
+use crate::update::limits::{RESTART_REST, SILENT_FOR};
 
 enum Health {
     Ready,
@@ -70,6 +70,23 @@ pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Che
         Health::Unobserved(why) => input.after_grace_period(why, CheckVerdict::Unknown),
         Health::Lagging(why) => input.after_grace_period(why, CheckVerdict::Failed),
         Health::Down(_) => CheckVerdict::NotApplicable,
+    }
+}
+
+/// Reports the wait that a recently started voter causes before the other voters are updated.
+pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+    let is_voter = input.voting().any(|m| m.node == *node.name);
+    let delays_another = input.voting().any(|m| m.node != *node.name && input.order.contains(&m.node));
+    let applies = is_voter && delays_another && input.voters.is_some_and(|voters| voters.0 >= 3);
+    let track = input.observed.watch.node(node.name).filter(|track| applies && !track.is_begun_by_the_update());
+    match track.and_then(|track| track.runs_for(input.now)).filter(|uptime| *uptime < RESTART_REST) {
+        Some(uptime) => CheckVerdict::Failed(format!(
+            "{} started {} s ago, so the update may wait up to {} s before it continues with another voter",
+            node.name,
+            uptime.as_secs(),
+            RESTART_REST.as_secs() - uptime.as_secs()
+        )),
+        None => CheckVerdict::NotApplicable,
     }
 }
 

@@ -31,7 +31,7 @@ impl Waiver {
     }
 
     /// Whether the waiver applies to this finding and has not expired.
-    pub(super) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
+    pub(crate) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
         self.check == check
             && (self.node.is_none() || self.node.as_ref() == node)
             && self.until.is_none_or(|until| until > wall)

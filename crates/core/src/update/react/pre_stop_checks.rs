@@ -2,10 +2,12 @@
 //! and leadership rules are in [`safety`]. This module turns their results into waits or failures, and adds the checks
 //! for takeovers, approvals, maintenance windows and the worker's own instance.
 
+use std::time::Duration;
+
 use super::super::event::*;
 use super::super::limits::{LASTING, PERSON_AFTER, RESIGNATION_TIMEOUT, RESTART_REST, TAKE_OVER_QUIET, UNSEEN_AFTER};
 use super::super::observed::{InstanceSeen, Observed};
-use super::super::safety::{self, Blocker};
+use super::super::safety::{self, Blocker, Restarted};
 use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED, WINDOW_CLOSED};
 use super::super::window;
 use super::parking::park;
@@ -157,12 +159,21 @@ impl<'a> UpdateContext<'a> {
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
     fn restarted_beside(&self, node: &NodeName) -> Option<Next> {
-        let found = safety::restarted_beside(&self.cluster, node)?;
+        let restarted = safety::restarted_voters(&self.cluster, node).filter(|found| !self.is_waived(found));
+        let found = restarted.min_by_key(|found| found.runs_for)?;
         let minutes = RESTART_REST.as_secs() / 60;
         let detail = format!("{found}; waiting until it has been up for {minutes} min before stopping {node}");
         let left = RESTART_REST.saturating_sub(found.runs_for);
         let left = vec![number("seconds left", left.as_secs_f64())];
         Some(self.delayed_by_node(&found.node, VOTER_RESTARTED, detail, left))
+    }
+
+    /// Whether a waiver covers this restart. It covers only restarts from before the plan, which the operator could see.
+    fn is_waived(&self, restarted: &Restarted) -> bool {
+        let wall = self.observed.wall;
+        let since_plan = self.state.accepted_at.and_then(|at| Duration::try_from(wall.duration_since(at)).ok());
+        since_plan.is_some_and(|since_plan| restarted.runs_for >= since_plan)
+            && self.state.waivers.iter().any(|waiver| waiver.covers(VOTER_RESTARTED, Some(&restarted.node), wall))
     }
 
     /// Waits for `blocker` to clear, and reports the related measurements. `what` names the blocked step.

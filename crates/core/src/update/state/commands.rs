@@ -108,8 +108,8 @@ impl State {
 
     /// Acknowledges the waivers that the plan, or the rejection, took into account.
     pub(super) fn acknowledge_waivers(&mut self) {
-        let note_selection: BTreeSet<Revision> = self.waivers.iter().map(|w| w.revision).collect();
-        self.unanswered.retain(|u| !note_selection.contains(&u.revision));
+        let applied: BTreeSet<Revision> = self.waivers.iter().map(|w| w.revision).collect();
+        self.unanswered.retain(|u| !applied.contains(&u.revision));
     }
 
     pub(super) fn acknowledge(&mut self, revision: Revision) -> Result<(), String> {
