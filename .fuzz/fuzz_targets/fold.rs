@@ -3,4 +3,4 @@
 #[path = "../../tests/world/fuzzed/fold.rs"]
 mod fold;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fold::fold_and_look(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fold::check_stream(bytes));

@@ -30,7 +30,7 @@ fn client(cluster: &Cluster) -> Client {
 }
 
 async fn state(client: &Client, id: &str) -> InstanceStateName {
-    let found = client.describe_instances().instance_ids(id).send().await.expect("an answer");
+    let found = client.describe_instances().instance_ids(id).send().await.expect("a response");
     found.reservations()[0].instances()[0].state().and_then(|s| s.name()).cloned().expect("a state")
 }
 
@@ -40,7 +40,7 @@ async fn until(client: &Client, id: &str, wanted: InstanceStateName) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.unwrap_or_else(|_| panic!("{id} is never {wanted:?}"));
+    tokio::time::timeout(PATIENCE, reached).await.unwrap_or_else(|_| panic!("{id} never reached {wanted:?}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,7 +55,7 @@ async fn an_instance_changes_its_type() {
     let instances: Vec<_> = all.iter().flat_map(|r| r.instances()).collect();
     assert_eq!(instances.len(), 4);
     let named = Filter::builder().name("tag:Name").values("node <2>*").build();
-    let found = client.describe_instances().filters(named).send().await.expect("an answer");
+    let found = client.describe_instances().filters(named).send().await.expect("a response");
     let instance = &found.reservations()[0].instances()[0];
     assert_eq!(instance.tags()[0].value(), Some("node <2> & \"more\""));
     assert_eq!(instance.private_ip_address(), Some("127.0.0.1"));
@@ -66,7 +66,7 @@ async fn an_instance_changes_its_type() {
     let by_address =
         Filter::builder().name("network-interface.addresses.private-ip-address").values("127.0.0.1").build();
     let running = Filter::builder().name("instance-state-name").values("running").build();
-    let found = client.describe_instances().filters(by_address).filters(running).send().await.expect("an answer");
+    let found = client.describe_instances().filters(by_address).filters(running).send().await.expect("a response");
     assert_eq!(found.reservations().len(), 4);
 
     let larger = AttributeValue::builder().value("m6i.xlarge").build();
@@ -76,38 +76,38 @@ async fn an_instance_changes_its_type() {
         .instance_type(larger.clone())
         .send()
         .await
-        .expect_err("it runs");
+        .expect_err("the instance is running");
     assert_eq!(error.code(), Some("IncorrectInstanceState"));
 
-    let stopped = client.stop_instances().instance_ids(&id).send().await.expect("an answer");
+    let stopped = client.stop_instances().instance_ids(&id).send().await.expect("a response");
     let change = &stopped.stopping_instances()[0];
     assert_eq!(change.previous_state().and_then(|s| s.name()), Some(&InstanceStateName::Running));
     assert_eq!(change.current_state().and_then(|s| s.name()), Some(&InstanceStateName::Stopping));
     until(&client, &id, InstanceStateName::Stopped).await;
-    let found = client.describe_instances().instance_ids(&id).send().await.expect("an answer");
+    let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
     let reason = found.reservations()[0].instances()[0].state_reason().and_then(|r| r.code()).map(str::to_owned);
     assert_eq!(reason.as_deref(), Some("Client.UserInitiatedShutdown"));
 
     client.modify_instance_attribute().instance_id(&id).instance_type(larger).send().await.expect("a change");
-    let started = client.start_instances().instance_ids(&id).send().await.expect("an answer");
+    let started = client.start_instances().instance_ids(&id).send().await.expect("a response");
     assert_eq!(
         started.starting_instances()[0].current_state().and_then(|s| s.name()),
         Some(&InstanceStateName::Pending)
     );
     until(&client, &id, InstanceStateName::Running).await;
-    let found = client.describe_instances().instance_ids(&id).send().await.expect("an answer");
+    let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
     assert_eq!(found.reservations()[0].instances()[0].instance_type(), Some(&InstanceType::M6iXlarge));
     cluster.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tag_is_written_over_and_removed_only_with_the_value_it_has() {
+async fn a_tag_can_be_overwritten_and_is_deleted_only_if_its_value_matches() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let client = client(&cluster);
     let id = cluster.world.with(|w| w.instance_of(0).0.clone());
     let tag = |value: &str| Tag::builder().key("esdb-rollout:update").value(value).build();
     let seen = async || {
-        let found = client.describe_instances().instance_ids(&id).send().await.expect("an answer");
+        let found = client.describe_instances().instance_ids(&id).send().await.expect("a response");
         let tags = found.reservations()[0].instances()[0].tags().to_vec();
         tags.iter().find(|t| t.key() == Some("esdb-rollout:update")).and_then(|t| t.value()).map(str::to_owned)
     };
@@ -138,7 +138,7 @@ async fn a_tag_is_written_over_and_removed_only_with_the_value_it_has() {
         client.create_tags().resources(&id).tags(tag(value)).send().await.expect("a tag");
         assert_eq!(seen().await.as_deref(), Some(value));
     }
-    client.delete_tags().resources(&id).tags(tag("u@1")).send().await.expect("nothing to remove is no error");
+    client.delete_tags().resources(&id).tags(tag("u@1")).send().await.expect("a mismatched value is not an error");
     assert_eq!(seen().await.as_deref(), Some("u@2"));
     client.delete_tags().resources(&id).tags(tag("u@2")).send().await.expect("removed");
     assert_eq!(seen().await, None);
@@ -152,11 +152,11 @@ async fn a_tag_is_written_over_and_removed_only_with_the_value_it_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn types_and_offers_are_told() {
+async fn instance_types_and_offerings_are_described() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let client = client(&cluster);
     let types =
-        client.describe_instance_types().instance_types(InstanceType::M7gLarge).send().await.expect("an answer");
+        client.describe_instance_types().instance_types(InstanceType::M7gLarge).send().await.expect("a response");
     let known = &types.instance_types()[0];
     assert_eq!(known.processor_info().expect("a processor").supported_architectures(), [ArchitectureType::Arm64]);
     let error = client
@@ -174,7 +174,7 @@ async fn types_and_offers_are_told() {
         .filters(filter)
         .send()
         .await
-        .expect("an answer");
+        .expect("a response");
     let mut zones: Vec<_> = offers.instance_type_offerings().iter().filter_map(|o| o.location()).collect();
     zones.sort_unstable();
     assert_eq!(zones, ["eu-west-1a", "eu-west-1b", "eu-west-1c"]);
@@ -182,11 +182,11 @@ async fn types_and_offers_are_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn errors_come_as_ec2_words_them() {
+async fn errors_have_ec2s_codes_and_statuses() {
     let mut config = config("23.10.5.0");
     config.faults.push(Fault::Throttled { percent: 100 });
     let throttled = Cluster::start(config).await;
-    let error = client(&throttled).describe_instances().send().await.expect_err("too many");
+    let error = client(&throttled).describe_instances().send().await.expect_err("throttled");
     assert_eq!(error.code(), Some("RequestLimitExceeded"));
     assert_eq!(error.raw_response().map(|r| r.status().as_u16()), Some(503));
     throttled.wire.shutdown().await;
@@ -209,9 +209,9 @@ async fn errors_come_as_ec2_words_them() {
     cluster.wire.shutdown().await;
 }
 
-/// The product's own client: instances that run take the first places for their type, and the next one is free until it is cancelled.
+/// Uses the product's EC2 client. Running instances fill the first reservations of their type, and the next stays free.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_place_is_reserved_once_and_running_instances_take_it() {
+async fn reservations_are_idempotent_and_running_instances_fill_them() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let endpoint = Some(format!("http://{}", cluster.wire.ec2_endpoint().expect("EC2 is served")));
     let aws = AwsConfig { region: Some("eu-west-1".into()), endpoint, ..AwsConfig::default() };
@@ -219,29 +219,29 @@ async fn a_place_is_reserved_once_and_running_instances_take_it() {
     let instance = cluster.world.with(|w| w.instance_of(0).clone());
     let update = UpdateId(Uuid::from_u128(7));
     let until = "2100-01-01T00:00:00Z".parse().expect("a time");
-    let place_of =
+    let reservation_for =
         |t: &str, revision| WantedPlace::new(instance.clone(), t.into(), until, tag_of(update, Revision(revision)));
     let free = async || {
-        let there = fleet.reserved(update).await.expect("an answer");
-        there.iter().map(|r| r.is_free).collect::<Vec<_>>()
+        let reservations = fleet.reserved(update).await.expect("a response");
+        reservations.iter().map(|r| r.is_free).collect::<Vec<_>>()
     };
-    // Another instance of that zone takes the second.
+    // Another instance in the same zone fills the second reservation.
     let rows = [(4, vec![false]), (4, vec![false]), (5, vec![false; 2]), (6, vec![false, false, true])];
     for (revision, expected) in rows {
-        fleet.reserve(&place_of("m6i.large", revision)).await.expect("a place");
+        fleet.reserve(&reservation_for("m6i.large", revision)).await.expect("a reservation");
         assert_eq!(free().await, expected);
     }
     assert_eq!(fleet.reserved(UpdateId(Uuid::from_u128(8))).await, Ok(vec![]), "another update has none");
-    for reservation in fleet.reserved(update).await.expect("an answer") {
+    for reservation in fleet.reserved(update).await.expect("a response") {
         assert_eq!(
             (reservation.zone.as_deref(), reservation.instance_type.as_str()),
             (Some("eu-west-1a"), "m6i.large")
         );
-        fleet.cancel_reservation(&reservation.id).await.expect("an answer");
+        fleet.cancel_reservation(&reservation.id).await.expect("a response");
     }
     assert_eq!(free().await, [false; 0]);
     cluster.world.with(|w| w.sell_out("m6i.xlarge", true));
-    let refused = fleet.reserve(&place_of("m6i.xlarge", 7)).await.expect_err("there is none");
+    let refused = fleet.reserve(&reservation_for("m6i.xlarge", 7)).await.expect_err("no capacity");
     assert_eq!((refused.code.as_str(), refused.class), ("InsufficientInstanceCapacity", CallClass::Capacity));
     cluster.wire.shutdown().await;
 }

@@ -1,7 +1,8 @@
-//! Three worker processes and several simulated clusters over the wire, one store: workers are killed (SIGKILL) or asked to leave (SIGTERM) at
-//! random, by seed, and started again, until every update has ended.
+//! Three worker processes update several simulated clusters that share one event store. Workers receive SIGKILL or
+//! SIGTERM at seeded random times and are restarted, until every update has ended.
 //!
-//! A small fleet where nobody says otherwise; `ESDB_ROLLOUT_FLEET_CLUSTERS=20` plays a large one, `ESDB_ROLLOUT_FLEET_SEED` another course.
+//! The default is two clusters. Set `ESDB_ROLLOUT_FLEET_CLUSTERS=20` for a large fleet, and `ESDB_ROLLOUT_FLEET_SEED`
+//! for a different schedule.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +14,7 @@ use esdb_rollout::sim::world::Random;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::processes::judge::{is_end, judge};
+use crate::processes::invariants::{assert_completed, is_end};
 use crate::processes::stage::{Process, net};
 
 const WORKERS: usize = 3;
@@ -25,8 +26,7 @@ fn from_environment(name: &str, default: u64) -> u64 {
     }
 }
 
-/// Seconds since the fleet came up.
-#[expect(clippy::disallowed_methods, reason = "the processes under test live in real time")]
+#[expect(clippy::disallowed_methods, reason = "the processes under test run in real time")]
 fn now() -> std::time::Instant {
     std::time::Instant::now()
 }
@@ -38,7 +38,7 @@ struct Fleet {
 }
 
 impl Fleet {
-    /// One `sim` a cluster; the first cluster holds the store, and is updated, too.
+    /// Starts one `sim` per cluster. The first cluster is the event store, and is updated too.
     fn new(clusters: usize, seed: u64) -> Fleet {
         let dir = tempfile::tempdir().unwrap();
         let mut sims = Vec::new();
@@ -64,15 +64,15 @@ impl Fleet {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("the simulated clusters do not serve: {}", fleet.log("sim-0.log"));
+        panic!("the simulated clusters did not start: {}", fleet.log("sim-0.log"));
     }
 
-    /// Updates that may run at a time.
-    fn at_a_time(&self) -> usize {
+    /// The limit on concurrent updates.
+    fn max_concurrent(&self) -> usize {
         self.clusters.min(6)
     }
 
-    /// One configuration of all: the store of the first, and every cluster under a name of its own.
+    /// Merges the simulators' configurations, giving each cluster a unique name. Returns false if one is not ready.
     fn configure(&self) -> bool {
         let mut text = String::new();
         for n in 0..self.clusters {
@@ -80,7 +80,7 @@ impl Fleet {
             let Some((store, cluster)) = one.split_once("[clusters.sim]") else { return false };
             if n == 0 {
                 text.push_str(store);
-                text.push_str(&format!("max_concurrent_updates = {}\n", self.at_a_time()));
+                text.push_str(&format!("max_concurrent_updates = {}\n", self.max_concurrent()));
             }
             text.push_str(&format!("[clusters.sim-{n}]{cluster}\n"));
         }
@@ -107,8 +107,8 @@ impl Fleet {
         if output.status.success() { Ok(stdout) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
     }
 
-    fn worker(&self, number: usize, life: usize) -> Process {
-        let log = File::create(self.dir.path().join(format!("worker-{number}-{life}.log"))).unwrap();
+    fn worker(&self, number: usize, generation: usize) -> Process {
+        let log = File::create(self.dir.path().join(format!("worker-{number}-{generation}.log"))).unwrap();
         let mut command = self.command();
         command.args(["worker", "--name", &format!("w{number}"), "--max-concurrent-updates", "3"]);
         Process(command.stdout(Stdio::null()).stderr(log).spawn().unwrap())
@@ -117,72 +117,75 @@ impl Fleet {
     fn start(&self, cluster: usize) -> String {
         let name = format!("sim-{cluster}");
         let line = ["start", "--cluster", &name, "--target-type", "m6i.xlarge"];
-        let id = (0..20).find_map(|_| self.run(&line).ok()).expect("the store takes a request");
+        let id = (0..20).find_map(|_| self.run(&line).ok()).expect("the event store accepts the request");
         id.trim().to_owned()
     }
 
     fn history(&self, update: &str) -> Vec<Value> {
-        // The store is one of the clusters being updated: a read may meet an election.
+        // The event store is one of the clusters being updated, so a read can fail during an election.
         let lines = (0..20).find_map(|_| self.run(&["history", update, "--output", "json"]).ok());
         lines.expect("a history").lines().map(|l| serde_json::from_str(l).unwrap()).collect()
     }
 }
 
-/// The number of the worker that holds an update.
+/// The number of the worker that holds the update's lease.
 fn holder(history: &[Value]) -> Option<usize> {
     let assigned = history.iter().rev().find(|e| e["type"] == "WorkerAssigned")?;
     assigned["data"]["worker"].as_str()?.strip_prefix('w')?.parse().ok()
 }
 
 #[test]
-fn workers_that_die_and_leave_at_random_lose_no_update_of_a_fleet() {
+fn every_update_of_a_fleet_survives_random_worker_kills_and_restarts() {
     let clusters = from_environment("ESDB_ROLLOUT_FLEET_CLUSTERS", 2) as usize;
     let seed = from_environment("ESDB_ROLLOUT_FLEET_SEED", 1);
     let mut random = Random::named(seed, "fleet");
     let fleet = Fleet::new(clusters, seed);
-    let began = now();
+    let started = now();
     let mut workers: Vec<(Process, usize)> = (0..WORKERS).map(|n| (fleet.worker(n, 0), 0)).collect();
     let updates: Vec<String> = (0..clusters).map(|n| fleet.start(n)).collect();
     let mut open: Vec<&String> = updates.iter().collect();
-    // A fleet of two is disturbed twice, which is what its updates last for; larger ones more often, and never to the very end.
-    let mut disturbances = if clusters <= 2 { 2 } else { 3 * clusters as u64 };
+    // Two updates last long enough for two disruptions. Larger fleets get more, but a limited number.
+    let mut disruptions = if clusters <= 2 { 2 } else { 3 * clusters as u64 };
     let gap = |random: &mut Random| random.millis(6_000, 20_000);
     let mut next = gap(&mut random);
-    let (mut killed, mut left) = (0, 0);
+    let (mut killed, mut terminated) = (0, 0);
     let limit = Duration::from_secs(180 + 120 * clusters as u64);
     while !open.is_empty() {
         std::thread::sleep(Duration::from_millis(500));
-        for (n, (process, life)) in workers.iter_mut().enumerate() {
+        for (n, (process, generation)) in workers.iter_mut().enumerate() {
             if let Some(status) = process.0.try_wait().unwrap() {
-                panic!("w{n} ended by itself: {status}\n{}", fleet.log(&format!("worker-{n}-{life}.log")));
+                panic!("w{n} exited unexpectedly: {status}\n{}", fleet.log(&format!("worker-{n}-{generation}.log")));
             }
         }
-        if began.elapsed() >= next && disturbances > 0 {
-            disturbances -= 1;
-            // Mostly one that holds something: whoever holds the first update that goes on.
+        if started.elapsed() >= next && disruptions > 0 {
+            disruptions -= 1;
+            // Usually pick the lease holder of the first active update.
             let holder = open.iter().find_map(|update| holder(&fleet.history(update)));
             let any = random.below(WORKERS as u64) as usize;
-            let n = holder.filter(|_| killed + left < 2 || random.percent(70)).unwrap_or(any);
-            let (process, life) = &mut workers[n];
-            // The first is asked to leave, the second is killed, and then it is anybody's guess.
-            if killed + left == 1 || killed + left > 1 && random.percent(60) {
+            let n = holder.filter(|_| killed + terminated < 2 || random.percent(70)).unwrap_or(any);
+            let (process, generation) = &mut workers[n];
+            // The first disruption is SIGTERM, the second is SIGKILL, and the rest are random.
+            if killed + terminated == 1 || killed + terminated > 1 && random.percent(60) {
                 killed += 1;
                 process.0.kill().unwrap();
             } else {
-                left += 1;
+                terminated += 1;
                 let asked = Command::new("kill").args(["-TERM", &process.0.id().to_string()]).status().unwrap();
                 assert!(asked.success());
             }
             let status = process.0.wait().unwrap();
-            println!("{:>6.1} s: w{n} is gone: {status}", began.elapsed().as_secs_f64());
-            *life += 1;
-            *process = fleet.worker(n, *life);
-            next = began.elapsed() + gap(&mut random);
+            println!("{:>6.1} s: w{n} exited: {status}", started.elapsed().as_secs_f64());
+            *generation += 1;
+            *process = fleet.worker(n, *generation);
+            next = started.elapsed() + gap(&mut random);
         }
         open.retain(|update| !fleet.history(update).iter().any(is_end));
-        if began.elapsed() > limit {
-            let logs: Vec<String> =
-                workers.iter().enumerate().map(|(n, (_, life))| fleet.log(&format!("worker-{n}-{life}.log"))).collect();
+        if started.elapsed() > limit {
+            let logs: Vec<String> = workers
+                .iter()
+                .enumerate()
+                .map(|(n, (_, generation))| fleet.log(&format!("worker-{n}-{generation}.log")))
+                .collect();
             panic!("{open:?} have not ended after {limit:?}\n{}", logs.join("\n\n"));
         }
     }
@@ -190,7 +193,7 @@ fn workers_that_die_and_leave_at_random_lose_no_update_of_a_fleet() {
     let mut spans: Vec<(jiff::Timestamp, jiff::Timestamp)> = Vec::new();
     for update in &updates {
         let history = fleet.history(update);
-        judge(&history);
+        assert_completed(&history);
         let at = |event: Option<&Value>| event.unwrap()["at"].as_str().unwrap().parse().unwrap();
         spans
             .push((at(history.iter().find(|e| e["type"] == "WorkerAssigned")), at(history.iter().find(|e| is_end(e)))));
@@ -198,13 +201,14 @@ fn workers_that_die_and_leave_at_random_lose_no_update_of_a_fleet() {
             *assignments.entry(assigned["data"]["reason"].to_string()).or_default() += 1;
         }
     }
-    let beside = |(began, _): &(jiff::Timestamp, _)| spans.iter().filter(|(b, e)| b <= began && began < e).count();
-    let most = spans.iter().map(beside).max().unwrap();
-    assert!(most <= fleet.at_a_time(), "{most} updates ran at a time");
-    assert!(killed > 0 && left > 0, "{killed} killed, {left} asked to leave");
+    let concurrent =
+        |(started, _): &(jiff::Timestamp, _)| spans.iter().filter(|(b, e)| b <= started && started < e).count();
+    let most = spans.iter().map(concurrent).max().unwrap();
+    assert!(most <= fleet.max_concurrent(), "{most} updates ran at a time");
+    assert!(killed > 0 && terminated > 0, "{killed} killed, {terminated} terminated");
     assert!(assignments.keys().any(|reason| reason != "\"admitted\""), "nothing was taken over: {assignments:?}");
     println!(
-        "{clusters} clusters, at most {most} at a time, seed {seed}: {:.0} s, {killed} killed, {left} asked to leave, taken {assignments:?}",
-        began.elapsed().as_secs_f64()
+        "{clusters} clusters, at most {most} at a time, seed {seed}: {:.0} s, {killed} killed, {terminated} terminated, assignments {assignments:?}",
+        started.elapsed().as_secs_f64()
     );
 }

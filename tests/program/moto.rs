@@ -1,10 +1,10 @@
-//! Against moto, an EC2 that is not of our making: a whole update by separate processes, and the script with which a container's node
-//! follows its instance.
+//! Tests against moto, a third-party EC2 emulator: a complete update with separate processes, and the script that
+//! starts and stops a container's node with its instance.
 //!
-//! Where moto is more lenient than AWS, and this proves nothing: it knows no `stopping` and no `pending` (StopInstances ends in `stopped` at
-//! once), changes the type of an instance that runs, has capacity for every type, keeps the launch time over a stop, takes loopback
-//! addresses for a subnet, checks no signature, authorizes every dry run, schedules no event, and does not say whether ENA is enabled or what
-//! CPU options an instance has.
+//! These tests prove nothing where moto is more lenient than AWS. It has no `stopping` or `pending` state, changes the
+//! type of a running instance, has capacity for every type, keeps the launch time across a stop, accepts loopback
+//! addresses for a subnet, checks no signatures, authorizes every dry run, schedules no events, and reports neither
+//! ENA support nor CPU options.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ const NODES: [&str; 4] = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
 
 struct Moto {
     python: PathBuf,
-    /// All but the last number of its instances' addresses.
+    /// The first three octets of the instances' addresses.
     net: String,
     url: String,
     dir: TempDir,
@@ -28,11 +28,11 @@ struct Moto {
 }
 
 impl Moto {
-    /// `None` if there is no Python to run it with.
+    /// Starts moto, or returns `None` if no Python interpreter is configured.
     fn start() -> Option<Moto> {
         let Some(python) = std::env::var_os("ESDB_ROLLOUT_PYTHON").map(PathBuf::from) else {
             eprintln!(
-                "NOT RUN against moto: ESDB_ROLLOUT_PYTHON names no interpreter with tests/python/requirements.txt"
+                "NOT RUN against moto: set ESDB_ROLLOUT_PYTHON to an interpreter with tests/python/requirements.txt"
             );
             return None;
         };
@@ -49,10 +49,10 @@ impl Moto {
             .unwrap();
         let url = format!("http://{net}.100:5077");
         let moto = Moto { python, net, url, dir, _server: Process(server) };
-        moto.until("moto answers", "moto.log", || {
+        moto.until("moto responds", "moto.log", || {
             std::net::TcpStream::connect(format!("{}.100:5077", moto.net)).is_ok()
         });
-        // Its first answer may take longer than the product waits for one.
+        // Warm up, because moto's first response can take longer than the product's timeout.
         moto.boto("ec2.describe_instances()");
         Some(moto)
     }
@@ -61,11 +61,11 @@ impl Moto {
         std::fs::read_to_string(self.dir.path().join(name)).unwrap_or_default()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the processes under test live in real time")]
-    fn until(&self, what: &str, log: &str, holds: impl Fn() -> bool) {
+    #[expect(clippy::disallowed_methods, reason = "the processes under test run in real time")]
+    fn until(&self, what: &str, log: &str, condition: impl Fn() -> bool) {
         let limit = std::time::Instant::now() + Duration::from_secs(60);
-        while !holds() {
-            assert!(std::time::Instant::now() < limit, "never: {what}\n{}", self.log(log));
+        while !condition() {
+            assert!(std::time::Instant::now() < limit, "timed out: {what}\n{}", self.log(log));
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -96,7 +96,7 @@ impl Moto {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Runs the script that fills the EC2 of `docker-compose.yml`.
+    /// Runs the script that creates the instances for `docker-compose.yml`.
     fn seed(&self) -> String {
         let nodes: Vec<String> =
             NODES.iter().enumerate().map(|(n, name)| format!("{name}={}.{}", self.net, n + 1)).collect();
@@ -106,7 +106,7 @@ impl Moto {
         self.run_python(&line.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    /// What one asks of EC2 with boto3; `ec2` is the client, `named(name)` an instance.
+    /// Runs boto3 code, in which `ec2` is the client and `named(name)` returns an instance.
     fn boto(&self, code: &str) -> String {
         let prelude = "import boto3\nec2 = boto3.client('ec2')\ndef named(name):\n    found = ec2.describe_instances(Filters=[{'Name': \
                        'tag:Name', 'Values': [name]}])\n    return found['Reservations'][0]['Instances'][0]\n";
@@ -119,25 +119,25 @@ fn root() -> &'static Path {
 }
 
 #[test]
-fn a_whole_update_with_moto_as_ec2() {
+fn an_update_completes_with_moto_as_ec2() {
     let Some(moto) = Moto::start() else { return };
     let first = format!("{}.1", moto.net);
     let sim =
         ["sim", "--seed", "5", "--speed", "20", "--port", "2178", "--base-ip", &first, "--ec2-endpoint", &moto.url];
     let none = moto.rollout(&sim);
     assert_eq!(none.status.code(), Some(2));
-    let said = String::from_utf8_lossy(&none.stderr).into_owned();
-    assert!(said.contains(&format!("the instance of the node at {first}: expected one")), "{said}");
+    let stderr = String::from_utf8_lossy(&none.stderr).into_owned();
+    assert!(stderr.contains(&format!("the instance of the node at {first}: expected one")), "{stderr}");
 
-    let made = moto.seed();
-    assert_eq!(made.matches(" made").count(), NODES.len(), "{made}");
+    let created = moto.seed();
+    assert_eq!(created.matches(" created").count(), NODES.len(), "{created}");
     let again = moto.seed();
-    assert_eq!(again, made.replace(" made", " is there"), "the second time changes nothing");
+    assert_eq!(again, created.replace(" created", " exists"), "the second time changes nothing");
 
     let mut command = moto.command(env!("CARGO_BIN_EXE_esdb-rollout"));
     command.args(sim).arg("--write-config").arg(moto.dir.path().join("sim.toml"));
     let _sim = moto.background("sim.log", command);
-    moto.until("the cluster serves", "sim.log", || moto.rollout(&["init"]).status.success());
+    moto.until("the cluster is ready", "sim.log", || moto.rollout(&["init"]).status.success());
     let mut command = moto.command(env!("CARGO_BIN_EXE_esdb-rollout"));
     command.args(["worker", "--name", "w1"]);
     let _worker = moto.background("worker.log", command);
@@ -145,20 +145,20 @@ fn a_whole_update_with_moto_as_ec2() {
     let plan = moto.rollout(&["plan", "--target-type", "m6i.xlarge", "--output", "json"]);
     let plan: Value = serde_json::from_slice(&plan.stdout)
         .unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(&plan.stderr)));
-    let objects = |c: &&Value| c["outcome"] != "passed" && c["severity"] != "info";
-    let mut objections: Vec<&str> =
-        plan["checks"].as_array().unwrap().iter().filter(objects).filter_map(|c| c["code"].as_str()).collect();
-    objections.dedup();
+    let is_finding = |c: &&Value| c["outcome"] != "passed" && c["severity"] != "info";
+    let mut findings: Vec<&str> =
+        plan["checks"].as_array().unwrap().iter().filter(is_finding).filter_map(|c| c["code"].as_str()).collect();
+    findings.dedup();
     assert_eq!(plan["verdict"], "readyWithWarnings", "{plan:#}");
     assert_eq!(
-        objections,
+        findings,
         ["cpuOptions", "enaMissing", "vcpuQuota"],
-        "what moto does not say is unknown, and nothing else: {plan:#}"
+        "only the checks that moto has no data for are unknown: {plan:#}"
     );
 
     let started = moto.rollout(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "5m"]);
-    let said = format!("{}\n{}", String::from_utf8_lossy(&started.stderr), moto.log("worker.log"));
-    assert_eq!(started.status.code(), Some(0), "{said}");
+    let stderr = format!("{}\n{}", String::from_utf8_lossy(&started.stderr), moto.log("worker.log"));
+    assert_eq!(started.status.code(), Some(0), "{stderr}");
 
     let update = String::from_utf8(started.stdout).unwrap();
     let update = update.lines().next().unwrap().trim();
@@ -169,11 +169,11 @@ fn a_whole_update_with_moto_as_ec2() {
         let mut nodes: Vec<&str> =
             history.iter().filter(|e| e["type"] == fact).filter_map(|e| e["data"]["node"].as_str()).collect();
         nodes.sort_unstable();
-        assert_eq!(nodes, NODES, "{fact}, once a node\n{said}");
+        assert_eq!(nodes, NODES, "{fact}, once per node\n{stderr}");
     }
     let plan = history.iter().find(|e| e["type"] == "UpdatePlanned").unwrap();
     for (n, name) in NODES.iter().enumerate() {
-        let line = made.lines().nth(n).unwrap();
+        let line = created.lines().nth(n).unwrap();
         let member = plan["data"]["members"].as_array().unwrap().iter().find(|m| m["node"] == *name).unwrap();
         assert!(line.contains(member["instance"].as_str().unwrap()), "{line}: {member}");
         let now = moto.boto(&format!("i = named('{name}'); print(i['InstanceType'], i['State']['Name'])"));
@@ -188,22 +188,24 @@ fn a_container_follows_its_instance() {
     command.env("INSTANCE_NAME", "esdb-1").args(["sleep", "600"]);
     let mut follower = moto.background("follower.log", command);
     let log = || moto.log("follower.log");
-    let starts = || log().matches(": starts sleep 600").count();
+    let starts = || log().matches(": starting sleep 600").count();
 
-    // Without an instance nothing is started; moto has answered often enough by the time it has made four.
+    // The script starts nothing until its instance exists. It polls several times while the four are being created.
     moto.seed();
     moto.until("it starts", "follower.log", || starts() == 1);
     moto.boto("ec2.stop_instances(InstanceIds=[named('esdb-1')['InstanceId']])");
-    moto.until("it stops", "follower.log", || log().contains("running m6i.large -> stopped m6i.large: stops process"));
+    moto.until("it stops", "follower.log", || {
+        log().contains("running m6i.large -> stopped m6i.large: stopping process")
+    });
     moto.boto("ec2.start_instances(InstanceIds=[named('esdb-1')['InstanceId']])");
     moto.until("it starts again", "follower.log", || starts() == 2);
     moto.boto(
         "i = [named('esdb-1')['InstanceId']]\nec2.stop_instances(InstanceIds=i)\n\
          ec2.modify_instance_attribute(InstanceId=i[0], InstanceType={'Value': 'm6i.xlarge'})\nec2.start_instances(InstanceIds=i)",
     );
-    // Whether the stop itself was seen is a matter of chance.
+    // The script may or may not have observed the stop.
     moto.until("it starts with the new type", "follower.log", || {
-        log().contains("running m6i.xlarge: starts sleep 600")
+        log().contains("running m6i.xlarge: starting sleep 600")
     });
 
     let id = follower.0.id().to_string();
@@ -211,6 +213,6 @@ fn a_container_follows_its_instance() {
     assert!(follower.0.wait().unwrap().success());
     let last = log();
     let last = last.lines().last().unwrap().rsplit(' ').next().unwrap().to_owned();
-    assert!(log().contains(&format!("this container ends: stops process {last}")), "{}", log());
+    assert!(log().contains(&format!("container shutdown: stopping process {last}")), "{}", log());
     assert!(!Path::new(&format!("/proc/{last}")).exists(), "the process outlives its container: {}", log());
 }

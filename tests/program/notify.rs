@@ -1,9 +1,12 @@
-//! Each form of call, judged by a server of our own as the vendors document it; the command that tries them; and a worker's process that tells.
+//! Notification payloads, `notify test`, and notifications from a worker process. A local server validates each payload
+//! against the vendor's documentation:
 //!
-//! PagerDuty: `reference/events-v2/openapiv3.json` of `PagerDuty/api-schema`, and `docs/events-API-v2` of `PagerDuty/developer-docs`.
-//! Slack: the reference pages on text objects and on formatting text, and "Changes to errors for incoming webhooks".
-//! Teams: `schemas/1.5.0/adaptive-card.json` of `microsoft/AdaptiveCards`, and issue 8965 there: Power Automate posts no version above 1.4.
-//! ntfy: `docs/publish.md` of `binwiederhier/ntfy`, on templates, parameters and limits.
+//! - PagerDuty: `reference/events-v2/openapiv3.json` in `PagerDuty/api-schema`, and `docs/events-API-v2` in
+//!   `PagerDuty/developer-docs`.
+//! - Slack: the reference pages on text objects and on formatting text, and "Changes to errors for incoming webhooks".
+//! - Teams: `schemas/1.5.0/adaptive-card.json` in `microsoft/AdaptiveCards`. According to issue 8965 there, Power
+//!   Automate posts no version above 1.4.
+//! - ntfy: `docs/publish.md` in `binwiederhier/ntfy`, on templates, parameters and limits.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -24,12 +27,12 @@ use crate::processes::stage::Stage;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
-/// A call as it arrived: its path, headers and body.
+/// A received request: its path, headers and body.
 type Call = (String, HeaderMap, Value);
 type Calls = Arc<Mutex<Vec<Call>>>;
 
-/// What PagerDuty objects to in an event.
-fn pagerduty_objects(event: &Value) -> Vec<&'static str> {
+/// The PagerDuty rules that an event violates.
+fn pagerduty_violations(event: &Value) -> Vec<&'static str> {
     let text = |value: &Value, max: usize| value.as_str().is_some_and(|t| !t.is_empty() && t.chars().count() <= max);
     let one_of = |value: &Value, all: &[&str]| value.as_str().is_some_and(|t| all.contains(&t));
     let known = |value: &Value, all: &[&str]| {
@@ -65,12 +68,12 @@ fn pagerduty_objects(event: &Value) -> Vec<&'static str> {
     rules.into_iter().filter(|(_, holds)| !holds).map(|(rule, _)| rule).collect()
 }
 
-/// What Slack objects to in a message, and what would be read as a link or a mention in it.
-fn slack_objects(message: &Value) -> Vec<String> {
+/// The Slack rules that a message violates, and any text that Slack would render as a link or a mention.
+fn slack_violations(message: &Value) -> Vec<String> {
     let mut found = Vec::new();
     let mut text = |what: &str, text: &Value| match text.as_str() {
         Some(text) if text.is_empty() || text.chars().count() > 3000 => found.push(format!("{what}: its length")),
-        // Only what is escaped may stand there: nothing of ours is a link.
+        // The product sends no links, so every angle bracket must be escaped.
         Some(text) if text.contains(['<', '>']) => found.push(format!("{what}: a link or mention")),
         Some(text) if text.replace("&amp;", "").replace("&lt;", "").replace("&gt;", "").contains('&') => {
             found.push(format!("{what}: a bare &"));
@@ -87,8 +90,8 @@ fn slack_objects(message: &Value) -> Vec<String> {
     found
 }
 
-/// What Teams' Workflows object to in a message, and the Adaptive Card's schema.
-fn teams_objects(message: &Value) -> Vec<String> {
+/// The rules of Teams Workflows and of the Adaptive Card schema that a message violates.
+fn teams_violations(message: &Value) -> Vec<String> {
     let card = &message["attachments"][0]["content"];
     let is_a = |value: &Value, of: &str, all: &[(&str, &[&str])]| {
         value["type"] == of
@@ -111,7 +114,7 @@ fn teams_objects(message: &Value) -> Vec<String> {
     );
     expect(message.to_string().len() < 28 * 1024, "its length".into());
     for block in card["body"].as_array().into_iter().flatten() {
-        // The one element whose text is never markup.
+        // This is the only element whose text is never parsed as markup.
         expect(is_a(block, "RichTextBlock", &[("inlines", &[])]), format!("block {block}"));
         for run in block["inlines"].as_array().into_iter().flatten() {
             let keys: [(&str, &[&str]); 4] = [
@@ -126,7 +129,7 @@ fn teams_objects(message: &Value) -> Vec<String> {
     found
 }
 
-/// What ntfy makes of a template: those of our examples, with the fields that are there.
+/// Renders an ntfy template. Supports only the forms that the manual's examples use.
 fn ntfy_text(template: &str, body: &Value) -> Option<String> {
     let inner = template.strip_prefix("{{")?.strip_suffix("}}")?;
     let (max, field) = match inner.strip_prefix(r#"printf "%."#) {
@@ -136,7 +139,7 @@ fn ntfy_text(template: &str, body: &Value) -> Option<String> {
     Some(body[field].as_str()?.chars().take(max).collect())
 }
 
-fn ntfy_objects(headers: &HeaderMap, body: &Value) -> Vec<&'static str> {
+fn ntfy_violations(headers: &HeaderMap, body: &Value) -> Vec<&'static str> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let text = |name: &str| ntfy_text(header(name), body).unwrap_or_default();
     let rules = [
@@ -149,7 +152,7 @@ fn ntfy_objects(headers: &HeaderMap, body: &Value) -> Vec<&'static str> {
     rules.into_iter().filter(|(_, holds)| !holds).map(|(rule, _)| rule).collect()
 }
 
-async fn take(State(calls): State<Calls>, method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
+async fn receive(State(calls): State<Calls>, method: Method, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
     let value: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = uri.path().trim_start_matches('/');
     calls.lock().unwrap().push((path.to_owned(), headers.clone(), value.clone()));
@@ -160,27 +163,27 @@ async fn take(State(calls): State<Calls>, method: Method, uri: Uri, headers: Hea
         return (StatusCode::BAD_REQUEST, "no JSON").into_response();
     }
     match path {
-        "v2/enqueue" => match pagerduty_objects(&value) {
+        "v2/enqueue" => match pagerduty_violations(&value) {
             none if none.is_empty() => {
-                let answer =
+                let response =
                     json!({ "status": "success", "message": "Event processed", "dedup_key": value["dedup_key"] });
-                (StatusCode::ACCEPTED, answer.to_string()).into_response()
+                (StatusCode::ACCEPTED, response.to_string()).into_response()
             }
             errors => {
-                let answer =
+                let response =
                     json!({ "status": "invalid event", "message": "Event object is invalid", "errors": errors });
-                (StatusCode::BAD_REQUEST, answer.to_string()).into_response()
+                (StatusCode::BAD_REQUEST, response.to_string()).into_response()
             }
         },
-        "services/T0/B0/topsecret" => match slack_objects(&value) {
+        "services/T0/B0/topsecret" => match slack_violations(&value) {
             none if none.is_empty() => "ok".into_response(),
             _ => (StatusCode::BAD_REQUEST, "invalid_payload").into_response(),
         },
-        "workflows/topsecret" => match teams_objects(&value) {
+        "workflows/topsecret" => match teams_violations(&value) {
             none if none.is_empty() => StatusCode::ACCEPTED.into_response(),
             errors => (StatusCode::BAD_REQUEST, errors.join(", ")).into_response(),
         },
-        "YOUR-TOPIC" => match ntfy_objects(&headers, &value) {
+        "YOUR-TOPIC" => match ntfy_violations(&headers, &value) {
             none if none.is_empty() => r#"{"event":"message"}"#.into_response(),
             errors => (StatusCode::BAD_REQUEST, errors.join(", ")).into_response(),
         },
@@ -189,7 +192,7 @@ async fn take(State(calls): State<Calls>, method: Method, uri: Uri, headers: Hea
     }
 }
 
-/// A server on loopback, and what was called there.
+/// A loopback server that records its requests.
 struct Server {
     at: String,
     calls: Calls,
@@ -202,7 +205,7 @@ impl Server {
         let calls = Calls::default();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let at = format!("http://{}", listener.local_addr().unwrap());
-        let routes = Router::new().fallback(take).with_state(calls.clone());
+        let routes = Router::new().fallback(receive).with_state(calls.clone());
         runtime.spawn(async { axum::serve(listener, routes).await });
         Self { at, calls, runtime }
     }
@@ -213,15 +216,15 @@ impl Server {
     }
 }
 
-/// A block of the manual's page that says this.
-fn example(form: &str, says: &str) -> String {
+/// The first code block in `docs/notify.md` that has the given language and contains the given text.
+fn example(language: &str, needle: &str) -> String {
     let page = include_str!("../../docs/notify.md");
-    let begin = format!("```{form}\n");
+    let begin = format!("```{language}\n");
     let mut blocks = page.split(&begin).skip(1).filter_map(|rest| rest.split("```").next());
-    blocks.find(|block| block.contains(says)).expect("an example").to_owned()
+    blocks.find(|block| block.contains(needle)).expect("an example").to_owned()
 }
 
-/// A relay for mail on loopback. Gives its address, and each mail with the lines before it.
+/// Starts a loopback SMTP relay. Returns its address and the mails that it receives, with their SMTP commands.
 fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let (at, mails) = (listener.local_addr().unwrap().to_string(), Arc::new(Mutex::new(Vec::new())));
@@ -233,7 +236,7 @@ fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
             write.write_all(b"220 relay\r\n").await.unwrap();
             while let Ok(Some(line)) = lines.next_line().await {
                 mail += &format!("{line}\n");
-                let answer = match line.as_str() {
+                let response = match line.as_str() {
                     "." => {
                         taken.lock().unwrap().push(std::mem::take(&mut mail));
                         is_data = false;
@@ -247,7 +250,7 @@ fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
                     line if line.eq_ignore_ascii_case("quit") => "221 bye",
                     _ => "250 ok",
                 };
-                write.write_all(format!("{answer}\r\n").as_bytes()).await.unwrap();
+                write.write_all(format!("{response}\r\n").as_bytes()).await.unwrap();
             }
         }
     });
@@ -265,7 +268,7 @@ fn notify_test(config: &Path, more: &[&str]) -> Output {
 }
 
 #[test]
-fn each_receiver_is_sent_its_own_form_and_says_what_it_answered() {
+fn notify_test_sends_each_channel_a_valid_payload_and_prints_the_response() {
     let server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
@@ -312,16 +315,16 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     write("x.toml", &sections);
     let file = dir.path().join("x.toml");
     let output = notify_test(&file, &["--output", "json"]);
-    let (shown, said) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
-    assert_eq!(output.status.code(), Some(0), "{shown}{said}");
-    let answers: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let names: Vec<&str> = answers.iter().map(|answer| answer["receiver"].as_str().unwrap()).collect();
+    let (shown, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    assert_eq!(output.status.code(), Some(0), "{shown}{stderr}");
+    let responses: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let names: Vec<&str> = responses.iter().map(|response| response["receiver"].as_str().unwrap()).collect();
     assert_eq!(names, ["sh", "bearer", "placed", "slack", "pagerduty", "mail", "teams", "phone"]);
-    assert!(answers.iter().all(|answer| answer["taken"] == true), "{shown}");
-    assert!(answers[4]["answer"].as_str().unwrap().contains("202 Accepted"), "{shown}");
-    assert!(said.contains("No worker can be asked: no store is named"), "{said}");
+    assert!(responses.iter().all(|response| response["taken"] == true), "{shown}");
+    assert!(responses[4]["answer"].as_str().unwrap().contains("202 Accepted"), "{shown}");
+    assert!(stderr.contains("Cannot contact the workers: no event store is configured"), "{stderr}");
     let mail = mails.lock().unwrap().pop().expect("a mail");
-    for part in ["<oncall@example.com>", "\nSubject: a<!here>&b: a test of ", "\nesdb-rollout list\n"] {
+    for part in ["<oncall@example.com>", "\nSubject: a<!here>&b: test notification from ", "\nesdb-rollout list\n"] {
         assert!(mail.contains(part), "{part}\n{mail}");
     }
 
@@ -346,10 +349,10 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     assert!(slack["text"].as_str().unwrap().starts_with("a&lt;!here&gt;&amp;b: "), "{slack}");
     let events: Vec<Value> = server.to("v2/enqueue").into_iter().map(|(_, event)| event).collect();
     let actions: Vec<&Value> = events.iter().map(|event| &event["event_action"]).collect();
-    assert_eq!(actions, ["trigger", "resolve"], "nobody is left with an incident");
+    assert_eq!(actions, ["trigger", "resolve"], "the test incident is resolved");
     assert_eq!(events[0]["dedup_key"], events[1]["dedup_key"]);
 
-    // What fails says so, and tells no secret.
+    // Failures are reported without revealing secrets.
     write("slack.url", &format!("{at}/gone"));
     write("teams.url", "xoxb-topsecret");
     write("pagerduty.key", "short");
@@ -357,24 +360,24 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     let output = notify_test(&file, &["slack", "pagerduty", "bearer", "teams"]);
     let shown = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1), "{shown}");
-    for told in [
+    for expected in [
         "410 Gone: channel_is_archived",
         "400 Bad Request",
         "routing_key",
         "hook.secret: No such file",
-        "teams.url: expected an address",
+        "teams.url: expected a URL",
     ] {
-        assert!(shown.contains(told), "{told}\n{shown}");
+        assert!(shown.contains(expected), "{expected}\n{shown}");
     }
     assert!(!shown.contains("topsecret") && shown.lines().count() == 5, "{shown}");
 
     write("x.toml", "");
-    assert_eq!(notify_test(&file, &[]).status.code(), Some(2), "nobody to tell");
+    assert_eq!(notify_test(&file, &[]).status.code(), Some(2), "no channel is configured");
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the processes under test live in real time")]
-fn a_worker_s_process_tells_and_gives_signs_of_life() {
+#[expect(clippy::disallowed_methods, reason = "the processes under test run in real time")]
+fn a_worker_process_sends_notifications_and_heartbeats() {
     let server = Server::start();
     let stage = Stage::new();
     let sections =
@@ -388,22 +391,26 @@ fn a_worker_s_process_tells_and_gives_signs_of_life() {
         assert!(std::time::Instant::now() < limit, "{}", stage.log("worker-1.log"));
         std::thread::sleep(Duration::from_millis(100));
     }
-    let (_, told) = server.to("hook").remove(0);
-    assert_eq!((&told["moment"], told["update"].as_str()), (&json!("started"), Some(update.trim())), "{told}");
+    let (_, notification) = server.to("hook").remove(0);
+    assert_eq!(
+        (&notification["moment"], notification["update"].as_str()),
+        (&json!("started"), Some(update.trim())),
+        "{notification}"
+    );
 
-    // The worker sends the test, but for a receiver that was configured after it had started.
+    // The worker sends the test, except to a channel that was configured after the worker started.
     let config = std::fs::read_to_string(stage.file()).unwrap();
     std::fs::write(stage.file(), config + &format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.at))
         .unwrap();
     let tested = stage.command().args(["notify", "test", "--output", "json"]).output().unwrap();
-    let (shown, said) = (String::from_utf8(tested.stdout).unwrap(), String::from_utf8(tested.stderr).unwrap());
+    let (shown, stderr) = (String::from_utf8(tested.stdout).unwrap(), String::from_utf8(tested.stderr).unwrap());
     let outcomes: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let outcomes: Vec<_> =
         outcomes.iter().map(|o| (o["receiver"].as_str().unwrap(), &o["taken"], &o["worker"])).collect();
     let (yes, w1, nobody) = (json!(true), json!("w1"), Value::Null);
     let host = server.at.trim_start_matches("http://").replace(':', "-");
-    assert_eq!(outcomes, [(&*host, &yes, &w1), ("new", &yes, &nobody), ("heartbeat", &yes, &w1)], "{said}");
-    assert!(said.contains("w1 did not know new when it was started"), "{said}");
+    assert_eq!(outcomes, [(&*host, &yes, &w1), ("new", &yes, &nobody), ("heartbeat", &yes, &w1)], "{stderr}");
+    assert!(stderr.contains("The configuration loaded by w1 does not include new."), "{stderr}");
     let sent: Vec<Value> =
         server.to("hook").into_iter().map(|(_, sent)| sent).filter(|sent| sent["test"] == true).collect();
     assert_eq!((sent.len(), &sent[0]["worker"]), (1, &w1), "{sent:?}");

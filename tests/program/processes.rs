@@ -1,4 +1,5 @@
-//! Separate processes: `sim`, a worker that is killed again and again, and others that ask and audit: a client in another language, and curl.
+//! Tests with separate processes: `sim`, workers that are killed repeatedly, and third-party clients that start updates
+//! and read their history.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,20 +8,20 @@ use serde_json::Value;
 use stage::Stage;
 use uuid::Uuid;
 
-pub mod judge;
+pub mod invariants;
 pub mod stage;
 
-#[expect(clippy::disallowed_methods, reason = "the example is a client's: the id of a new update is random")]
+#[expect(clippy::disallowed_methods, reason = "the example is a client, which generates random update ids")]
 #[path = "../rust/update.rs"]
 mod rust_example;
 
-/// Facts at which the worker is killed (with SIGKILL), each with which one of its type it is. Each costs half a minute: that nothing is lost at any
-/// other fact is shown in virtual time.
-const DEATHS: &[(&str, usize)] = &[("InstanceStopRequested", 1), ("ResignationRequested", 1)];
+/// The events at which the worker gets SIGKILL, each with its occurrence number. Each kill costs 30 s, so crashes at
+/// all other events are tested in virtual time.
+const KILL_POINTS: &[(&str, usize)] = &[("InstanceStopRequested", 1), ("ResignationRequested", 1)];
 
 fn python(script: &Path, line: &[&str]) -> Option<String> {
     let Some(python) = std::env::var_os("ESDB_ROLLOUT_PYTHON") else {
-        eprintln!("not asked by Python: ESDB_ROLLOUT_PYTHON names no interpreter with esdbclient");
+        eprintln!("skipped the Python client: set ESDB_ROLLOUT_PYTHON to an interpreter with esdbclient");
         return None;
     };
     let output = Command::new(python).arg(script).args(line).output().unwrap();
@@ -29,7 +30,7 @@ fn python(script: &Path, line: &[&str]) -> Option<String> {
 }
 
 #[test]
-fn a_worker_that_is_killed_is_resumed_and_nothing_is_done_twice() {
+fn an_update_survives_killed_workers_and_repeats_no_step() {
     let stage = Stage::new();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/python/start_update.py");
     let net = stage.first.trim_end_matches('1').to_owned();
@@ -39,18 +40,18 @@ fn a_worker_that_is_killed_is_resumed_and_nothing_is_done_twice() {
         None => stage.try_run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]).unwrap().trim().to_owned(),
     };
 
-    for (n, (fact, times)) in DEATHS.iter().enumerate() {
+    for (n, (fact, times)) in KILL_POINTS.iter().enumerate() {
         let mut worker = stage.worker(n + 1);
         stage.until(&mut worker, n + 1, &update, fact, *times);
         drop(worker);
     }
-    let mut last = stage.worker(DEATHS.len() + 1);
-    stage.until(&mut last, DEATHS.len() + 1, &update, "UpdateCompleted", 1);
+    let mut last = stage.worker(KILL_POINTS.len() + 1);
+    stage.until(&mut last, KILL_POINTS.len() + 1, &update, "UpdateCompleted", 1);
 
     let history = stage.history(&update);
     let shown: Vec<String> = history.iter().map(|e| format!("{} {}", e["type"], e["data"]["node"])).collect();
     let facts = |name: &str| history.iter().filter(|e| e["type"] == name).count();
-    assert_eq!(facts("WorkerAssigned"), DEATHS.len() + 1, "{shown:#?}");
+    assert_eq!(facts("WorkerAssigned"), KILL_POINTS.len() + 1, "{shown:#?}");
     for fact in [
         "NodeSelected",
         "InstanceStopped",
@@ -60,7 +61,7 @@ fn a_worker_that_is_killed_is_resumed_and_nothing_is_done_twice() {
         "CaughtUp",
         "NodeUpdated",
     ] {
-        assert_eq!(facts(fact), 4, "each node's {fact} stands once\n{shown:#?}");
+        assert_eq!(facts(fact), 4, "each node's {fact} is recorded once\n{shown:#?}");
     }
     for fact in ["UpdateAccepted", "UpdatePlanned", "LeadershipTransferred", "PriorityRestored", "UpdateCompleted"] {
         assert_eq!(facts(fact), 1, "{shown:#?}");
@@ -75,7 +76,7 @@ fn a_worker_that_is_killed_is_resumed_and_nothing_is_done_twice() {
 }
 
 #[test]
-fn the_last_worker_that_is_asked_to_stop_names_the_node_that_a_dead_one_left() {
+fn a_stopping_worker_reports_the_node_that_a_dead_worker_left_down() {
     let stage = Stage::new();
     let line = ["start", "--cluster", "sim", "--target-type", "m6i.xlarge"];
     let update = stage.try_run(&line).unwrap().trim().to_owned();
@@ -85,26 +86,26 @@ fn the_last_worker_that_is_asked_to_stop_names_the_node_that_a_dead_one_left() {
     let log = std::fs::File::create(stage.dir.path().join("last.log")).unwrap();
     let mut last = stage.command();
     let mut last = stage::Process(last.args(["worker", "--name", "last"]).stderr(log).spawn().unwrap());
-    // Far from the 20 s of silence after which it would take the update over.
+    // Wait far less than the 20 s after which the worker would take over the update.
     for _ in 0..100 {
-        if stage.log("last.log").contains("begins") {
+        if stage.log("last.log").contains("worker started") {
             break;
         }
         std::thread::sleep(std::time::Duration::from_millis(50));
     }
     assert!(Command::new("kill").args(["-TERM", &last.0.id().to_string()]).status().unwrap().success());
     let status = last.0.wait().unwrap();
-    let said = stage.log("last.log");
-    assert_eq!(status.code(), Some(0), "{said}");
+    let stderr = stage.log("last.log");
+    assert_eq!(status.code(), Some(0), "{stderr}");
     let node = stage.history(&update).into_iter().rev().find(|e| e["type"] == "InstanceStopped").unwrap();
     let node = node["data"]["node"].as_str().unwrap();
     assert!(
-        said.lines().any(|l| l.contains("a node is down in an update of another worker") && l.contains(node)),
-        "{said}"
+        stderr.lines().any(|l| l.contains("a node is down in another worker's update") && l.contains(node)),
+        "{stderr}"
     );
 }
 
-/// Runs curl, and gives what it prints: the headers of each answer, and the last body.
+/// Runs curl and returns its output: the headers of each response, and the last body.
 fn curl(url: &str, headers: &[&str], data: Option<&str>) -> String {
     let mut command = Command::new("curl");
     command.args(["-sSi", "-L", "--max-time", "60", url]);
@@ -115,12 +116,12 @@ fn curl(url: &str, headers: &[&str], data: Option<&str>) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The types of the facts of a stream from a number on; waits for one if there is none yet.
+/// Returns a stream's event types from revision `from`. Long-polls if there are none yet.
 fn facts(stream: &str, from: usize) -> Vec<String> {
     let headers = ["Accept: application/vnd.eventstore.atom+json", "ES-LongPoll: 30"];
-    let answer = curl(&format!("{stream}/{from}/forward/100?embed=rich"), &headers, None);
-    let (_, feed) = answer.split_once("\r\n\r\n").expect("a body");
-    let feed: Value = serde_json::from_str(feed).unwrap_or_else(|e| panic!("{e}: {answer}"));
+    let response = curl(&format!("{stream}/{from}/forward/100?embed=rich"), &headers, None);
+    let (_, feed) = response.split_once("\r\n\r\n").expect("a body");
+    let feed: Value = serde_json::from_str(feed).unwrap_or_else(|e| panic!("{e}: {response}"));
     let entries = feed["entries"].as_array().expect("entries").iter().rev();
     entries.map(|e| e["eventType"].as_str().expect("a type").to_owned()).collect()
 }
@@ -128,8 +129,8 @@ fn facts(stream: &str, from: usize) -> Vec<String> {
 #[test]
 fn curl_starts_steers_and_audits() {
     if Command::new("curl").arg("--version").output().is_err() {
-        assert!(std::env::var_os("CI").is_none(), "there is no curl");
-        eprintln!("skipped: there is no curl");
+        assert!(std::env::var_os("CI").is_none(), "curl is not installed");
+        eprintln!("skipped: curl is not installed");
         return;
     }
     let stage = Stage::new();
@@ -139,14 +140,14 @@ fn curl_starts_steers_and_audits() {
     let append = |event_type: &str, data: &str, more: &[&str]| {
         let event_type = format!("ES-EventType: {event_type}");
         let headers = [&["Content-Type: application/json", event_type.as_str()][..], more].concat();
-        let answer = curl(&stream, &headers, Some(data));
-        assert!(answer.contains("201 Created"), "{answer}");
+        let response = curl(&stream, &headers, Some(data));
+        assert!(response.contains("201 Created"), "{response}");
     };
     let until = |fact: &str| {
         let mut seen = facts(&stream, 0);
         while !seen.iter().any(|f| f == fact) {
             let more = facts(&stream, seen.len());
-            assert!(!more.is_empty(), "{fact} does not come after {seen:?}\n{}", stage.log("worker-1.log"));
+            assert!(!more.is_empty(), "{fact} was not recorded after {seen:?}\n{}", stage.log("worker-1.log"));
             seen.extend(more);
         }
         seen
@@ -161,25 +162,25 @@ fn curl_starts_steers_and_audits() {
     let history: Vec<String> =
         stage.history(update).iter().map(|e| e["type"].as_str().expect("a type").to_owned()).collect();
     assert_eq!(seen, history, "the history as curl reads it");
-    // Who cancels breaks nothing off: the node that was begun is brought to its end.
+    // A cancellation does not interrupt a node update that has started.
     assert!(seen.iter().any(|f| f == "NodeUpdated") || !seen.iter().any(|f| f == "InstanceStopped"), "{seen:?}");
 }
 
-/// An example of `docs/events.md`: what it is called with before *start*, *pause* or *history*.
+/// The command line of an example in `docs/events.md`, without its `start`, `pause` or `history` subcommand.
 fn example(program: &str, line: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(line).current_dir(env!("CARGO_MANIFEST_DIR"));
     command
 }
 
-/// What an example prints.
-fn told(mut command: Command, line: &[&str]) -> String {
+/// Runs an example and returns its standard output.
+fn stdout_of(mut command: Command, line: &[&str]) -> String {
     let output = command.args(line).output().unwrap();
     assert!(output.status.success(), "{line:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Starts an update, pauses it once it is under way, and compares its history with the product's own.
+/// Starts an update with a client, pauses it, and compares the client's history with the output of `history`.
 fn start_steer_and_audit(
     start: impl Fn(&Stage) -> String,
     pause: impl Fn(&Stage, &str),
@@ -202,7 +203,7 @@ fn type_and_data(mut event: Value) -> (String, Value) {
     (event["type"].as_str().expect("a type").to_owned(), plain(event["data"].take()))
 }
 
-/// JSON has one kind of number, and not every language writes `1.0` as it read it.
+/// Converts all numbers to floats, because some languages write `1.0` back as `1`.
 fn plain(value: Value) -> Value {
     match value {
         Value::Number(number) => number.as_f64().map_or(Value::Null, Value::from),
@@ -212,20 +213,20 @@ fn plain(value: Value) -> Value {
     }
 }
 
-/// An example whose history is one event a line.
+/// Tests an example that prints one event per line.
 fn line_by_line(command: impl Fn(&Stage) -> Command) {
     start_steer_and_audit(
-        |stage| told(command(stage), &["start", "sim", "m6i.xlarge"]).trim().to_owned(),
-        |stage, update| _ = told(command(stage), &["pause", update]),
+        |stage| stdout_of(command(stage), &["start", "sim", "m6i.xlarge"]).trim().to_owned(),
+        |stage, update| _ = stdout_of(command(stage), &["pause", update]),
         |stage, update| {
-            let lines = told(command(stage), &["history", update]);
+            let lines = stdout_of(command(stage), &["history", update]);
             lines.lines().map(|l| type_and_data(serde_json::from_str(l).expect("JSON"))).collect()
         },
     );
 }
 
-/// What a variable says; nothing, but not where CI runs.
-fn given(variable: &str) -> Option<String> {
+/// Reads an environment variable. If it is unset, the test is skipped locally and fails in CI.
+fn required_in_ci(variable: &str) -> Option<String> {
     let value = std::env::var(variable).ok();
     if value.is_none() {
         assert!(std::env::var_os("CI").is_none(), "{variable} is not set");
@@ -240,7 +241,7 @@ fn connection(stage: &Stage) -> String {
 }
 
 fn node_example(package: &str) {
-    let Some(modules) = given("ESDB_ROLLOUT_NODE_MODULES") else { return };
+    let Some(modules) = required_in_ci("ESDB_ROLLOUT_NODE_MODULES") else { return };
     line_by_line(|stage| {
         let mut command = example("node", &["tests/node/update.js", &connection(stage)]);
         command.env("NODE_PATH", &modules).env("CLIENT", package);
@@ -249,26 +250,26 @@ fn node_example(package: &str) {
 }
 
 #[test]
-fn the_example_for_node() {
+fn the_node_example_works() {
     node_example("@kurrent/kurrentdb-client");
 }
 
 #[test]
-fn the_example_for_node_by_its_older_name() {
+fn the_node_example_works_with_the_older_package() {
     node_example("@eventstore/db-client");
 }
 
 #[test]
-fn the_example_for_python() {
-    let Some(interpreter) = given("ESDB_ROLLOUT_PYTHON") else { return };
+fn the_python_example_works() {
+    let Some(interpreter) = required_in_ci("ESDB_ROLLOUT_PYTHON") else { return };
     line_by_line(|stage| example(&interpreter, &["tests/python/start_update.py", &connection(stage)]));
 }
 
 #[test]
-fn the_example_for_curl() {
+fn the_curl_example_works() {
     if Command::new("curl").arg("--version").output().is_err() {
-        assert!(std::env::var_os("CI").is_none(), "there is no curl");
-        eprintln!("skipped: there is no curl");
+        assert!(std::env::var_os("CI").is_none(), "curl is not installed");
+        eprintln!("skipped: curl is not installed");
         return;
     }
     let command = |stage: &Stage| {
@@ -276,10 +277,10 @@ fn the_example_for_curl() {
         example("sh", &["tests/curl/update.sh", &node])
     };
     start_steer_and_audit(
-        |stage| told(command(stage), &["start", "sim", "m6i.xlarge"]).trim().to_owned(),
-        |stage, update| _ = told(command(stage), &["pause", update]),
+        |stage| stdout_of(command(stage), &["start", "sim", "m6i.xlarge"]).trim().to_owned(),
+        |stage, update| _ = stdout_of(command(stage), &["pause", update]),
         |stage, update| {
-            let text = told(command(stage), &["history", update]);
+            let text = stdout_of(command(stage), &["history", update]);
             let pages = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
             let entries = pages.flat_map(|page| {
                 let entries = page.expect("a page")["entries"].as_array().expect("entries").clone();
@@ -296,7 +297,7 @@ fn the_example_for_curl() {
 }
 
 #[test]
-fn the_example_for_rust() {
+fn the_rust_example_works() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let client = |stage: &Stage| {
         let _inside = runtime.enter();

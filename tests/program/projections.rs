@@ -1,4 +1,4 @@
-//! The store's projections over the wire: deployed by the command, and the service as recorded.
+//! Projections over gRPC: the `projections` command, and the simulated service compared with a real server's recording.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -85,7 +85,7 @@ impl Stage {
         }
     }
 
-    /// The links of a stream, once there are so many.
+    /// Waits until a stream has `count` links and returns them.
     async fn links(&self, stream: &str, count: usize) -> Vec<String> {
         let leader = self.cluster.leader();
         let read = |w: &mut esdb_rollout::sim::world::World| match w.read_stream(
@@ -122,30 +122,30 @@ fn update(number: u128) -> (Uuid, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_deployed_stays_and_what_is_changed_or_faulted_is_mended() {
+async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     let stage = Stage::new().await;
     let (code, missing) = stage.actions(&["projections", "status", "--output", "json"]).await;
     assert_eq!((code, missing[STATES].1.as_str(), missing["$by_category"].1.as_str()), (1, "missing", "Running"));
 
-    // The events are there first: the projection that emits meets them before it may.
+    // Append the events first, so that the emitting projection reaches them before it is allowed to emit.
     let (_, stream) = update(1);
     stage.append(&stream, &history("completed")).await;
-    let told = |action: &str| {
+    let both_running = |action: &str| {
         let row = (action.to_owned(), "Running".to_owned());
         (0, BTreeMap::from([(STATES.to_owned(), row.clone()), (LINKS.to_owned(), row)]))
     };
     let deploy = ["projections", "deploy", "--output", "json"];
-    assert_eq!(stage.actions(&deploy).await, told("created"));
+    assert_eq!(stage.actions(&deploy).await, both_running("created"));
     let links = stage.links("clusterUpdates-prod", 3).await;
     assert_eq!(links, [format!("0@{stream}"), format!("2@{stream}"), format!("49@{stream}")]);
-    assert_eq!(stage.actions(&deploy).await, told("unchanged"));
-    // What an update compares before and after a change of leader.
+    assert_eq!(stage.actions(&deploy).await, both_running("unchanged"));
+    // An update compares these statuses before and after a leader change.
     let admin = HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap();
     let leader = &stage.cluster.addresses[stage.cluster.leader()];
     let all = admin.projections(leader).await.unwrap();
     assert_eq!([&all[STATES], &all[LINKS], &all["$by_category"]], ["Running"; 3]);
 
-    // Somebody takes the right to emit away.
+    // Disable emitting.
     let mut service = stage.service(stage.cluster.leader()).await;
     let text = include_str!("../../projections/cluster-updates.js");
     let change = |query: &str| wire::UpdateReq {
@@ -167,24 +167,24 @@ async fn what_is_deployed_stays_and_what_is_changed_or_faulted_is_mended() {
     assert_eq!((code, rows[LINKS].0.as_str(), rows[STATES].0.as_str()), (0, "allowed to emit", "unchanged"));
     assert_eq!(stage.links("clusterUpdates-prod", 4).await.len(), 4);
 
-    // Another text stands there: it begins anew, and the links stand twice.
+    // Deploying over different source code resets the projection, which emits every link again.
     service.update(change(&format!("// older\n{text}"))).await.unwrap();
     let (code, rows) = stage.actions(&deploy).await;
     assert_eq!((code, rows[LINKS].0.as_str()), (0, "changed"));
     let links = stage.links("clusterUpdates-prod", 8).await;
     assert_eq!(links[..4], links[4..]);
-    assert_eq!(stage.actions(&deploy).await, told("unchanged"));
+    assert_eq!(stage.actions(&deploy).await, both_running("unchanged"));
 
-    // A text that cannot be loaded, and one that somebody stopped.
+    // One projection has source code that does not load, and the other is stopped.
     service.update(change("fromAll(")).await.unwrap();
     service.disable(wire::DisableReq { options: Some(disable(STATES)) }).await.unwrap();
     let (code, stdout, _) = stage.run(&["projections", "status"]).await;
-    assert!(code == 1 && stdout.contains(&format!("{LINKS}: its text cannot be loaded")), "{stdout}");
+    assert!(code == 1 && stdout.contains(&format!("{LINKS}: its source cannot be loaded")), "{stdout}");
     let (code, rows) = stage.actions(&deploy).await;
     assert_eq!((code, rows[LINKS].0.as_str(), rows[STATES].0.as_str()), (0, "changed", "started"));
-    assert_eq!(stage.actions(&deploy).await, told("unchanged"));
+    assert_eq!(stage.actions(&deploy).await, both_running("unchanged"));
 
-    // Without the categories nothing comes in: said, and not changed.
+    // Without `$by_category` the projections have no input. The command warns, but does not start it.
     service.disable(wire::DisableReq { options: Some(disable("$by_category")) }).await.unwrap();
     let (code, _, stderr) = stage.run(&deploy).await;
     assert_eq!(code, 0);
@@ -197,14 +197,14 @@ fn disable(name: &str) -> wire::disable_req::Options {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_without_the_right_is_told_who_has_it() {
+async fn a_permission_error_names_the_required_groups() {
     let (cluster, ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
     cluster.until("a leader", |w| w.leader().is_some()).await;
     let dir = tempfile::tempdir().unwrap();
     let ca_file = dir.path().join("ca.pem");
     std::fs::write(&ca_file, ca).unwrap();
     let hosts: Vec<String> = cluster.addresses[..3].iter().map(ToString::to_string).collect();
-    for (user, password, may) in [("worker", "W0rker-secret", false), ("operator", "Op3rator-secret", true)] {
+    for (user, password, is_allowed) in [("worker", "W0rker-secret", false), ("operator", "Op3rator-secret", true)] {
         let projections = Projections::new(&StoreConfig {
             connection: format!("esdb://{}?tls=true", hosts.join(",")),
             ca_file: Some(ca_file.clone()),
@@ -213,13 +213,13 @@ async fn a_user_without_the_right_is_told_who_has_it() {
         });
         let leader = projections.unwrap().leader().await.unwrap();
         let created = leader.create("a", UP_STATE).await.map_err(|e| e.to_string());
-        if may {
+        if is_allowed {
             assert_eq!(created, Ok(()));
-            let text = leader.text("a").await.unwrap().expect("a text");
+            let text = leader.text("a").await.unwrap().expect("the source code");
             assert_eq!((text.text.as_str(), text.emit), (UP_STATE, false));
         } else {
             let error = created.unwrap_err();
-            assert!(error.contains("the store refuses Create a") && error.contains("$admins or $ops"), "{error}");
+            assert!(error.contains("the event store refused Create a") && error.contains("$admins or $ops"), "{error}");
             assert!(!error.contains(password), "{error}");
         }
         assert_eq!(leader.status("nobody").await.unwrap(), None);
@@ -228,7 +228,7 @@ async fn a_user_without_the_right_is_told_who_has_it() {
     cluster.wire.shutdown().await;
 }
 
-// What was created when the answers were recorded is not among them; these texts make the same answers.
+// The recording lacks the original projections' source code. These projections produce the same responses.
 const UP_STATE: &str = "fromCategory('clusterUpdate').foreachStream().when({
     $init: function () { return { n: 0, types: [] }; },
     UpdateRequested: function (s, e) {
@@ -251,12 +251,12 @@ fromCategory('clusterUpdate').when({
 
 /// Recorded lines that are not replayed, each with its reason.
 const NOT_REPLAYED: &[(&str, &str)] = &[
-    ("read clusterUpdates-prod", "it is compared by its data below"),
-    ("read fleet", "the same"),
-    ("read my-result", "the same"),
+    ("read clusterUpdates-prod", "its data is compared separately"),
+    ("read fleet", "its data is compared separately"),
+    ("read my-result", "its data is compared separately"),
     (
         "read $projections-up-state-clusterUpdate-7eaf0baa-a637-4e2b-b7d6-08d1ca90393d-result",
-        "the keys that it shows are the recorder's",
+        "its keys were added by the recording script",
     ),
     ("read $projections-up-state-result", "links to partitions' results are not simulated"),
     ("read $projections-summary-result", "the same as my-result"),
@@ -293,7 +293,7 @@ fn refused(status: &Status) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_service_answers_as_recorded() {
+async fn the_service_responds_as_recorded() {
     let stage = Stage::new().await;
     let recording = include_str!("../fixtures/recorded/projections-23.10.5.jsonl");
     let recording: Vec<Value> = recording.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
@@ -317,16 +317,16 @@ async fn the_service_answers_as_recorded() {
             continue;
         }
         if case == "disable" {
-            has_read_all(&mut leader).await;
+            until_caught_up(&mut leader).await;
         }
-        let found = answer(&mut leader, &mut follower, case, &streams[0]).await;
+        let found = replay(&mut leader, &mut follower, case, &streams[0]).await;
         let mut found = found.unwrap_or_else(|status| refused(&status));
         let mut expected = match line.get("ok") {
             Some(ok) if ok.get("state").is_some() => json!({ "ok": plain(&ok["state"]) }),
             Some(ok) if ok.get("result").is_some() => json!({ "ok": plain(&ok["result"]) }),
             Some(Value::Array(list)) => {
                 let mut details = list[0]["details"].clone();
-                // Times, caches and identities of one server's run.
+                // Timings, cache sizes and ids are specific to one server run.
                 for key in
                     ["coreProcessingTime", "partitionsCached", "epoch", "version", "lastCheckpoint", "effectiveName"]
                 {
@@ -340,7 +340,7 @@ async fn the_service_answers_as_recorded() {
             None => json!({ "code": line["code"], "details": line["details"] }),
         };
         if case == "statistics of the thrower" {
-            // The server shows the position before its page of events, and the progress within it; here there are no pages.
+            // The server reports its position and progress relative to a page of events. The simulator has no pages.
             for shown in [&mut found, &mut expected] {
                 let details = shown["ok"].as_object_mut().expect("details");
                 details
@@ -378,23 +378,23 @@ async fn the_service_answers_as_recorded() {
     stage.cluster.wire.shutdown().await;
 }
 
-/// Sends what belongs to a recorded case.
-/// Waits until a projection has passed what the server's own ones wrote, as the recorded one had.
-async fn has_read_all(leader: &mut ProjectionsClient<Channel>) {
+/// Waits until the projection has passed the system projections' events, as it had in the recording.
+async fn until_caught_up(leader: &mut ProjectionsClient<Channel>) {
     let name = "up-state".to_owned();
     let mode = Some(wire::statistics_req::options::Mode::Name(name));
     let request = wire::StatisticsReq { options: Some(wire::statistics_req::Options { mode }) };
     for _ in 0..200 {
         let mut stream = leader.statistics(request.clone()).await.unwrap().into_inner();
-        if stream.message().await.unwrap().and_then(|answer| answer.details).is_some_and(|d| d.progress >= 100.0) {
+        if stream.message().await.unwrap().and_then(|response| response.details).is_some_and(|d| d.progress >= 100.0) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("the projection does not come to the end of the log");
+    panic!("the projection did not reach the end of the log");
 }
 
-async fn answer(
+/// Sends the request of a recorded case.
+async fn replay(
     leader: &mut ProjectionsClient<Channel>,
     follower: &mut ProjectionsClient<Channel>,
     case: &str,
@@ -446,15 +446,19 @@ async fn answer(
             let options = wire::delete_req::Options { name, ..Default::default() };
             leader.delete(wire::DeleteReq { options: Some(options) }).await?;
         }
-        "state of partition" => return leader.state(state(partition)).await.map(|a| told(a.into_inner().state)),
+        "state of partition" => return leader.state(state(partition)).await.map(|a| ok_response(a.into_inner().state)),
         "state without partition" | "q2 state" | "state of missing projection" => {
-            return leader.state(state("")).await.map(|a| told(a.into_inner().state));
+            return leader.state(state("")).await.map(|a| ok_response(a.into_inner().state));
         }
-        "state of unknown partition" => return leader.state(state("nobody")).await.map(|a| told(a.into_inner().state)),
-        "result of partition" => return leader.result(result(partition)).await.map(|a| told(a.into_inner().result)),
-        "q2 result" => return leader.result(result("")).await.map(|a| told(a.into_inner().result)),
+        "state of unknown partition" => {
+            return leader.state(state("nobody")).await.map(|a| ok_response(a.into_inner().state));
+        }
+        "result of partition" => {
+            return leader.result(result(partition)).await.map(|a| ok_response(a.into_inner().result));
+        }
+        "q2 result" => return leader.result(result("")).await.map(|a| ok_response(a.into_inner().result)),
         "create on follower with requires-leader" | "create on follower without" | "state on follower" => {
-            // The follower never answers: the client's own deadline ends the call.
+            // A follower never responds, so the client's deadline ends the call.
             let short = Duration::from_millis(500);
             let ended = if case == "state on follower" {
                 timeout(short, follower.state(state(""))).await.map(|_| ())
@@ -468,7 +472,7 @@ async fn answer(
             let mode = Some(wire::statistics_req::options::Mode::Name(name));
             let request = wire::StatisticsReq { options: Some(wire::statistics_req::Options { mode }) };
             let mut stream = leader.statistics(request).await?.into_inner();
-            let d = stream.message().await?.expect("an answer").details.expect("details");
+            let d = stream.message().await?.expect("a response").details.expect("details");
             let mut shown = json!({ "status": d.status, "name": d.name, "mode": d.mode, "position": d.position, "progress": d.progress });
             if !d.state_reason.is_empty() {
                 shown["stateReason"] = d.state_reason.into();
@@ -478,11 +482,11 @@ async fn answer(
             }
             return Ok(json!({ "ok": shown }));
         }
-        other => panic!("neither replayed nor excused: {other}"),
+        other => panic!("neither replayed nor listed in NOT_REPLAYED: {other}"),
     }
     Ok(ok)
 }
 
-fn told(value: Option<prost_types::Value>) -> Value {
+fn ok_response(value: Option<prost_types::Value>) -> Value {
     json!({ "ok": shown(value.expect("a value")) })
 }

@@ -4,14 +4,14 @@ use eventstore::{AppendToStreamOptions, Client, EventData, ExpectedRevision, Rea
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-/// Appends to the stream of an update.
+/// Appends an event to an update's stream.
 async fn append(client: &Client, update: Uuid, expected: ExpectedRevision, kind: &str, data: Value) -> Result<()> {
     let options = AppendToStreamOptions::default().expected_revision(expected);
     let event = EventData::json(kind, &data).expect("JSON");
     client.append_to_stream(format!("clusterUpdate-{update}"), &options, event).await.map(|_| ())
 }
 
-/// Appends `UpdateRequested` to a fresh stream; gives the update's id.
+/// Appends `UpdateRequested` to a new stream and returns the update's id.
 pub async fn start(client: &Client, cluster: &str, instance_type: &str) -> Result<Uuid> {
     let update = Uuid::new_v4();
     let request = json!({ "cluster": cluster, "targetInstanceType": instance_type, "by": "rust" });
@@ -25,7 +25,7 @@ pub async fn pause(client: &Client, update: Uuid) -> Result<()> {
     append(client, update, ExpectedRevision::StreamExists, "PauseRequested", why).await
 }
 
-/// The whole history: type and data of each event.
+/// Returns the type and data of every event of the update.
 pub async fn history(client: &Client, update: Uuid) -> Result<Vec<(String, Value)>> {
     let mut events = client.read_stream(format!("clusterUpdate-{update}"), &ReadStreamOptions::default()).await?;
     let mut history = Vec::new();

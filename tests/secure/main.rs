@@ -1,4 +1,4 @@
-//! TLS and users, end to end: the real adapters against a secure simulated cluster.
+//! End-to-end tests of TLS and authentication: the real adapters against a secure simulated cluster.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -32,11 +32,11 @@ use tempfile::TempDir;
 use tracing_subscriber::EnvFilter;
 use uuid::Uuid;
 
-/// What is logged meanwhile, by everybody.
+/// The captured log output of the whole process.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<u8>>>);
+struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Lines {
+impl io::Write for CapturedLog {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().expect("the lines").extend_from_slice(bytes);
         Ok(bytes.len())
@@ -47,12 +47,12 @@ impl io::Write for Lines {
     }
 }
 
-impl Lines {
-    /// From now on, for the whole process: our own lines to the last, and the libraries' down to `debug`.
-    fn capture() -> Lines {
-        static LINES: std::sync::OnceLock<Lines> = std::sync::OnceLock::new();
+impl CapturedLog {
+    /// Starts capturing, at `trace` level for this project and at `debug` level for its dependencies.
+    fn capture() -> CapturedLog {
+        static LINES: std::sync::OnceLock<CapturedLog> = std::sync::OnceLock::new();
         let begin = || {
-            let lines = Lines::default();
+            let lines = CapturedLog::default();
             let writer = lines.clone();
             let filter = EnvFilter::new("debug,esdb_rollout=trace");
             tracing_subscriber::fmt()
@@ -71,14 +71,14 @@ impl Lines {
     }
 }
 
-/// A password in each of the forms in which it may come to light.
-fn forms(Credentials { user, password }: &Credentials) -> Vec<String> {
+/// Every encoding in which a password could leak.
+fn encodings(Credentials { user, password }: &Credentials) -> Vec<String> {
     vec![password.clone(), STANDARD.encode(format!("{user}:{password}")), STANDARD.encode(password)]
 }
 
-fn assert_secret(what: &str, text: &str, logins: &[Credentials]) {
+fn assert_no_secret(what: &str, text: &str, logins: &[Credentials]) {
     for login in logins {
-        for form in forms(login) {
+        for form in encodings(login) {
             if let Some(at) = text.find(&form) {
                 let from = (0..=at.saturating_sub(300)).rev().find(|i| text.is_char_boundary(*i)).unwrap_or(0);
                 panic!("{what} shows a secret of {}: {}", login.user, text[from..at].escape_debug());
@@ -91,7 +91,7 @@ fn logins(secrets: &Secrets) -> Vec<Credentials> {
     secrets.users().filter_map(|user| secrets.credentials(user)).collect()
 }
 
-/// A whole update of a secure cluster.
+/// Options for rehearsing a complete update of a secure cluster.
 fn options(seed: u64) -> Options {
     Options {
         wishes: Wishes {
@@ -114,10 +114,10 @@ fn options(seed: u64) -> Options {
     }
 }
 
-/// A CA is replaced while the first node is down, and each comes back with a certificate of the new one.
+/// The CA is replaced while the first node is down, and each node restarts with a certificate from the new CA.
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_that_are_renewed_while_a_node_is_down_are_no_fault() {
-    Lines::capture();
+async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
+    CapturedLog::capture();
     let mut renewal = None;
     let report = run(&options(12), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
@@ -132,17 +132,17 @@ async fn certificates_that_are_renewed_while_a_node_is_down_are_no_fault() {
                 std::fs::write(&ca_file, both).expect("the CA file is replaced");
             }
         }
-        RehearsalProgress::WorkerKilled => panic!("nobody asked for that"),
+        RehearsalProgress::WorkerKilled => panic!("the worker was killed unexpectedly"),
     })
     .await
     .unwrap();
-    assert!(renewal.is_none(), "they were renewed");
+    assert!(renewal.is_none(), "the certificates were renewed");
     assert_eq!((report.verdict, report.writes.lost), (RehearsalVerdict::Completed, 0), "{}", report.text());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_update_over_tls_by_a_user_of_few_rights() {
-    let lines = Lines::capture();
+async fn a_least_privileged_user_completes_an_update_over_tls() {
+    let lines = CapturedLog::capture();
     let (mut known, mut folder, mut history) = (Vec::new(), PathBuf::new(), String::new());
     let report = run(&options(11), &mut |progress| match progress {
         RehearsalProgress::Ready(stage) => {
@@ -151,12 +151,12 @@ async fn a_whole_update_over_tls_by_a_user_of_few_rights() {
             folder = secrets.folder().to_owned();
             let config = stage.config_file("worker");
             assert!(config.contains("tls = true") && config.contains("?tls=true"), "{config}");
-            assert_secret("the configuration", &config, &known);
+            assert_no_secret("the configuration", &config, &known);
             let file = std::fs::read_to_string(secrets.credentials_file("worker")).expect("the worker's credentials");
             assert_eq!(file.trim_end(), format!("worker:{}", secrets.credentials("worker").expect("a login").password));
         }
         RehearsalProgress::Looked(look) => history = format!("{:?}", look.history),
-        RehearsalProgress::WorkerKilled => panic!("nobody asked for that"),
+        RehearsalProgress::WorkerKilled => panic!("the worker was killed unexpectedly"),
     })
     .await
     .unwrap();
@@ -165,23 +165,23 @@ async fn a_whole_update_over_tls_by_a_user_of_few_rights() {
     assert!(report.writes.acknowledged > 100, "{}", report.text());
     assert_eq!(report.remarks, Vec::<String>::new());
     assert_eq!(known.len(), 4);
-    assert!(!folder.exists(), "the temporary folder goes with the stage");
+    assert!(!folder.exists(), "the temporary folder is removed after the rehearsal");
     assert!(history.contains("UpdateCompleted"), "{history}");
-    assert_secret("the history", &history, &known);
-    assert_secret("the report", &serde_json::to_string(&report).unwrap(), &known);
+    assert_no_secret("the history", &history, &known);
+    assert_no_secret("the report", &serde_json::to_string(&report).unwrap(), &known);
     let text = lines.text();
     assert!(text.lines().count() > 100, "the lines were captured");
-    assert_secret("a line of the log", &text, &known);
+    assert_no_secret("the log", &text, &known);
 }
 
-/// A secure cluster, and how a client may go wrong.
+/// A secure simulated cluster, with helpers that create clients for it.
 struct Secure {
     cluster: Cluster,
     files: TempDir,
 }
 
 impl Secure {
-    /// With certificates for these names, the same for all nodes.
+    /// Starts a cluster in which every node has a certificate for `names`.
     async fn start(names: &[&str]) -> Secure {
         Secure::start_hardened(names, Hardening::default()).await
     }
@@ -212,7 +212,7 @@ impl Secure {
         HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file), credentials }).expect("a client")
     }
 
-    /// The cluster as a worker with these adapters knows it.
+    /// The cluster handle of a worker that uses `admin`.
     async fn handle(&self, admin: HttpAdmin) -> ClusterHandle {
         let nodes = (0..4).map(|n| {
             let instance: InstanceId = self.cluster.world.with(|w| w.instance_of(n).clone());
@@ -237,7 +237,7 @@ impl Secure {
         }
     }
 
-    /// What a survey refuses: code and what was found of each reason.
+    /// Surveys the cluster and returns the code and the finding of each refusal.
     async fn refusals(&self, admin: HttpAdmin) -> Vec<(String, String)> {
         let survey = survey(&self.handle(admin).await, None).await;
         assert_eq!(survey.missing, Vec::<String>::new());
@@ -251,7 +251,7 @@ impl Secure {
         let (states, elections) =
             self.cluster.world.with(|w| ((0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>(), w.elections()));
         assert_eq!(states, [InstanceState::Running; 4], "nothing was stopped");
-        assert_eq!(elections, 0, "nobody resigned");
+        assert_eq!(elections, 0, "no leader resigned");
         self.cluster.wire.shutdown().await;
     }
 }
@@ -275,10 +275,10 @@ fn event(n: u128) -> NewEvent {
     }
 }
 
-/// The certificate is not one of the CA that the configuration names, or not for the name by which the node is called.
+/// The certificate is either from a CA other than the configured one, or for another host name.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_is_not_accepted_is_told_and_nothing_is_asked() {
-    Lines::capture();
+async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
+    CapturedLog::capture();
     let stream = StreamName::from("clusterUpdate-x");
     let other = Secure::start(&["127.0.0.1"]).await;
     for (names, ca, found) in [
@@ -306,7 +306,7 @@ async fn a_certificate_that_is_not_accepted_is_told_and_nothing_is_asked() {
         assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");
         assert!(error.to_string().contains(found) && error.to_string().contains("ca_file"), "{error}");
         let error = log.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
-        // The client library gives no answer at all where it cannot connect so: then nobody knows.
+        // The client library does not return when the TLS handshake fails, so the outcome may be unknown.
         assert!(matches!(error, AppendError::Unavailable { .. } | AppendError::Unknown { .. }), "{error}");
         assert!(error.to_string().contains(found) && error.to_string().contains("ca_file"), "{error}");
         assert_eq!(log.probe().await.answered, 0);
@@ -315,10 +315,10 @@ async fn a_certificate_that_is_not_accepted_is_told_and_nothing_is_asked() {
     other.end().await;
 }
 
-/// Certificates of another CA came while the adapters were in use, and then the CA's file with them.
+/// The nodes present certificates from a new CA while the adapters are in use. The CA file is replaced afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_file_that_was_renewed_is_read_again() {
-    Lines::capture();
+    CapturedLog::capture();
     let (before, secure) = (Secure::start(&["127.0.0.1"]).await, Secure::start(&["127.0.0.1"]).await);
     let ca_file = before.ca();
     let (admin, log) = (
@@ -334,10 +334,10 @@ async fn a_ca_file_that_was_renewed_is_read_again() {
     secure.end().await;
 }
 
-/// Nodes that name their members to users alone, have no admin page, and perhaps no gossip over HTTP.
+/// The nodes require authentication for gossip and have no admin UI. In the second case, HTTP gossip is disabled too.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hardened_cluster_is_a_store_and_is_updated_where_its_gossip_says_how_far_nodes_are() {
-    Lines::capture();
+async fn a_hardened_cluster_works_as_a_store_but_needs_http_gossip_to_be_updated() {
+    CapturedLog::capture();
     for no_gossip_on_http in [false, true] {
         let hardening = Hardening { gossip_for_users_alone: true, no_admin_page: true, no_gossip_on_http };
         let secure = Secure::start_hardened(&["127.0.0.1"], hardening).await;
@@ -352,7 +352,7 @@ async fn a_hardened_cluster_is_a_store_and_is_updated_where_its_gossip_says_how_
         let survey = survey(&secure.handle(admin).await, None).await;
         let refused: Vec<&str> = survey.reasons.iter().map(|r| r.code.as_str()).collect();
         if no_gossip_on_http {
-            assert_eq!((refused, survey.missing.len()), (vec!["gossipOff"], 0), "no time brings it");
+            assert_eq!((refused, survey.missing.len()), (vec!["gossipOff"], 0), "waiting would not help");
             assert!(survey.reasons[0].remedy.contains("DisableGossipOnHttp"), "{:?}", survey.reasons);
         } else {
             assert_eq!((refused, survey.missing.len(), survey.members.len()), (vec![], 0, 4));
@@ -361,11 +361,10 @@ async fn a_hardened_cluster_is_a_store_and_is_updated_where_its_gossip_says_how_
     }
 }
 
-/// A node that gossips its name, and whose certificate holds nothing else: it is called by that, and its instance is found by what that
-/// resolves to.
+/// The node advertises a host name, and its certificate covers only that name.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_name_is_called_by_it_and_matched_by_its_address() {
-    Lines::capture();
+async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
+    CapturedLog::capture();
     let mut world = config(VERSION);
     (world.voters, world.replicas) = (1, 0);
     world.names.truncate(1);
@@ -380,9 +379,9 @@ async fn a_node_with_a_name_is_called_by_it_and_matched_by_its_address() {
     let admin =
         HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file.clone()), credentials: operator.clone() });
     let admin = admin.expect("a client");
-    assert_eq!(admin.gossip(&node).await.expect("an answer").server, node);
+    assert_eq!(admin.gossip(&node).await.expect("a response").server, node);
     let error = admin.gossip(&by_ip).await.unwrap_err();
-    assert!(matches!(error, NodeError::Tls { .. }), "the certificate holds the name alone: {error}");
+    assert!(matches!(error, NodeError::Tls { .. }), "the certificate covers only the host name: {error}");
     assert!(admin.resolve("localhost").await.expect("addresses").contains(&Ipv4Addr::LOCALHOST.into()));
 
     let handle = ClusterHandle {
@@ -414,8 +413,8 @@ async fn a_node_with_a_name_is_called_by_it_and_matched_by_its_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_are_refused_what_they_may_not_and_told_why() {
-    let lines = Lines::capture();
+async fn authentication_and_permission_errors_state_their_cause() {
+    let lines = CapturedLog::capture();
     let secure = Secure::start(&["127.0.0.1"]).await;
     let known = [
         Credentials::new("operator", "Op3rator-secret"),
@@ -431,11 +430,11 @@ async fn users_are_refused_what_they_may_not_and_told_why() {
         text
     };
 
-    // A wrong password, no right, and no user at all.
+    // A wrong password, a missing permission, and no credentials.
     for (user, why) in [
-        (Some(known[2].clone()), "user `operator` and its password do not match"),
-        (Some(known[1].clone()), "user `worker` has no right to it"),
-        (None, "no user was given"),
+        (Some(known[2].clone()), "wrong user name or password for `operator`"),
+        (Some(known[1].clone()), "user `worker` lacks permission"),
+        (None, "no credentials are configured"),
     ] {
         let admin = secure.admin(secure.ca(), user);
         admin.gossip(&node).await.expect("gossip is open");
@@ -450,13 +449,13 @@ async fn users_are_refused_what_they_may_not_and_told_why() {
     }
     let operator = secure.admin(secure.ca(), Some(known[0].clone()));
     assert_eq!(secure.refusals(operator.clone()).await, []);
-    operator.set_priority(&node, 0).await.expect("an operator may");
+    operator.set_priority(&node, 0).await.expect("an operator may set priorities");
 
-    // The store: a wrong password gets nothing, any user streams, and $all only who was let.
+    // The event store rejects a wrong password. Any user can access ordinary streams, but `$all` needs a grant.
     let wrong = secure.store(secure.ca(), Some(known[2].clone()));
     let error = wrong.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
     assert!(matches!(error, AppendError::Denied { .. }), "{error}");
-    assert!(note(&error).contains("does not know this user with this password"), "{error}");
+    assert!(note(&error).contains("rejected the user name or password"), "{error}");
     let error = wrong.read_last(&stream).await.unwrap_err();
     assert!(matches!(error, ReadError::Denied { .. }) && note(&error).contains("correct the credentials"), "{error}");
 
@@ -468,17 +467,17 @@ async fn users_are_refused_what_they_may_not_and_told_why() {
     let error = log.let_read_all("operator").await.unwrap_err();
     assert!(matches!(error, AppendError::Denied { .. }) && note(&error).contains("access denied"), "{error}");
     let admin = secure.store(secure.ca(), login("admin", "changeit"));
-    assert!(admin.let_read_all("operator").await.expect("an admin may let read"));
-    assert!(!admin.let_read_all("operator").await.expect("an admin may let read"), "once is enough");
-    assert!(admin.let_read_all("worker").await.expect("an admin may let read"), "another one joins");
+    assert!(admin.let_read_all("operator").await.expect("an admin may grant read access"));
+    assert!(!admin.let_read_all("operator").await.expect("an admin may grant read access"), "the grant is idempotent");
+    assert!(admin.let_read_all("worker").await.expect("an admin may grant read access"), "a second user is added");
     assert_eq!((admin.has_user("operator").await, admin.has_user("nobody").await), (Some(true), Some(false)));
-    assert_eq!(log.has_user("nobody").await, None, "only an admin is told");
-    assert!(log.end_of_log().await.expect("it was let").is_some());
-    assert!(admin.end_of_log().await.expect("admins still may").is_some());
+    assert_eq!(log.has_user("nobody").await, None, "only an admin may look up users");
+    assert!(log.end_of_log().await.expect("read access was granted").is_some());
+    assert!(admin.end_of_log().await.expect("admins keep read access").is_some());
     let metadata = admin.read_last(&StreamName::from("$$$all")).await.expect("metadata").expect("an event");
     assert_eq!(metadata.data, json!({"$acl": {"$r": ["$admins", "operator", "worker"]}}));
 
-    assert_secret("an error", &errors, &known);
-    assert_secret("a line of the log", &lines.text(), &known);
+    assert_no_secret("an error", &errors, &known);
+    assert_no_secret("the log", &lines.text(), &known);
     secure.end().await;
 }

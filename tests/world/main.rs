@@ -1,5 +1,5 @@
-//! What needs neither sockets nor processes, and more than the worker: the commands on a simulated world, the projections, and the files of the
-//! repository.
+//! Tests above the worker that need no sockets or processes: commands against the simulator, the projections, and the
+//! repository's own files.
 
 mod architecture;
 mod asking;
@@ -15,6 +15,6 @@ mod steering;
 mod supersede;
 mod troubleshooting;
 
-/// Much of the time of an update in virtual time goes into small allocations.
+/// An update in virtual time spends much of its CPU time on small allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,9 +1,12 @@
-//! The files of `projections/` in a JavaScript engine that refuses what the server's refuses: golden states of recorded histories, the
-//! same answer as the fold, and streams that nobody should have written.
+//! Runs the scripts in `projections/` in a JavaScript engine with the same restrictions as the server's. Covers golden
+//! states of recorded histories, agreement with the Rust fold, and malformed streams.
+//!
+//! A projection marks its state `odd` when it meets an event that it cannot interpret. Any other state is *trusted*,
+//! and must agree with the fold.
 #![cfg(feature = "projections")]
 
 mod operations;
-mod play;
+mod resizes;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -48,7 +51,7 @@ fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/projections").join(name)
 }
 
-/// One event as it is kept in a history's file.
+/// One event of a history fixture.
 #[derive(Clone, Debug)]
 struct Line {
     event_type: String,
@@ -100,7 +103,7 @@ fn event(record: &Record) -> Recorded {
     entry(record).recorded
 }
 
-/// As the adapter of the store reads it.
+/// Decodes a record as the event store adapter does.
 fn entry(record: &Record) -> Entry {
     let json = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let data = if record.is_json { json(&record.data) } else { None };
@@ -126,12 +129,12 @@ fn engine(text: &str, emit: bool) -> Run {
 fn state_after(records: &[Record]) -> Value {
     let mut run = engine(UPDATE_STATE, false);
     for record in records {
-        run.process(record).unwrap_or_else(|fault| panic!("it may never fault: {fault}"));
+        run.process(record).unwrap_or_else(|fault| panic!("the projection faulted: {fault}"));
     }
     run.state(STREAM).unwrap_or_default()
 }
 
-/// What the projection says and what the fold says, where the projection vouches for it.
+/// The progress according to the projection and to the fold, or `None` if the projected state is not trusted.
 fn both(records: &[Record]) -> Option<(Progress, Progress)> {
     compared(&state_after(records), records)
 }
@@ -150,30 +153,30 @@ fn compared(state: &Value, records: &[Record]) -> Option<(Progress, Progress)> {
         projected.requested(history[0].at);
     }
     let folded = Progress::of(update(), whole.state(), history, now);
-    Some((projected.progress(update(), now), without_sentences(folded, history)))
+    Some((projected.progress(update(), now), without_ec2_messages(folded, history)))
 }
 
-/// The projection keeps the codes of EC2, and not the sentences that follow them in the facts.
-fn without_sentences(mut folded: Progress, history: &[Recorded]) -> Progress {
+/// Removes EC2's error messages, because the projection keeps only the error codes.
+fn without_ec2_messages(mut folded: Progress, history: &[Recorded]) -> Progress {
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
         let Event::InstanceStartFailed(failed) = &**event else { continue };
-        for said in
+        for evidence in
             failed.observed.iter().map(|e| &e.what).filter(|what| what.starts_with(&format!("{}: ", failed.code)))
         {
             for text in folded.waiting.iter_mut().map(|why| &mut why.detail).chain(&mut folded.remedy) {
-                let quote = format!("EC2 says \"{}\"", &said[failed.code.len() + 2..]);
+                let quote = format!("EC2 error: \"{}\"", &evidence[failed.code.len() + 2..]);
                 *text = text.replace(&format!("; {quote}"), "").replace(&format!("{quote}; "), "");
-                *text = text.replace(said, &failed.code);
+                *text = text.replace(evidence, &failed.code);
             }
         }
     }
     folded
 }
 
-/// Moves a played history to the stream of these tests; with `ESDB_ROLLOUT_REFRESH_HISTORIES` it is written down.
-fn kept(name: &str, mut played: Vec<Record>) -> Vec<Record> {
-    for record in &mut played {
+/// Moves a generated history to the test stream, and saves it as a fixture if `ESDB_ROLLOUT_REFRESH_HISTORIES` is set.
+fn as_fixture(name: &str, mut generated: Vec<Record>) -> Vec<Record> {
+    for record in &mut generated {
         record.stream = STREAM.to_owned();
     }
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_HISTORIES").is_some() {
@@ -181,19 +184,19 @@ fn kept(name: &str, mut played: Vec<Record>) -> Vec<Record> {
             let json = |b: &[u8]| serde_json::from_slice::<Value>(b).unwrap();
             json!({ "type": r.event_type, "data": json(&r.data), "metadata": json(&r.metadata) }).to_string() + "\n"
         };
-        std::fs::write(file(&format!("{name}.jsonl")), played.iter().map(line).collect::<String>()).unwrap();
+        std::fs::write(file(&format!("{name}.jsonl")), generated.iter().map(line).collect::<String>()).unwrap();
     }
-    played
+    generated
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_added_type_is_followed_as_todays_worker_writes_it() {
+async fn the_projection_handles_every_added_event_type() {
     let (mut types, mut phases, mut warnings) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for name in operations::OPERATIONS {
-        let played = kept(name, operations::play(name).await);
-        phases.extend(followed(name, &played));
-        types.extend(played.iter().map(|record| record.event_type.clone()));
-        let state = state_after(&played);
+        let generated = as_fixture(name, operations::generate(name).await);
+        phases.extend(assert_agrees(name, &generated));
+        types.extend(generated.iter().map(|record| record.event_type.clone()));
+        let state = state_after(&generated);
         assert_eq!(state["status"], "completed", "{name}");
         warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
     }
@@ -203,13 +206,13 @@ async fn every_added_type_is_followed_as_todays_worker_writes_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn histories_played_now_are_vouched_for_from_the_first_event_to_the_last() {
+async fn generated_histories_agree_with_the_fold_throughout() {
     for name in HISTORIES {
-        let played = kept(name, play::play(name).await);
-        // A long one is looked at after every third event.
-        for end in (1..=played.len()).rev().step_by(played.len() / 60 + 1) {
-            let (projected, folded) = both(&played[..end]).unwrap_or_else(|| {
-                panic!("{name}: {} at {end}", state_after(&played[..end]));
+        let generated = as_fixture(name, resizes::generate(name).await);
+        // A long history is sampled at no more than 60 points.
+        for end in (1..=generated.len()).rev().step_by(generated.len() / 60 + 1) {
+            let (projected, folded) = both(&generated[..end]).unwrap_or_else(|| {
+                panic!("{name}: {} at {end}", state_after(&generated[..end]));
             });
             assert_eq!(projected, folded, "{name} after {end} events");
         }
@@ -222,16 +225,16 @@ fn golden(name: &str, found: &Value) {
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_STATES").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    let kept = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    assert!(text == kept, "{name} is not as kept; if that is meant: ESDB_ROLLOUT_REFRESH_STATES=1\n{text}");
+    let expected = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    assert!(text == expected, "{name} has changed; if that is intended, set ESDB_ROLLOUT_REFRESH_STATES=1\n{text}");
 }
 
 #[test]
-fn states_of_the_recorded_histories_are_as_kept() {
+fn recorded_histories_match_their_golden_states() {
     for name in HISTORIES {
         let records = records(&recorded(name));
         golden(&format!("{name}.state.json"), &state_after(&records));
-        let (projected, folded) = both(&records).expect("it vouches for it");
+        let (projected, folded) = both(&records).expect("a trusted state");
         assert_eq!(projected, folded);
     }
 }
@@ -241,18 +244,24 @@ fn released_stream(name: &str) -> Vec<Line> {
 }
 
 /// Asserts that the projection agrees with the fold after every event, and returns the phases that it names.
-fn followed(name: &str, records: &[Record]) -> BTreeSet<String> {
+fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
     let (mut run, mut phases) = (engine(UPDATE_STATE, false), BTreeSet::new());
     for (at, record) in records.iter().enumerate() {
         run.process(record).unwrap();
         let state = run.state(STREAM).unwrap();
         let folded = fold(&records[..=at].iter().map(event).collect::<Vec<_>>());
         assert_eq!((&state["odd"], &state["status"]), (&Value::Null, &json!(verdict_word(&folded))), "{name} {at}");
-        assert_eq!(state["inHand"]["step"], json!(folded.in_hand.as_ref().map(|hand| hand.step as u8)), "{name} {at}");
+        assert_eq!(
+            state["inHand"]["step"],
+            json!(folded.in_hand.as_ref().map(|current| current.step as u8)),
+            "{name} {at}"
+        );
         match compared(&state, &records[..=at]) {
             Some((projected, folded)) => assert_eq!(projected, folded, "{name} {at}"),
-            // `Projected` leaves a node that is down in its task to the fold.
-            None => assert!(folded.in_hand.is_some_and(|hand| matches!(hand.step, Step::Started | Step::Rebooting))),
+            // `Projected` defers to the fold while a node is down for its task.
+            None => {
+                assert!(folded.in_hand.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))
+            }
         }
         phases.extend(state["inHand"]["phase"].as_str().map(str::to_owned));
     }
@@ -260,7 +269,7 @@ fn followed(name: &str, records: &[Record]) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_operation_and_option_of_the_last_release_is_followed_and_named() {
+fn released_streams_agree_with_the_fold_and_name_their_phases() {
     for (name, phase) in [
         ("reboot", "rebooting"),
         ("reboot-with-probe", "rebooting"),
@@ -271,27 +280,27 @@ fn every_operation_and_option_of_the_last_release_is_followed_and_named() {
         ("resize-with-capacity-and-probe", "changing type"),
         ("restart-with-hooks", "stopping"),
     ] {
-        let phases = followed(name, &records(&released_stream(name)));
+        let phases = assert_agrees(name, &records(&released_stream(name)));
         assert!(phases.contains(phase) && phases.contains("rebooting") == (phase == "rebooting"), "{name}: {phases:?}");
     }
 }
 
 #[test]
-fn added_types_and_fields_are_followed_where_the_reader_can_read_them() {
+fn added_types_and_fields_are_trusted_only_if_they_decode() {
     let lines = released_stream("command");
     let mut run = engine(UPDATE_STATE, false);
     let mut tried = 0;
     for file in std::fs::read_dir(file("../events/added")).unwrap().map(|entry| entry.unwrap().path()) {
         let name = file.file_name().unwrap().to_str().unwrap().split('.').next().unwrap();
         let position = |name: &str| lines.iter().position(|line| line.event_type == name);
-        // In place of the first of its type, or else while the command runs.
+        // Replace the first event of this type, or insert the example while the command is running.
         let at = position(name).or(position("TaskEnded")).unwrap();
         let mut records = records(&lines[..=at]);
         let before = (at > 0).then(|| state_after(&records[..at]));
         let example = Line::new(name, &serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap());
         let example = before.as_ref().map_or(example.clone(), |state| fitted(&example, state));
         let example: Value = serde_json::from_str(&example.data).unwrap();
-        for data in spoilt(&example).into_iter().chain([example.clone()]) {
+        for data in mutations(&example).into_iter().chain([example.clone()]) {
             records[at] = record(STREAM, at, &Line::new(name, &data));
             resume(&mut run, &before);
             run.process(&records[at]).unwrap();
@@ -313,7 +322,7 @@ fn added_types_and_fields_are_followed_where_the_reader_can_read_them() {
 }
 
 #[test]
-fn what_is_otherwise_since_a_nodes_turn_is_told_beside_it() {
+fn side_effects_of_a_node_update_are_shown_with_the_node() {
     let lines = recorded("completed");
     let done = lines.iter().position(|l| l.event_type == "NodeUpdated").unwrap() + 1;
     let node = serde_json::from_str::<Value>(&lines[done - 1].data).unwrap()["node"].clone();
@@ -321,32 +330,32 @@ fn what_is_otherwise_since_a_nodes_turn_is_told_beside_it() {
         let data = json!({ "node": node, "attempt": 1, "what": what, "found": found, "expected": expected });
         Line::new("ForeignChangeSeen", &data)
     };
-    let told = [
+    let changes = [
         differs("priorityLost", "0", "5"),
         differs("projectionsStopped", "a, b", "running"),
         differs("serverVersion", "24.10.14", "23.10.5.0"),
         differs("serverUpgraded", "24.10.14", "23.10.5.0"),
         Line::new("UpdatePaused", &json!({})),
     ];
-    for count in 1..=told.len() {
-        let records = records(&[&lines[..done], &told[..count]].concat());
+    for count in 1..=changes.len() {
+        let records = records(&[&lines[..done], &changes[..count]].concat());
         let (projected, folded) = both(&records).unwrap_or_else(|| panic!("{}", state_after(&records)));
         assert_eq!(projected, folded, "after {count}");
-        let left_in = folded.nodes.iter().find_map(|n| n.left_in.as_ref()).expect("it is told");
+        let left_in = folded.nodes.iter().find_map(|n| n.left_in.as_ref()).expect("a side effect");
         assert_eq!(left_in.matches("server 24.10.14, was 23.10.5.0").count(), usize::from(count > 2), "{left_in}");
-        assert_eq!(folded.verdict, if count == told.len() { "parked" } else { "running" });
+        assert_eq!(folded.verdict, if count == changes.len() { "parked" } else { "running" });
     }
 }
 
 #[test]
-fn a_request_that_supersedes_says_what_it_waits_for() {
+fn a_superseding_request_reports_what_it_waits_for() {
     let old = Uuid::from_u128(5);
     let line = Line::new(
         "UpdateRequested",
         &json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "supersedes": old }),
     );
     let records = records(&[line]);
-    let (projected, folded) = both(&records).expect("it vouches for it");
+    let (projected, folded) = both(&records).expect("a trusted state");
     assert_eq!(projected, folded);
     let waiting = &state_after(&records)["waiting"];
     assert_eq!(waiting["code"], json!(folded.waiting.unwrap().code));
@@ -371,7 +380,7 @@ fn clusters_have_an_active_update_a_last_result_and_a_stream_of_links() {
 }
 
 #[test]
-fn what_nobody_should_have_written_faults_neither_and_is_odd() {
+fn malformed_events_are_odd_and_fault_neither_projection() {
     let good = json!({ "cluster": "prod" }).to_string();
     let deep = format!("{{\"cluster\":\"prod\",\"x\":{}1{}}}", "[".repeat(120), "]".repeat(120));
     let hostile: Vec<(&str, Vec<u8>, bool)> = vec![
@@ -436,14 +445,14 @@ fn an_update_that_is_cancelled_before_its_plan_is_not_odd() {
     assert_eq!(clusters.state("").unwrap()["odd"], json!(null));
 }
 
-/// More than this the server does not keep of a state, and faults.
-const STATE_MOST: usize = 16 << 20;
+/// The server faults a projection whose state is larger than this.
+const STATE_SIZE_LIMIT: usize = 16 << 20;
 
 #[test]
-fn what_nobody_should_have_written_does_not_make_a_state_too_long_for_the_server() {
+fn oversized_events_keep_the_state_within_the_servers_limit() {
     let long = "ü".repeat(120_000);
     let request = recorded("completed").remove(0);
-    // A command that is no longer than those that are obeyed, and one that is.
+    // Commands within the size limit, and commands over it.
     for (unread, length, odd) in
         [("x", 9_000, false), ("x", 120_000, true), ("why", 1_900, false), ("why", 120_000, true)]
     {
@@ -455,7 +464,7 @@ fn what_nobody_should_have_written_does_not_make_a_state_too_long_for_the_server
             run.process(&record(STREAM, i, &Line::new("CheckWaived", &waiver))).unwrap();
         }
         let state = run.state(STREAM).unwrap();
-        assert!(state.to_string().len() < STATE_MOST, "{unread}");
+        assert!(state.to_string().len() < STATE_SIZE_LIMIT, "{unread}");
         assert_eq!(!state["odd"].is_null(), odd, "{unread} {length}: {}", state["odd"]);
     }
 
@@ -475,11 +484,11 @@ fn what_nobody_should_have_written_does_not_make_a_state_too_long_for_the_server
     }
     let state = run.state("").unwrap();
     assert!(state["clusters"]["c0"]["last"]["notRunning"][0].is_string(), "{}", state["odd"]);
-    assert!(state.to_string().len() * 500 / 120 < STATE_MOST, "{}", state.to_string().len());
+    assert!(state.to_string().len() * 500 / 120 < STATE_SIZE_LIMIT, "{}", state.to_string().len());
 }
 
 #[test]
-fn it_says_at_which_pause_or_approval_it_stands_also_with_a_node_in_hand_and_on_the_way_back() {
+fn pauses_and_approvals_are_reported_during_a_node_update_and_a_rollback() {
     let lines = recorded("rolled-back-on-request");
     let at = |kind: &str| lines.iter().position(|l| l.event_type == kind).unwrap();
     let awaited = |gate: &str| Line::new("ApprovalAwaited", &json!({ "gate": gate, "node": "esdb-1", "detail": "x" }));
@@ -487,24 +496,27 @@ fn it_says_at_which_pause_or_approval_it_stands_also_with_a_node_in_hand_and_on_
     let selected = lines[..=at("NodeSelected")].to_vec();
     let done = lines[..=at("NodeUpdated")].to_vec();
     let back = Line::new("RollbackRequested", &json!({}));
-    for (said, more, code) in [
+    for (prefix, more, code) in [
         (&selected, vec![awaited("beforeLeader")], "approvalAwaited"),
         (&selected, vec![pause.clone(), paused.clone()], "paused"),
         (&selected, vec![pause, paused, back.clone()], "safeToStopAwaited"),
         (&done, vec![back.clone()], "rollingBack"),
         (&done, vec![back, awaited("dataUnknown")], "approvalAwaited"),
     ] {
-        let records = records(&[said.clone(), more].concat());
-        let (projected, folded) = both(&records).expect("it vouches for it");
+        let records = records(&[prefix.clone(), more].concat());
+        let (projected, folded) = both(&records).expect("a trusted state");
         assert_eq!(projected, folded);
         assert_eq!(folded.waiting.unwrap().code, code);
-        let said = state_after(&records)["waiting"]["code"].clone();
-        assert!(said == json!(code) || said.is_null() && projected.in_hand.is_some(), "{said} where it is {code}");
+        let reported = state_after(&records)["waiting"]["code"].clone();
+        assert!(
+            reported == json!(code) || reported.is_null() && projected.in_hand.is_some(),
+            "{reported}, expected {code}"
+        );
     }
 }
 
 #[test]
-fn a_stream_that_lacks_an_event_is_odd_for_good_and_the_others_are_not() {
+fn a_missing_event_makes_only_its_own_stream_permanently_odd() {
     let mut run = engine(UPDATE_STATE, false);
     let lines = recorded("completed");
     for (i, line) in lines.iter().enumerate().filter(|(i, _)| *i != 5) {
@@ -518,8 +530,8 @@ fn a_stream_that_lacks_an_event_is_odd_for_good_and_the_others_are_not() {
     assert_eq!(run.partitions().collect::<Vec<_>>(), [STREAM, other]);
 }
 
-/// Every value below an object or a list, and what it may be mistaken for.
-fn spoilt(value: &Value) -> Vec<Value> {
+/// Every variant of `value` with one value replaced or one key removed, at any depth.
+fn mutations(value: &Value) -> Vec<Value> {
     let others = [json!(null), json!("x"), json!(-1), json!(1.5), json!(1e12), json!([]), json!({}), json!(true)];
     let mut all: Vec<Value> = others.into_iter().filter(|o| o != value).collect();
     if let Value::Object(map) = value {
@@ -527,7 +539,7 @@ fn spoilt(value: &Value) -> Vec<Value> {
             let mut without = map.clone();
             without.remove(key);
             all.push(Value::Object(without));
-            all.extend(spoilt(inner).into_iter().map(|i| {
+            all.extend(mutations(inner).into_iter().map(|i| {
                 let mut other = map.clone();
                 other.insert(key.clone(), i);
                 Value::Object(other)
@@ -537,12 +549,12 @@ fn spoilt(value: &Value) -> Vec<Value> {
     if let Value::Array(list) = value
         && let Some(first) = list.first()
     {
-        all.extend(spoilt(first).into_iter().map(|i| Value::Array([vec![i], list[1..].to_vec()].concat())));
+        all.extend(mutations(first).into_iter().map(|i| Value::Array([vec![i], list[1..].to_vec()].concat())));
     }
     all
 }
 
-/// The engine as it is once `before` was made; anew where nothing was.
+/// Resets the engine to the state `before`, or to its initial state if there is none.
 fn resume(run: &mut Run, before: &Option<Value>) {
     match before {
         Some(state) => run.load(STREAM, state),
@@ -551,8 +563,8 @@ fn resume(run: &mut Run, before: &Option<Value>) {
 }
 
 #[test]
-fn whatever_the_reader_cannot_read_the_projection_does_not_vouch_for() {
-    let (mut tried, mut vouched, mut seen) = (0, 0, BTreeSet::new());
+fn an_event_that_does_not_decode_is_never_trusted() {
+    let (mut tried, mut trusted, mut seen) = (0, 0, BTreeSet::new());
     let mut run = engine(UPDATE_STATE, false);
     for name in HISTORIES {
         let lines = recorded(name);
@@ -562,8 +574,8 @@ fn whatever_the_reader_cannot_read_the_projection_does_not_vouch_for() {
             let mut cases = Vec::new();
             if seen.insert(line.event_type.clone()) {
                 let data: Value = serde_json::from_str(&line.data).unwrap();
-                cases.extend(spoilt(&data).iter().map(Value::to_string));
-                // A whole number in the form of a fraction is the same number to JavaScript.
+                cases.extend(mutations(&data).iter().map(Value::to_string));
+                // JavaScript does not distinguish 1.0 from 1.
                 cases.push(line.data.replace("\"attempt\":1", "\"attempt\":1.0"));
                 cases.push(line.data.replace("\"attempt\":1", "\"\\u0061ttempt\":1.0"));
             }
@@ -574,7 +586,7 @@ fn whatever_the_reader_cannot_read_the_projection_does_not_vouch_for() {
                 run.process(&records[at]).unwrap();
                 tried += 1;
                 if let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) {
-                    vouched += 1;
+                    trusted += 1;
                     let readable = matches!(event(&records[at]).body, Body::Event(_));
                     assert!(readable, "{name} {at} {}: {case}", line.event_type);
                     assert_eq!(projected, folded, "{name} {at}: {case}");
@@ -586,14 +598,14 @@ fn whatever_the_reader_cannot_read_the_projection_does_not_vouch_for() {
         }
     }
     assert!(
-        seen.len() >= 25 && tried > 2000 && vouched > 200,
-        "{} types, {tried} tried, {vouched} vouched for",
+        seen.len() >= 25 && tried > 2000 && trusted > 200,
+        "{} types, {tried} tried, {trusted} trusted",
         seen.len()
     );
 }
 
 /// The stored examples of every event of an update's stream.
-fn vocabulary() -> Vec<Line> {
+fn example_events() -> Vec<Line> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/events");
     let mut found: Vec<Line> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -608,17 +620,17 @@ fn vocabulary() -> Vec<Line> {
     found
 }
 
-/// An example made to fit the node in hand, so that only its place in the order can be wrong.
+/// Adapts an example event to the current node, so that only its position in the stream can be invalid.
 fn fitted(example: &Line, state: &Value) -> Line {
     let mut data: Value = serde_json::from_str(&example.data).unwrap();
-    let hand = &state["inHand"];
+    let current = &state["inHand"];
     for key in ["node", "instance"] {
-        if data.get(key).is_some() && hand.get(key).is_some() {
-            data[key] = hand[key].clone();
+        if data.get(key).is_some() && current.get(key).is_some() {
+            data[key] = current[key].clone();
         }
     }
-    if data.get("type").is_some() && hand["returnTypes"][0].is_string() {
-        data["type"] = hand["returnTypes"][0].clone();
+    if data.get("type").is_some() && current["returnTypes"][0].is_string() {
+        data["type"] = current["returnTypes"][0].clone();
     }
     let waiting = state["unanswered"].as_array().and_then(|u| u.first());
     if let (Some(command), Some(first)) = (data.get_mut("command"), waiting) {
@@ -633,10 +645,10 @@ fn fitted(example: &Line, state: &Value) -> Line {
 }
 
 #[test]
-fn every_event_at_every_point_is_taken_as_the_fold_takes_it_or_is_odd() {
-    let words = vocabulary();
+fn any_event_in_any_state_agrees_with_the_fold_or_is_odd() {
+    let examples = example_events();
     let mut run = engine(UPDATE_STATE, false);
-    let (mut points, mut tried, mut vouched) = (BTreeSet::new(), 0, 0);
+    let (mut points, mut tried, mut trusted) = (BTreeSet::new(), 0, 0);
     for name in HISTORIES {
         let records = records(&recorded(name));
         let mut before = None;
@@ -645,12 +657,12 @@ fn every_event_at_every_point_is_taken_as_the_fold_takes_it_or_is_odd() {
             run.process(&records[at]).unwrap();
             before = run.state(STREAM);
             let state = before.as_ref().unwrap();
-            let hand = &state["inHand"];
+            let current = &state["inHand"];
             let commands: Vec<&Value> = state["unanswered"].as_array().unwrap().iter().map(|u| &u["type"]).collect();
             let point = json!([
-                hand["step"],
-                hand["intent"],
-                hand["lowered"],
+                current["step"],
+                current["intent"],
+                current["lowered"],
                 state["status"],
                 state["plan"].is_null(),
                 state["acceptedAt"].is_null(),
@@ -665,24 +677,24 @@ fn every_event_at_every_point_is_taken_as_the_fold_takes_it_or_is_odd() {
             if !points.insert(point.to_string()) {
                 continue;
             }
-            for word in &words {
+            for example in &examples {
                 let mut records = records[..=at].to_vec();
-                records.push(record(STREAM, at + 1, &fitted(word, state)));
+                records.push(record(STREAM, at + 1, &fitted(example, state)));
                 resume(&mut run, &before);
                 run.process(&records[at + 1]).unwrap();
                 tried += 1;
                 if let Some((projected, folded)) = compared(&run.state(STREAM).unwrap(), &records) {
-                    vouched += 1;
-                    assert_eq!(projected, folded, "{name} {at}: {word:?}");
+                    trusted += 1;
+                    assert_eq!(projected, folded, "{name} {at}: {example:?}");
                 }
             }
         }
     }
-    assert!(tried > 2000 && vouched > 500, "{} points, {tried} tried, {vouched} vouched for", points.len());
+    assert!(tried > 2000 && trusted > 500, "{} points, {tried} tried, {trusted} trusted", points.len());
 }
 
 #[test]
-fn after_a_failure_a_node_that_is_done_is_taken_again_only_by_policy_and_with_every_machine_there() {
+fn a_failure_reselects_updated_nodes_only_with_roll_back_all_and_no_terminated_instance() {
     for (policy, code, taken) in [
         ("rollBackAll", "nodeTimeout", true),
         ("rollBackAll", "instanceTerminated", false),
@@ -710,9 +722,9 @@ fn after_a_failure_a_node_that_is_done_is_taken_again_only_by_policy_and_with_ev
 proptest! {
     #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Events lost, doubled and exchanged.
+    /// Drops, duplicates and swaps events.
     #[test]
-    fn where_it_vouches_it_says_what_the_fold_says(
+    fn a_trusted_state_agrees_with_the_fold(
         which in 0..HISTORIES.len(), cuts in prop::collection::vec((0..3_u8, any::<prop::sample::Index>(), any::<prop::sample::Index>()), 0..3),
         end in any::<prop::sample::Index>(),
     ) {
@@ -732,9 +744,9 @@ proptest! {
     }
 }
 
-/// What the server refuses while a text loads, and while it runs.
+/// Covers errors at load time and at run time.
 #[test]
-fn what_the_server_refuses_is_refused() {
+fn the_engine_rejects_what_the_server_rejects() {
     let loading = [
         ("fromAll(", "expected"),
         ("var x = 1;", "None of streams"),
@@ -778,17 +790,17 @@ fn what_the_server_refuses_is_refused() {
     }
 }
 
-/// A deployment resets, updates and resets: should it end before the second reset, nothing of the old text is left.
+/// A deployment resets, updates and resets again. The first reset drops the old states even if the second never runs.
 #[test]
-fn a_text_that_changes_takes_the_old_states_over_unless_they_are_forgotten_first() {
+fn updated_source_code_inherits_old_states_unless_reset_first() {
     let log = records(&recorded("completed"));
-    for forgotten in [false, true] {
+    for is_reset in [false, true] {
         let mut catalog = Catalog::new();
         catalog.create("states", UPDATE_STATE, false).unwrap();
         catalog.advance(0, &log);
         catalog.disable("states", true).unwrap();
         let old = catalog.state("states", STREAM).unwrap().unwrap();
-        if forgotten {
+        if is_reset {
             catalog.reset("states").unwrap();
         }
         let newer = UPDATE_STATE.replace("var FORMAT = 5;", "var FORMAT = 6;");
@@ -798,13 +810,13 @@ fn a_text_that_changes_takes_the_old_states_over_unless_they_are_forgotten_first
         let state = catalog.state("states", STREAM).unwrap().unwrap();
         assert_eq!(
             (&state["format"], state["revision"] == old["revision"]),
-            (&json!(if forgotten { 6 } else { 5 }), true)
+            (&json!(if is_reset { 6 } else { 5 }), true)
         );
     }
 }
 
 #[test]
-fn a_projection_lives_as_its_manager_lets_it() {
+fn the_catalog_follows_the_servers_projection_lifecycle() {
     let log: Vec<Record> = records(&recorded("completed"));
     let mut catalog = Catalog::new();
     catalog.create("links", CLUSTER_UPDATES, false).unwrap();
@@ -833,10 +845,10 @@ fn a_projection_lives_as_its_manager_lets_it() {
     catalog.enable("links").unwrap();
     catalog.advance(0, &log);
     let again = catalog.emissions();
-    assert_eq!(again.len(), links.len(), "after a reset links stand twice");
+    assert_eq!(again.len(), links.len(), "a reset emits every link again");
     assert!(again.iter().zip(&links).all(|(a, b)| a.id != b.id && a.event.data == b.event.data));
 
-    // Without the categories there is nothing to read.
+    // Without `$by_category`, the projection has no input.
     catalog.disable("$by_category", true).unwrap();
     catalog.reset("links").unwrap();
     let more = [log.clone(), records(&recorded("rejected"))].concat();

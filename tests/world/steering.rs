@@ -1,4 +1,4 @@
-//! What people say while an update runs, what the request says of failures, and what somebody else changes meanwhile.
+//! Operator commands during an update, failure policies, maintenance windows, and external changes.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
 
-fn asks(more: serde_json::Value) -> UpdateRequested {
+fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     serde_json::from_value(request).unwrap()
@@ -38,7 +38,7 @@ fn results(state: &State) -> Vec<(String, NodeResult)> {
     state.results.iter().map(|(n, r)| (n.to_string(), r.result)).collect()
 }
 
-fn answering(answers: Revision) -> RetryRequested {
+fn retry_of(answers: Revision) -> RetryRequested {
     RetryRequested { answers, check: None, node: None, until: None, by: Some("ann".into()), why: None }
 }
 
@@ -47,11 +47,11 @@ fn last<T>(history: &[Recorded], find: impl Fn(&Event) -> Option<T>) -> (Revisio
         Body::Event(event) => find(event).map(|found| (r.revision, found)),
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     });
-    found.unwrap_or_else(|| panic!("it is not there\n{}", lines(history)))
+    found.unwrap_or_else(|| panic!("no matching event\n{}", lines(history)))
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rollback_brings_back_what_was_done_and_is_a_cancellation() {
+async fn a_rollback_reverts_updated_nodes_and_ends_as_cancelled() {
     let rig = Rig::new(quick_world(11));
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
@@ -68,17 +68,17 @@ async fn a_rollback_brings_back_what_was_done_and_is_a_cancellation() {
     assert_eq!(types(&rig), [OLD; 4], "{shown}");
     let back = results(&state).into_iter().filter(|(_, r)| *r == NodeResult::RolledBack).count();
     assert_eq!((back, state.unanswered.len()), (3, 0), "{shown}");
-    assert!(outline(&history).contains("CommandRefused"), "a second one is refused\n{shown}");
+    assert!(outline(&history).contains("CommandRefused"), "a second rollback is refused\n{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    // Two done and brought back; the third brought back from where it was, or done just then and brought back as well.
+    // Two nodes were updated and rolled back. The third was rolled back either during its update or just after it.
     let stops = truth.check().iter().sum::<u32>();
     assert_eq!(stops as usize, outline(&history).matches("InstanceStopped").count(), "{shown}");
     assert!(matches!(stops, 5 | 6), "{shown}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_asks_for_a_rollback_is_told_whether_it_is_under_way_or_refused() {
+async fn rollback_reports_whether_it_was_accepted() {
     for cancelled in [false, true] {
         let rig = Rig::new(quick_world(18));
         rig.append(request(TARGET).into(), 1).await;
@@ -88,16 +88,16 @@ async fn whoever_asks_for_a_rollback_is_told_whether_it_is_under_way_or_refused(
             rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
         }
         let asked = AgainArgs { id: rig.update, asked: ByAndWhy { by: Some("ann".into()), why: None } };
-        let told = rollback(asked, &*rig.log, &*rig.clock).await;
+        let outcome = rollback(asked, &*rig.log, &*rig.clock).await;
         let so_far = rig.history().await;
         let shown = lines(&so_far);
         if cancelled {
-            let refused = told.expect_err(&shown);
+            let refused = outcome.expect_err(&shown);
             assert_eq!(refused.exit(), Exit::Refused, "{refused}");
             assert!(refused.to_string().contains("nothingToRollBack"), "{refused}");
         } else {
-            assert_eq!(told.unwrap_or_else(|e| panic!("{e}\n{shown}")), Exit::Completed);
-            assert!(fold(&so_far).end.is_none(), "told before it has ended\n{shown}");
+            assert_eq!(outcome.unwrap_or_else(|e| panic!("{e}\n{shown}")), Exit::Completed);
+            assert!(fold(&so_far).end.is_none(), "the command returns before the update ends\n{shown}");
         }
         rig.ended(LIMIT).await;
         stop.send(Stop::AtSafePoint).unwrap();
@@ -106,13 +106,13 @@ async fn whoever_asks_for_a_rollback_is_told_whether_it_is_under_way_or_refused(
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_failure_everything_goes_back_where_the_request_says_so() {
+async fn roll_back_all_reverts_every_node_after_a_failure() {
     let mut config = quick_world(12);
-    // The first two nodes start with the new type, the third does not.
+    // The first two nodes start with the new type, and the third fails to.
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    let (history, state) = rig.run(asks(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
+    let (history, state) = rig.run(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
     truth.check();
     let shown = lines(&history);
     let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
@@ -122,13 +122,13 @@ async fn after_a_failure_everything_goes_back_where_the_request_says_so() {
     assert!(all_run(&rig));
 }
 
-/// With the data of one voter gone, and found again on the others alone, no other voter is stopped before a person has looked.
+/// After one voter has lost its data, no other voter may be stopped until an operator has investigated.
 #[tokio::test(start_paused = true)]
-async fn after_lost_data_nothing_goes_back_by_itself() {
+async fn data_loss_prevents_an_automatic_rollback() {
     let mut config = quick_world(19);
     config.faults.push(Fault::ComesBackEmpty { node: 1 });
     let rig = Rig::new(config);
-    let (history, state) = rig.run(asks(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
+    let (history, state) = rig.run(request_with(json!({ "onFailure": "rollBackAll" })), LIMIT).await;
     let shown = lines(&history);
     let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
     assert_eq!((end.code.as_str(), end.not_running.len()), ("dataLost", 0), "{shown}");
@@ -139,9 +139,9 @@ async fn after_lost_data_nothing_goes_back_by_itself() {
     assert!(!after.is_empty() && !after.contains("InstanceStopRequested"), "{shown}");
 }
 
-/// Whoever asked for it did not know.
+/// The operator who requested the rollback did not know about the data loss.
 #[tokio::test(start_paused = true)]
-async fn a_rollback_that_was_asked_for_before_data_was_lost_does_not_go_on() {
+async fn data_loss_aborts_a_rollback_requested_earlier() {
     let mut config = quick_world(24);
     config.faults.push(Fault::ComesBackEmpty { node: 1 });
     let rig = Rig::new(config);
@@ -161,11 +161,11 @@ async fn a_rollback_that_was_asked_for_before_data_was_lost_does_not_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_cancels_the_way_back_after_a_failure_leaves_what_was_done_as_done() {
+async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     let mut config = quick_world(12);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
-    rig.append(asks(json!({ "onFailure": "rollBackAll" })).into(), 1).await;
+    rig.append(request_with(json!({ "onFailure": "rollBackAll" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("NodeRolledBack", 1).await;
     let selected = outline(&rig.history().await).matches("NodeSelected").count();
@@ -183,12 +183,12 @@ async fn whoever_cancels_the_way_back_after_a_failure_leaves_what_was_done_as_do
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_is_held_until_somebody_retries() {
+async fn on_failure_hold_waits_for_a_retry() {
     let mut config = quick_world(13);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    rig.append(asks(json!({ "onFailure": "hold" })).into(), 1).await;
+    rig.append(request_with(json!({ "onFailure": "hold" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
@@ -196,31 +196,31 @@ async fn a_failure_is_held_until_somebody_retries() {
     let (parked, code) = last(&held, |e| if let Event::UpdateParked(p) = e { Some(p.code.clone()) } else { None });
     assert_eq!(code, "heldAfterFailure", "{}", lines(&held));
     assert!(all_run(&rig), "held with every node running");
-    rig.append(answering(Revision(0)).into(), 2).await;
-    rig.append(answering(parked).into(), 3).await;
+    rig.append(retry_of(Revision(0)).into(), 2).await;
+    rig.append(retry_of(parked).into(), 3).await;
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
     assert_eq!(types(&rig), [TARGET; 4], "{shown}");
     let refused = outline(&history).matches("CommandRefused").count();
-    assert_eq!((refused, state.unanswered.len()), (1, 0), "the retry that answers nothing is refused\n{shown}");
+    assert_eq!((refused, state.unanswered.len()), (1, 0), "the retry with the wrong revision is refused\n{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_node_is_rebooted_once_where_that_is_allowed_and_else_a_person_is_called() {
+async fn an_unresponsive_node_is_rebooted_once_if_allowed_and_otherwise_alerts() {
     for (policy, reboots) in [("hold", 0), ("reboot", 1)] {
         let mut config = quick_world(14);
         config.faults.push(Fault::StaysSilent { node: 3, for_: None });
         let rig = Rig::new(config);
         let truth = rig.watch_truth();
-        rig.append(asks(json!({ "onSilentNode": policy })).into(), 1).await;
+        rig.append(request_with(json!({ "onSilentNode": policy })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
         if policy == "hold" {
             rig.until("UpdateParked", 1).await;
-            // The person restarts it.
+            // The operator reboots the instance.
             rig.world.with(|w| {
                 let id = w.instance_of(3).clone();
                 w.reboot_instance(&id).unwrap();
@@ -236,8 +236,8 @@ async fn a_silent_node_is_rebooted_once_where_that_is_allowed_and_else_a_person_
     }
 }
 
-/// A person changes the type of a machine that is down by our doing.
-async fn changed_by_hand(rig: &Rig) -> usize {
+/// Waits until the update has stopped an instance, changes its type externally, and returns the node's index.
+async fn change_type_externally(rig: &Rig) -> usize {
     loop {
         let done = rig.world.with(|w| {
             let down = (0..w.node_count()).find(|n| w.instance_state(*n) == InstanceState::Stopped)?;
@@ -252,19 +252,19 @@ async fn changed_by_hand(rig: &Rig) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_type_that_somebody_else_gave_is_left_to_a_person() {
+async fn an_external_type_change_pauses_the_update() {
     let mut config = quick_world(15);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    let changed = changed_by_hand(&rig).await;
+    let changed = change_type_externally(&rig).await;
     rig.until("UpdatePaused", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     let paused = rig.history().await;
-    assert!(all_run(&rig), "paused once the node in hand runs again\n{}", lines(&paused));
-    assert_eq!(types(&rig)[changed], "r6i.large", "it is not overwritten");
+    assert!(all_run(&rig), "paused once the current node is running again\n{}", lines(&paused));
+    assert_eq!(types(&rig)[changed], "r6i.large", "the external change is kept");
     let (_, seen) = last(&paused, |e| if let Event::ForeignChangeSeen(f) = e { Some(f.clone()) } else { None });
     assert_eq!((seen.what.as_str(), seen.found.as_str()), ("instanceType", "r6i.large"));
     assert_ne!(seen.expected, seen.found);
@@ -279,19 +279,19 @@ async fn a_type_that_somebody_else_gave_is_left_to_a_person() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_keeps_the_type_that_a_person_has_accepted() {
+async fn a_restart_keeps_an_accepted_external_type_change() {
     let mut config = quick_world(20);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
     let rig = Rig::new(config);
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
     rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
-    let changed = changed_by_hand(&rig).await;
+    let changed = change_type_externally(&rig).await;
     rig.until("UpdatePaused", 1).await;
     rig.append(Event::ResumeRequested(ResumeRequested::default()), 2).await;
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
-    assert_eq!(state.left_changed().count(), 0, "a restart gave nothing another type\n{shown}");
+    assert_eq!(state.left_changed().count(), 0, "a restart changes no type\n{shown}");
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
     let kept: Vec<&str> = (0..4).map(|n| if n == changed { "r6i.large" } else { OLD }).collect();
     assert_eq!(types(&rig), kept, "{shown}");
@@ -299,9 +299,9 @@ async fn a_restart_keeps_the_type_that_a_person_has_accepted() {
     worker.await.unwrap().unwrap();
 }
 
-/// The person takes back their own pause, and has not heard of the change yet.
+/// The first resume only lifts the operator's own pause, because the external change has not been reported yet.
 #[tokio::test(start_paused = true)]
-async fn who_resumes_while_somebody_elses_type_is_in_hand_is_asked_about_it() {
+async fn a_resume_does_not_accept_an_unreported_external_change() {
     let mut config = quick_world(17);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
     let rig = Rig::new(config);
@@ -309,7 +309,7 @@ async fn who_resumes_while_somebody_elses_type_is_in_hand_is_asked_about_it() {
     let (worker, stop) = rig.spawn(0);
     rig.until("InstanceStopRequested", 1).await;
     rig.append(Event::PauseRequested(PauseRequested::default()), 2).await;
-    let changed = changed_by_hand(&rig).await;
+    let changed = change_type_externally(&rig).await;
     rig.until("ForeignChangeSeen", 1).await;
     rig.append(Event::ResumeRequested(ResumeRequested::default()), 3).await;
     rig.until("NodeRolledBack", 1).await;
@@ -328,7 +328,7 @@ async fn who_resumes_while_somebody_elses_type_is_in_hand_is_asked_about_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancellation_on_the_way_back_is_no_failure() {
+async fn cancelling_a_rollback_is_not_a_failure() {
     let rig = Rig::new(quick_world(18));
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
@@ -347,11 +347,11 @@ async fn a_cancellation_on_the_way_back_is_no_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_begins_outside_the_window() {
+async fn no_node_is_selected_outside_the_window() {
     let rig = Rig::new(quick_world(16));
-    // The world begins at midnight.
+    // The simulation starts at midnight.
     let window = json!({ "window": { "cron": "0 2 * * *", "minutes": 60, "timeZone": "UTC" } });
-    rig.append(asks(window).into(), 1).await;
+    rig.append(request_with(window).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("StepDelayed", 1).await;
     tokio::time::sleep(Duration::from_secs(3600)).await;
@@ -360,25 +360,25 @@ async fn nothing_begins_outside_the_window() {
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    let begun = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::NodeSelected(_))));
-    assert!(begun.unwrap().at >= "2026-01-01T02:00:00Z".parse().unwrap(), "{shown}");
+    let started = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::NodeSelected(_))));
+    assert!(started.unwrap().at >= "2026-01-01T02:00:00Z".parse().unwrap(), "{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_begins_at_the_time_that_it_names() {
+async fn an_update_starts_at_not_before() {
     let rig = Rig::new(quick_world(17));
-    let (history, state) = rig.run(asks(json!({ "notBefore": "2026-01-01T01:00:00Z" })), LIMIT).await;
+    let (history, state) = rig.run(request_with(json!({ "notBefore": "2026-01-01T01:00:00Z" })), LIMIT).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    let begun = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::UpdateAccepted(_))));
-    let late = begun.unwrap().at.duration_since("2026-01-01T01:00:00Z".parse().unwrap());
+    let started = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::UpdateAccepted(_))));
+    let late = started.unwrap().at.duration_since("2026-01-01T01:00:00Z".parse().unwrap());
     assert!((0..60).contains(&late.as_secs()), "{shown}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_an_update_that_has_ended_a_new_one_is_asked_for() {
+async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
     let mut config = quick_world(17);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
@@ -395,9 +395,12 @@ async fn of_an_update_that_has_ended_a_new_one_is_asked_for() {
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     assert_eq!(types(&rig), [TARGET; 4], "{}", lines(&history));
     assert_eq!(state.request.unwrap().why, Some(format!("retry of {}", rig.update)));
-    assert!(retry(again(retried.update), &*rig.log, &*rig.clock).await.is_err(), "what completed is not tried again");
+    assert!(
+        retry(again(retried.update), &*rig.log, &*rig.clock).await.is_err(),
+        "a completed update cannot be retried"
+    );
 
-    // Those that the second update changed: what the first had done stays.
+    // Only the nodes that the second update changed are rolled back.
     let changed = state.results.values().filter(|r| r.result == NodeResult::Updated).count();
     rollback(again(retried.update), &*rig.log, &*rig.clock).await.unwrap();
     let back = Rig { update: admitted(&rig, 3).await, ..rig.share() };
@@ -409,9 +412,9 @@ async fn of_an_update_that_has_ended_a_new_one_is_asked_for() {
     truth.check();
 }
 
-/// Nothing that can be seen of a node tells that it was restarted.
+/// A node's state does not show whether it was restarted, so the retry must use the history.
 #[tokio::test(start_paused = true)]
-async fn whoever_retries_a_restart_restarts_what_is_left() {
+async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
     let rig = Rig::new(quick_world(21));
     let truth = rig.watch_truth();
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
@@ -430,13 +433,13 @@ async fn whoever_retries_a_restart_restarts_what_is_left() {
     assert_eq!(truth.check(), [1; 4], "{}", lines(&history));
 }
 
-/// It is as it was before: nothing is left to do to it.
+/// The node already has its original type, so the rollback has nothing to do for it.
 #[tokio::test(start_paused = true)]
-async fn what_a_person_brought_back_by_hand_is_skipped_once_on_the_way_back() {
+async fn a_rollback_skips_a_manually_reverted_node_once() {
     let mut config = quick_world(23);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
-    rig.append(asks(json!({ "onFailure": "hold" })).into(), 1).await;
+    rig.append(request_with(json!({ "onFailure": "hold" })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("UpdateParked", 1).await;
     rig.world.with(|w| {
@@ -458,9 +461,9 @@ async fn what_a_person_brought_back_by_hand_is_skipped_once_on_the_way_back() {
     worker.await.unwrap().unwrap();
 }
 
-/// There was no capacity for the old type on the way back; a day later there is.
+/// The original type has no capacity during the first rollback, but does during the second.
 #[tokio::test(start_paused = true)]
-async fn what_could_not_be_brought_back_is_by_the_next_rollback() {
+async fn a_second_rollback_reverts_nodes_that_the_first_could_not() {
     let mut config = quick_world(22);
     let (instance_type, code) = (OLD.to_owned(), "InsufficientInstanceCapacity".to_owned());
     config.faults.push(Fault::StartFails { instance_type, code, times: u32::MAX });
@@ -482,7 +485,7 @@ async fn what_could_not_be_brought_back_is_by_the_next_rollback() {
     worker.await.unwrap().unwrap();
 }
 
-/// The update that was admitted as the `n`th.
+/// Waits for the `n`th admitted update, counting from 1, and returns its id.
 async fn admitted(rig: &Rig, n: usize) -> UpdateId {
     for _ in 0..10_000 {
         let stream = ClusterName::from("prod").admission_stream();
@@ -497,12 +500,12 @@ async fn admitted(rig: &Rig, n: usize) -> UpdateId {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_paused_no_leader_is_asked_again_and_no_time_runs_out() {
+async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
     let mut config = quick_world(17);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    rig.append(asks(json!({ "nodeTimeoutSeconds": 120 })).into(), 1).await;
+    rig.append(request_with(json!({ "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("ResignationRequested", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
@@ -513,18 +516,18 @@ async fn while_paused_no_leader_is_asked_again_and_no_time_runs_out() {
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-    assert_eq!(end.code, "leaderDoesNotResign", "its time stood still meanwhile\n{shown}");
+    assert_eq!(end.code, "leaderDoesNotResign", "the timeout was suspended during the pause\n{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_approval_covers_the_data_in_doubt_when_it_was_asked_for_and_no_later_doubt() {
+async fn a_data_unknown_approval_does_not_cover_later_nodes() {
     let rig = Rig::new(quick_world(19));
-    let (history, _) = rig.run(asks(json!({})), LIMIT).await;
+    let (history, _) = rig.run(request_with(json!({})), LIMIT).await;
     let mut played = State::default();
-    let say = |state: &mut State, like: &Recorded, event: Event| {
+    let apply = |state: &mut State, like: &Recorded, event: Event| {
         let revision = state.last_revision().map_or(Revision(0), Revision::next);
         state.evolve(&Recorded { revision, body: Body::Event(Box::new(event)), ..like.clone() });
         revision
@@ -537,29 +540,29 @@ async fn an_approval_covers_the_data_in_doubt_when_it_was_asked_for_and_no_later
             e.data_kept.kept = DataKept::Unknown;
         }
         let done = matches!(event, Event::NodeUpdated(_));
-        say(&mut played, recorded, event);
+        apply(&mut played, recorded, event);
         if done {
             doubts.push(played.data_unknown.len());
         }
         if done && doubts.len() == 1 {
             let (gate, node) = (Gate::DataUnknown, Some("esdb-2".into()));
             let asked = ApprovalAwaited { gate, node, detail: String::new() };
-            let answers = say(&mut played, recorded, asked.into());
+            let answers = apply(&mut played, recorded, asked.into());
             let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
-            say(&mut played, recorded, granted.into());
-            say(&mut played, recorded, UpdateResumed::default().into());
-            assert_eq!(played.data_unknown, [], "it is covered");
+            apply(&mut played, recorded, granted.into());
+            apply(&mut played, recorded, UpdateResumed::default().into());
+            assert_eq!(played.data_unknown, [], "the approval covers the node");
         }
     }
     assert_eq!(played.broken, None);
-    assert_eq!(doubts, [1, 1, 2, 3], "each later one is in doubt again");
+    assert_eq!(doubts, [1, 1, 2, 3], "later nodes are not covered");
 }
 
 #[tokio::test(start_paused = true)]
-async fn going_back_waits_at_no_gate_of_the_way_forwards() {
+async fn a_rollback_ignores_the_requests_approval_gates() {
     let rig = Rig::new(quick_world(18));
     let truth = rig.watch_truth();
-    rig.append(asks(json!({ "gates": ["afterFirst"] })).into(), 1).await;
+    rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("ApprovalAwaited", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
@@ -573,44 +576,44 @@ async fn going_back_waits_at_no_gate_of_the_way_forwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_rests_before_the_next_node_also_where_the_one_before_is_to_be_taken_again() {
+async fn the_dwell_time_also_applies_before_a_retry() {
     let mut config = quick_world(20);
-    // The replica, which is the first.
+    // Node 3 is the read-only replica, which is updated first.
     config.faults.push(Fault::FallsBackToStopped { node: Some(3), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    rig.append(asks(json!({ "onFailure": "hold", "dwellSeconds": 60 })).into(), 1).await;
+    rig.append(request_with(json!({ "onFailure": "hold", "dwellSeconds": 60 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("UpdateParked", 1).await;
     let held = rig.history().await;
     let (parked, _) = last(&held, |e| matches!(e, Event::UpdateParked(_)).then_some(()));
-    rig.append(answering(parked).into(), 2).await;
+    rig.append(retry_of(parked).into(), 2).await;
     let (history, _) = rig.ended(LIMIT).await;
     let at = |kind: &str, n: usize| {
         let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == kind);
         history.iter().filter(is).nth(n).unwrap_or_else(|| panic!("no {kind}\n{}", lines(&history))).at
     };
-    let rested = at("NodeSelected", 1).duration_since(at("NodeRolledBack", 0)).as_secs_f64();
-    assert!(rested >= 60.0, "{rested} s\n{}", lines(&history));
+    let dwell = at("NodeSelected", 1).duration_since(at("NodeRolledBack", 0)).as_secs_f64();
+    assert!(dwell >= 60.0, "{dwell} s\n{}", lines(&history));
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
-/// Seconds into the hour at which each stop was asked for.
+/// The time of each stop request, in seconds past the hour.
 fn stops(history: &[Recorded]) -> Vec<i64> {
     let is_stop = |r: &&Recorded| matches!(&r.body, Body::Event(e) if matches!(**e, Event::InstanceStopRequested(_)));
     history.iter().filter(is_stop).map(|r| r.at.as_second() % 3600).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rollback_begins_at_once_or_in_the_window_as_it_is_asked_for() {
+async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
     for in_window in [false, true] {
         let rig = Rig::new(quick_world(24));
         let truth = rig.watch_truth();
-        // One node, and then the window shuts.
+        // The window closes after one node.
         let window = json!({ "cron": "0 * * * *", "minutes": 10, "timeZone": "UTC" });
-        rig.append(asks(json!({ "window": window, "dwellSeconds": 1200 })).into(), 1).await;
+        rig.append(request_with(json!({ "window": window, "dwellSeconds": 1200 })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
         rig.until("NodeUpdated", 1).await;
         tokio::time::sleep(Duration::from_secs(1800)).await;
@@ -638,13 +641,14 @@ async fn a_rollback_begins_at_once_or_in_the_window_as_it_is_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_goes_back_after_a_failure_keeps_to_the_window() {
+async fn an_automatic_rollback_respects_the_window() {
     let mut config = quick_world(12);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
     let window = json!({ "cron": "0 * * * *", "minutes": 1, "timeZone": "UTC" });
-    let (history, state) = rig.run(asks(json!({ "onFailure": "rollBackAll", "window": window })), 12 * LIMIT).await;
+    let (history, state) =
+        rig.run(request_with(json!({ "onFailure": "rollBackAll", "window": window })), 12 * LIMIT).await;
     truth.check();
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Failed(_))), "{shown}");
@@ -653,14 +657,14 @@ async fn what_goes_back_after_a_failure_keeps_to_the_window() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_in_hand_is_held_while_the_window_is_shut_and_its_time_stands_still() {
+async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
     let mut config = quick_world(22);
     config.faults.push(Fault::ResignationsIgnored { times: 2 });
     let rig = Rig::new(config);
     let truth = rig.watch_truth();
-    // The world begins at midnight: the leader is asked to resign, and then the window shuts.
+    // The simulation starts at midnight. The window closes after the leader has been asked to resign.
     let window = json!({ "cron": "0 * * * *", "minutes": 1, "timeZone": "UTC" });
-    rig.append(asks(json!({ "window": window, "nodeTimeoutSeconds": 120 })).into(), 1).await;
+    rig.append(request_with(json!({ "window": window, "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("ResignationRequested", 1).await;
     rig.until("StepDelayed", 1).await;
@@ -683,10 +687,10 @@ async fn a_node_in_hand_is_held_while_the_window_is_shut_and_its_time_stands_sti
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_comes_to_lead_while_in_hand_waits_for_the_approval_of_the_leader() {
+async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     let rig = Rig::new(quick_world(23));
     let truth = rig.watch_truth();
-    rig.append(asks(json!({ "gates": ["beforeLeader"], "nodeTimeoutSeconds": 120 })).into(), 1).await;
+    rig.append(request_with(json!({ "gates": ["beforeLeader"], "nodeTimeoutSeconds": 120 })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("NodeSelected", 2).await;
     let node = last(&rig.history().await, |e| match e {
@@ -694,7 +698,7 @@ async fn a_follower_that_comes_to_lead_while_in_hand_waits_for_the_approval_of_t
         _ => None,
     })
     .1;
-    // Somebody asks for elections until it leads: as long as the views differ there is no stop.
+    // Force elections until the node is the leader. It cannot be stopped while the nodes disagree on the leader.
     let next = rig.world.with(|w| w.config().names.iter().position(|n| *n == node.as_str()).unwrap());
     rig.world.with(|w| w.set_priority(next, 5));
     for _ in 0..100 {
@@ -716,7 +720,7 @@ async fn a_follower_that_comes_to_lead_while_in_hand_waits_for_the_approval_of_t
     assert_eq!(history.last().unwrap().revision, answers, "{}", lines(&history));
     let approval = |answers| ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
     rig.append(approval(answers).into(), 2).await;
-    // The one that leads then is waited for as well.
+    // The next leader needs an approval too.
     rig.until("ApprovalAwaited", 2).await;
     let (answers, second) = last(&rig.history().await, |e| match e {
         Event::ApprovalAwaited(e) => Some(e.clone()),
@@ -733,15 +737,16 @@ async fn a_follower_that_comes_to_lead_while_in_hand_waits_for_the_approval_of_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_get_types_of_their_own_and_a_rollback_gives_each_back_what_it_had() {
+async fn a_rollback_restores_per_node_instance_types() {
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
     let mixed = ["m6i.xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.2xlarge"];
-    let (history, _) = rig.run(asks(json!({ "targetInstanceType": "m6i.xlarge, esdb-4=M6i.2xlarge" })), LIMIT).await;
+    let (history, _) =
+        rig.run(request_with(json!({ "targetInstanceType": "m6i.xlarge, esdb-4=M6i.2xlarge" })), LIMIT).await;
     assert_eq!(types(&rig), mixed, "{}", lines(&history));
 
     let all = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
-    let (history, _) = all.run_as(1, asks(json!({ "targetInstanceType": OLD })), LIMIT).await;
+    let (history, _) = all.run_as(1, request_with(json!({ "targetInstanceType": OLD })), LIMIT).await;
     assert_eq!(types(&rig), [OLD; 4], "{}", lines(&history));
 
     let (worker, stop) = all.spawn(3);

@@ -1,4 +1,4 @@
-//! A request that supersedes the active update of its cluster: that one ends by its own rules, and the new one begins when it has.
+//! Superseding requests. The active update ends as it would on a cancellation, and only then does the new one start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,23 +26,23 @@ const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
 const OTHER: &str = "m6i.2xlarge";
 
-fn asks(more: serde_json::Value) -> UpdateRequested {
+fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     serde_json::from_value(request).unwrap()
 }
 
 fn superseding(old: UpdateId) -> UpdateRequested {
-    asks(json!({ "targetInstanceType": OTHER, "supersedes": old, "by": "ann", "why": "larger still" }))
+    request_with(json!({ "targetInstanceType": OTHER, "supersedes": old, "by": "ann", "why": "larger still" }))
 }
 
-/// Another update of the same world.
+/// A rig for another update in the same simulation.
 fn another(rig: &Rig, number: u128) -> Rig {
     Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() }
 }
 
-/// A worker of a name of its own.
-fn named(rig: &Rig, name: &str, number: u128) -> (JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>) {
+/// Spawns a worker with the given name.
+fn spawn_named(rig: &Rig, name: &str, number: u128) -> (JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>) {
     let mut worker = rig.worker(number);
     worker.writer.worker = name.into();
     let (stop, stopped) = watch::channel(Stop::No);
@@ -57,8 +57,8 @@ fn all_run(rig: &Rig) -> bool {
     rig.world.with(|w| (0..w.node_count()).all(|n| w.instance_state(n) == InstanceState::Running))
 }
 
-/// In whose favour an update was asked to end, as often as that stands.
-fn claims(history: &[Recorded]) -> Vec<UpdateId> {
+/// The superseding update of each `CancelRequested` in the history.
+fn superseded_by(history: &[Recorded]) -> Vec<UpdateId> {
     let claim = |r: &Recorded| match &r.body {
         Body::Event(event) => match &**event {
             Event::CancelRequested(c) => c.superseded_by,
@@ -79,7 +79,7 @@ fn rejected(state: &State) -> &str {
     }
 }
 
-/// What stands in the admission stream: `+` and `-`, and which update.
+/// The admission stream, with `+` for an admission and `-` for a release.
 async fn admissions(rig: &Rig) -> Vec<(char, UpdateId)> {
     let stream = ClusterName::from("prod").admission_stream();
     let events = read_all(&*rig.log, &stream, Revision(0)).await.unwrap();
@@ -87,27 +87,27 @@ async fn admissions(rig: &Rig) -> Vec<(char, UpdateId)> {
     events.iter().map(|e| (if e.event_type == "UpdateAdmitted" { '+' } else { '-' }, which(e))).collect()
 }
 
-/// What people are told that it waits for.
+/// The wait reason that `status` shows for the update.
 async fn waiting(rig: &Rig) -> Option<Why> {
     let state = fold(&rig.history().await);
     awaited_turn(&*rig.log, &*rig.clock, rig.update, &state).await.unwrap()
 }
 
-async fn claimed(rig: &Rig, new: UpdateId) {
+async fn until_superseded(rig: &Rig, new: UpdateId) {
     for _ in 0..600 {
-        if claims(&rig.history().await).contains(&new) {
+        if superseded_by(&rig.history().await).contains(&new) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("it is not asked to end\n{}", lines(&rig.history().await));
+    panic!("the update was not superseded\n{}", lines(&rig.history().await));
 }
 
-/// The one was asked once to end in favour of the other, which was admitted after its release, and completed.
-async fn handed_over(rig: &Rig, next: &Rig) {
+/// Asserts that `next` cancelled the update of `rig` exactly once, was admitted after its release, and completed.
+async fn assert_handover(rig: &Rig, next: &Rig) {
     let (old, new) = (rig.history().await, next.history().await);
     let shown = format!("{}\n{}", lines(&old), lines(&new));
-    assert_eq!(claims(&old), [next.update], "{shown}");
+    assert_eq!(superseded_by(&old), [next.update], "{shown}");
     assert!(matches!(fold(&new).end, Some(End::Completed(_))), "{shown}");
     assert!(old.last().unwrap().at <= new.iter().find(|r| r.revision > Revision(0)).unwrap().at, "{shown}");
     let (a, b) = (rig.update, next.update);
@@ -123,7 +123,7 @@ async fn handed_over(rig: &Rig, next: &Rig) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_runs_ends_when_its_node_runs_and_the_new_one_begins() {
+async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() {
     for (seed, at) in [(21, "InstanceStopped"), (22, "InstanceStarted"), (23, "NodeUpdated"), (24, "TagRequested")] {
         let rig = Rig::new(quick_world(seed));
         let truth = rig.watch_truth();
@@ -132,13 +132,16 @@ async fn one_that_runs_ends_when_its_node_runs_and_the_new_one_begins() {
         rig.until(at, 1).await;
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 2).await;
-        claimed(&rig, next.update).await;
+        until_superseded(&rig, next.update).await;
         let why = waiting(&next).await;
-        // Between two nodes the old one ends at once, and the new one then waits for a worker.
+        // Between two nodes the old update ends immediately, and the new one is then waiting for a worker instead.
         if fold(&rig.history().await).end.is_none() {
-            let why = why.expect("it waits");
+            let why = why.expect("the new update is waiting");
             assert_eq!(why.code, "waitsForSuperseded", "{at}");
-            assert!(why.detail.contains(&format!("update {}, which must end first, is ending", rig.update)), "{why:?}");
+            assert!(
+                why.detail.contains(&format!("update {} must end first and is being cancelled", rig.update)),
+                "{why:?}"
+            );
         }
         let (old, state) = rig.ended(LIMIT).await;
         let shown = lines(&old);
@@ -147,69 +150,69 @@ async fn one_that_runs_ends_when_its_node_runs_and_the_new_one_begins() {
         assert!(state.unanswered.is_empty(), "{shown}");
         let outline = outline(&old);
         let stopped = outline.matches("InstanceStopped ").count();
-        assert_eq!(outline.matches("CaughtUp").count(), stopped, "{at}: what it stopped has caught up\n{shown}");
+        assert_eq!(outline.matches("CaughtUp").count(), stopped, "{at}: every stopped node caught up\n{shown}");
         let since = outline.split("CancelRequested").nth(1).unwrap();
-        assert!(!since.contains("NodeSelected"), "{at}: no other node was taken\n{shown}");
+        assert!(!since.contains("NodeSelected"), "{at}: no other node was selected\n{shown}");
         next.ended(LIMIT).await;
-        handed_over(&rig, &next).await;
+        assert_handover(&rig, &next).await;
         assert_eq!(types(&rig), [OTHER; 4]);
         truth.check();
     }
 }
 
-/// Holds still before it has ended.
-struct Still {
+/// An update that has not ended and is waiting for something.
+struct Waiting {
     name: &'static str,
     request: serde_json::Value,
     fault: Option<Fault>,
-    /// What stands then.
+    /// The event that shows that the update has reached its wait.
     at: &'static str,
     end: &'static str,
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_holds_still_ends_at_once() {
+async fn a_waiting_update_ends_immediately() {
     let fails = Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 };
     let table = [
-        Still {
+        Waiting {
             name: "gate",
             request: json!({ "gates": ["afterFirst"] }),
             fault: None,
             at: "ApprovalAwaited",
             end: "superseded",
         },
-        Still {
+        Waiting {
             name: "held",
             request: json!({ "onFailure": "hold" }),
             fault: Some(fails),
             at: "UpdateParked",
             end: "failed",
         },
-        Still {
+        Waiting {
             name: "window",
             request: json!({ "window": { "cron": "0 2 * * *", "minutes": 60, "timeZone": "Europe/Madrid" } }),
             fault: None,
             at: "StepDelayed",
             end: "superseded",
         },
-        Still {
+        Waiting {
             name: "notBefore",
             request: json!({ "notBefore": "2026-02-01T00:00:00Z" }),
             fault: None,
             at: "WorkerAssigned",
             end: "superseded",
         },
-        Still { name: "paused", request: json!({}), fault: None, at: "NodeSelected", end: "superseded" },
+        Waiting { name: "paused", request: json!({}), fault: None, at: "NodeSelected", end: "superseded" },
     ];
-    for still in table {
+    for case in table {
         let mut config = quick_world(25);
-        config.faults.extend(still.fault);
+        config.faults.extend(case.fault);
         let rig = Rig::new(config);
         let truth = rig.watch_truth();
-        rig.append(asks(still.request).into(), 1).await;
+        rig.append(request_with(case.request).into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
-        rig.until(still.at, 1).await;
-        if still.name == "paused" {
+        rig.until(case.at, 1).await;
+        if case.name == "paused" {
             rig.append(Event::PauseRequested(PauseRequested::default()), 2).await;
             rig.until("UpdatePaused", 1).await;
         }
@@ -219,24 +222,24 @@ async fn one_that_holds_still_ends_at_once() {
         let asked = rig.clock.now();
         let (old, state) = rig.ended(LIMIT).await;
         let took = rig.clock.now().since(asked);
-        let shown = format!("{}\n{}", still.name, lines(&old));
+        let shown = format!("{}\n{}", case.name, lines(&old));
         let end = match &state.end {
             Some(End::Superseded(_)) => "superseded".to_owned(),
             Some(End::Failed(_)) => "failed".to_owned(),
             Some(End::Rejected(_)) => format!("rejected {}", rejected(&state)),
             other => panic!("{other:?}\n{shown}"),
         };
-        assert_eq!(end, still.end, "{shown}");
+        assert_eq!(end, case.end, "{shown}");
         assert!(took < Duration::from_secs(30), "{took:?}: {shown}");
         next.ended(LIMIT).await;
-        handed_over(&rig, &next).await;
+        assert_handover(&rig, &next).await;
         assert_eq!(types(&rig), [OTHER; 4], "{shown}");
         truth.check();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_whose_node_will_not_start_is_waited_for_and_a_cancellation_of_the_new_one_leaves_it_ending() {
+async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelled() {
     let mut config = quick_world(26);
     for instance_type in [TARGET, OLD, OTHER] {
         let code = "InsufficientInstanceCapacity".into();
@@ -250,7 +253,7 @@ async fn one_whose_node_will_not_start_is_waited_for_and_a_cancellation_of_the_n
     next.append(superseding(rig.update).into(), 2).await;
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(next.history().await.len(), 1, "it waits");
+    assert_eq!(next.history().await.len(), 1, "the new update is waiting");
     let parked = fold(&rig.history().await).parked.expect("parked while its node is down");
     let why = waiting(&next).await.unwrap();
     assert!(why.detail.contains(&parked.code) && why.remedy.as_deref() == Some(&*parked.remedy), "{why:?}");
@@ -265,19 +268,19 @@ async fn one_whose_node_will_not_start_is_waited_for_and_a_cancellation_of_the_n
     assert!(matches!(state.end, Some(End::Cancelled(_))), "{:?}", state.end);
     assert_eq!(heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await, Ok(None));
     let state = fold(&rig.history().await);
-    assert!(state.end.is_none() && state.cancelled.is_some(), "what it asked for stands");
+    assert!(state.end.is_none() && state.cancelled.is_some(), "the old update stays cancelled");
 
-    // Its place is free for another.
+    // Another request can now supersede the update.
     let third = another(&rig, 78);
     third.append(superseding(rig.update).into(), 4).await;
-    claimed(&rig, third.update).await;
+    until_superseded(&rig, third.update).await;
     rig.world.with(|w| w.cease_faults());
     let (old, state) = rig.ended(LIMIT).await;
     let shown = lines(&old);
     assert!(matches!(&state.end, Some(End::Failed(e)) if e.not_running.is_empty()), "{shown}");
-    assert_eq!(claims(&old), [next.update, third.update], "{shown}");
+    assert_eq!(superseded_by(&old), [next.update, third.update], "{shown}");
     let obeyed = next.history().await;
-    assert!(!outline(&obeyed).contains("CommandRefused"), "the rejection is the answer\n{}", lines(&obeyed));
+    assert!(!outline(&obeyed).contains("CommandRefused"), "the cancellation is accepted\n{}", lines(&obeyed));
     next.append(Event::CancelRequested(CancelRequested::default()), 5).await;
     next.until("CommandRefused", 1).await;
     let (new, state) = third.ended(LIMIT).await;
@@ -286,10 +289,10 @@ async fn one_whose_node_will_not_start_is_waited_for_and_a_cancellation_of_the_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_finds_no_room_is_started_with_the_type_that_the_next_update_wants() {
-    for has_room in [true, false] {
+async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
+    for has_capacity in [true, false] {
         let mut config = quick_world(29);
-        let lacking = [TARGET, OLD].into_iter().chain([OTHER].into_iter().filter(|_| !has_room));
+        let lacking = [TARGET, OLD].into_iter().chain([OTHER].into_iter().filter(|_| !has_capacity));
         for instance_type in lacking {
             let code = "InsufficientInstanceCapacity".into();
             config.faults.push(Fault::StartFails { instance_type: instance_type.into(), code, times: u32::MAX });
@@ -300,8 +303,8 @@ async fn a_node_that_finds_no_room_is_started_with_the_type_that_the_next_update
         rig.until("UpdateParked", 1).await;
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 2).await;
-        if !has_room {
-            // It goes on trying with the type that the node had.
+        if !has_capacity {
+            // The update keeps retrying with the node's original type.
             tokio::time::sleep(Duration::from_secs(3600)).await;
             let tried = lines(&rig.history().await);
             assert!(tried.contains(OTHER) && fold(&rig.history().await).end.is_none(), "{tried}");
@@ -316,7 +319,7 @@ async fn a_node_that_finds_no_room_is_started_with_the_type_that_the_next_update
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_store_dies_in_between_and_comes_back() {
+async fn the_handover_survives_event_store_outages() {
     let cluster = Rig::new(quick_world(27));
     let store = Rig::new(quick_world(28));
     let rig = Rig { log: store.log.clone(), clock: store.clock.clone(), ..cluster.share() };
@@ -326,7 +329,7 @@ async fn the_store_dies_in_between_and_comes_back() {
     rig.until("InstanceStopped", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
-    // All before the first stop of the next one: a node that is down meanwhile comes back as it was.
+    // All outages end before the new update stops a node, because it would roll back a node that is down during one.
     for pause in [0, 100, 2_000, 1_000] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
         store.world.with(|w| (0..2).for_each(|n| w.freeze(n)));
@@ -335,13 +338,13 @@ async fn the_store_dies_in_between_and_comes_back() {
     }
     rig.ended(LIMIT).await;
     next.ended(LIMIT).await;
-    handed_over(&rig, &next).await;
+    assert_handover(&rig, &next).await;
     assert_eq!(types(&cluster), [OTHER; 4]);
     truth.check();
 }
 
-/// Intents may be written again after a crash, and what waits may be said again; everything else is said once.
-fn said_once(history: &[Recorded]) {
+/// Asserts that no event is recorded twice, except intents, delays and assignments, which may repeat after a crash.
+fn assert_no_duplicates(history: &[Recorded]) {
     let outline = outline(history);
     let may_repeat =
         |l: &&str| l.contains("Requested") || l.starts_with("StepDelayed") || l.starts_with("WorkerAssigned");
@@ -352,16 +355,19 @@ fn said_once(history: &[Recorded]) {
     assert_eq!(once.len(), all, "{}", lines(history));
 }
 
-/// The worker dies at this append or call of the hand-over; another process of its name goes on.
-async fn dies_at(at: usize, when: When) -> bool {
+/// Crashes the worker at append or call number `at` of the handover and restarts it. Returns whether it crashed.
+async fn crashes_at(at: usize, when: When) -> bool {
     let rig = Rig::new(quick_world(29));
-    rig.append(asks(json!({ "gates": ["afterFirst"] })).into(), 1).await;
+    rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (first, _stop) = rig.spawn(0);
     rig.until("ApprovalAwaited", 1).await;
     first.abort();
     let next = another(&rig, 77);
-    next.append(asks(json!({ "targetInstanceType": OTHER, "nodes": ["esdb-4"], "supersedes": rig.update })).into(), 2)
-        .await;
+    next.append(
+        request_with(json!({ "targetInstanceType": OTHER, "nodes": ["esdb-4"], "supersedes": rig.update })).into(),
+        2,
+    )
+    .await;
     let bomb = Bomb::new(at, when);
     let (worker, _stop) = mined(&rig, &bomb).spawn(1);
     let died = tokio::select! {
@@ -375,36 +381,36 @@ async fn dies_at(at: usize, when: When) -> bool {
     }
     let (successor, _stop) = rig.spawn(2);
     next.ended(LIMIT).await;
-    handed_over(&rig, &next).await;
+    assert_handover(&rig, &next).await;
     successor.abort();
-    said_once(&rig.history().await);
-    said_once(&next.history().await);
+    assert_no_duplicates(&rig.history().await);
+    assert_no_duplicates(&next.history().await);
     assert!(matches!(fold(&rig.history().await).end, Some(End::Superseded(_))), "{}", lines(&rig.history().await));
     died
 }
 
 #[tokio::test(start_paused = true)]
-async fn dying_around_each_append_of_the_hand_over_loses_nothing_and_says_nothing_twice() {
+async fn a_crash_at_any_append_of_the_handover_loses_and_duplicates_nothing() {
     for when in [When::Before, When::After] {
-        // From the take-over of the old one to the plan of the new one; what follows is an update like any other.
+        // Covers the takeover of the old update up to the plan of the new one. The rest is an ordinary update.
         for at in 0..8 {
-            assert!(dies_at(at, when).await, "the hand-over has more than {at} appends");
+            assert!(crashes_at(at, when).await, "the handover has more than {at} appends");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_several_workers_and_requests_the_first_in_the_log_takes_the_place() {
+async fn the_first_superseding_request_in_the_log_wins() {
     for seed in 30..36 {
         let rig = Rig::new(quick_world(seed));
         let truth = rig.watch_truth();
-        let workers = [0, 1, 2].map(|n| named(&rig, &format!("w{n}"), u128::from(n as u8)));
+        let workers = [0, 1, 2].map(|n| spawn_named(&rig, &format!("w{n}"), u128::from(n as u8)));
         rig.append(request(TARGET).into(), 1).await;
         rig.until("InstanceStopRequested", 1).await;
         let (next, late) = (another(&rig, 77), another(&rig, 78));
         next.append(superseding(rig.update).into(), 2).await;
         late.append(superseding(rig.update).into(), 3).await;
-        // Whoever holds the old one dies before it has ended, on odd seeds.
+        // On odd seeds, the old update's lease holder crashes before that update ends.
         if seed % 2 == 1 {
             let state = fold(&rig.history().await);
             let holder = state.holder.unwrap().worker;
@@ -416,43 +422,43 @@ async fn of_several_workers_and_requests_the_first_in_the_log_takes_the_place() 
         assert_eq!(rejected(&state), "clusterBusy", "{}", shown());
         rig.ended(LIMIT).await;
         next.ended(LIMIT).await;
-        handed_over(&rig, &next).await;
+        assert_handover(&rig, &next).await;
         assert_eq!(types(&rig), [OTHER; 4], "seed {seed}");
         truth.check();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_request_waits_whatever_becomes_of_the_workers_and_nobody_takes_its_place() {
+async fn a_waiting_request_survives_its_workers_and_cannot_be_superseded() {
     let rig = Rig::new(quick_world(37));
     rig.append(request(TARGET).into(), 1).await;
-    let workers = [named(&rig, "w0", 0), named(&rig, "w1", 1)];
+    let workers = [spawn_named(&rig, "w0", 0), spawn_named(&rig, "w1", 1)];
     rig.until("InstanceStopRequested", 1).await;
     let (second, third) = (another(&rig, 77), another(&rig, 78));
     second.append(superseding(rig.update).into(), 2).await;
-    claimed(&rig, second.update).await;
+    until_superseded(&rig, second.update).await;
     assert_eq!(waiting(&second).await.unwrap().code, "waitsForSuperseded");
     third.append(superseding(second.update).into(), 3).await;
     let (_, state) = third.ended(LIMIT).await;
     assert_eq!(rejected(&state), "clusterBusy");
     let Some(End::Rejected(end)) = &state.end else { panic!() };
     assert!(end.reasons[0].remedy.contains(&format!("cancel {}", second.update)), "{end:?}");
-    // What the second waits for stands in the streams.
+    // A new worker can reconstruct the wait from the streams.
     workers.iter().for_each(|(task, _)| task.abort());
-    let _next = named(&rig, "w2", 2);
+    let _next = spawn_named(&rig, "w2", 2);
     second.ended(LIMIT).await;
-    handed_over(&rig, &second).await;
+    assert_handover(&rig, &second).await;
     assert_eq!(types(&rig), [OTHER; 4]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_superseded_is_refused_with_a_code_and_a_remedy_and_nothing_is_asked_to_end() {
+async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
     let rig = Rig::new(quick_world(38));
-    rig.append(asks(json!({ "gates": ["afterFirst"] })).into(), 1).await;
+    rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("ApprovalAwaited", 1).await;
     let elsewhere = another(&rig, 0xe15e);
-    elsewhere.append(asks(json!({ "cluster": "elsewhere" })).into(), 2).await;
+    elsewhere.append(request_with(json!({ "cluster": "elsewhere" })).into(), 2).await;
     let ended = another(&rig, 0xdead);
     ended.append(request(OTHER).into(), 3).await;
     let (_, state) = ended.ended(LIMIT).await;
@@ -464,22 +470,22 @@ async fn what_cannot_be_superseded_is_refused_with_a_code_and_a_remedy_and_nothi
         (0x901, json!({ "supersedes": elsewhere.update }), "supersedesOtherCluster"),
         (0x5e1f, json!({ "supersedes": itself }), "supersedesItself"),
         (0x902, json!({ "supersedes": ended.update }), "clusterBusy"),
-        // Refused for itself, it ends nothing.
+        // An invalid request cancels nothing.
         (0x903, json!({ "supersedes": active, "dwellSeconds": -1 }), "badNumber"),
         (0x904, json!({ "supersedes": active, "targetInstanceType": null }), "targetTypeMissing"),
     ];
     for (number, more, code) in table {
         let new = another(&rig, number);
-        new.append(asks(more.clone()).into(), number).await;
+        new.append(request_with(more.clone()).into(), number).await;
         let (history, state) = new.ended(LIMIT).await;
         assert_eq!(rejected(&state), code, "{more}: {}", lines(&history));
-        assert_eq!(claims(&rig.history().await), [], "{more}");
+        assert_eq!(superseded_by(&rig.history().await), [], "{more}");
         if code == "clusterBusy" {
             let Some(End::Rejected(e)) = &state.end else { panic!() };
-            assert!(e.reasons[0].found.contains(&active.to_string()), "it names the active one: {e:?}");
+            assert!(e.reasons[0].found.contains(&active.to_string()), "the reason names the active update: {e:?}");
         }
     }
-    // Where the named one has ended and nothing is active, there is nothing to supersede.
+    // If the named update has ended and none is active, the request runs normally.
     rig.append(Event::CancelRequested(CancelRequested::default()), 4).await;
     rig.ended(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -487,11 +493,11 @@ async fn what_cannot_be_superseded_is_refused_with_a_code_and_a_remedy_and_nothi
     new.append(superseding(rig.update).into(), 5).await;
     let (history, state) = new.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(claims(&rig.history().await), []);
+    assert_eq!(superseded_by(&rig.history().await), []);
 }
 
-/// What `plan` makes of a request: codes of what refuses it, and what it says of tags.
-async fn foreseen(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<CheckOutcome>) {
+/// Previews a request as `plan` does. Returns the refusal codes and the outcomes of the fencing tag checks.
+async fn previewed(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<CheckOutcome>) {
     let handle = rig.worker(99).clusters[&ClusterName::from("prod")].clone();
     let found = preview(&handle, &*rig.log, &rig.clock, request, &[]).await;
     let fences = found.assessment.checks.iter().filter(|c| c.code == "fence").filter_map(|c| c.outcome);
@@ -499,64 +505,64 @@ async fn foreseen(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<Che
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plan_foresees_what_a_worker_says_to_a_request_while_another_update_is_active() {
+async fn plan_predicts_admission_while_another_update_is_active() {
     let rig = Rig::new(quick_world(49));
     let nothing: &[&str] = &[];
     let (passed, failed) = (CheckOutcome::Passed, CheckOutcome::Failed);
-    assert_eq!(foreseen(&rig, &asks(json!({}))).await.0, nothing, "before anything was asked for");
+    assert_eq!(previewed(&rig, &request_with(json!({}))).await.0, nothing, "before any request");
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("Tagged", 1).await;
-    let (codes, fences) = foreseen(&rig, &asks(json!({}))).await;
+    let (codes, fences) = previewed(&rig, &request_with(json!({}))).await;
     assert_eq!((codes, fences.contains(&failed)), (vec!["clusterBusy".to_owned()], true));
     rig.until("Tagged", 2).await;
-    let (codes, fences) = foreseen(&rig, &superseding(rig.update)).await;
+    let (codes, fences) = previewed(&rig, &superseding(rig.update)).await;
     assert_eq!(codes, nothing);
     assert!(
         !fences.is_empty() && fences.iter().all(|f| *f == passed),
-        "the tag is of the one that ends first: {fences:?}"
+        "the tag belongs to the superseded update: {fences:?}"
     );
-    let unknown = foreseen(&rig, &superseding(UpdateId(Uuid::from_u128(0x404)))).await.0;
+    let unknown = previewed(&rig, &superseding(UpdateId(Uuid::from_u128(0x404)))).await.0;
     assert_eq!(unknown, ["supersedesUnknown"]);
-    // One that waits to take its place has that place.
+    // Only one superseding request can wait at a time.
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
-    claimed(&rig, next.update).await;
-    assert_eq!(foreseen(&rig, &superseding(rig.update)).await.0, ["clusterBusy"]);
-    assert_eq!(foreseen(&rig, &superseding(next.update)).await.0, ["clusterBusy"]);
-    assert_eq!(claims(&rig.history().await), [next.update], "nothing is asked for by looking");
-    assert_eq!(claims(&next.history().await), []);
+    until_superseded(&rig, next.update).await;
+    assert_eq!(previewed(&rig, &superseding(rig.update)).await.0, ["clusterBusy"]);
+    assert_eq!(previewed(&rig, &superseding(next.update)).await.0, ["clusterBusy"]);
+    assert_eq!(superseded_by(&rig.history().await), [next.update], "a preview cancels nothing");
+    assert_eq!(superseded_by(&next.history().await), []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_new_one_says_of_when_and_what_holds_for_it_and_not_for_the_end_of_the_old_one() {
+async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     let rig = Rig::new(quick_world(39));
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("InstanceStopped", 1).await;
     let next = another(&rig, 77);
-    next.append(asks(json!({ "supersedes": rig.update, "notBefore": "2026-01-01T01:00:00Z" })).into(), 2).await;
+    next.append(request_with(json!({ "supersedes": rig.update, "notBefore": "2026-01-01T01:00:00Z" })).into(), 2).await;
     let (_, state) = rig.ended(Duration::from_secs(600)).await;
     assert!(matches!(state.end, Some(End::Superseded(_))));
     next.until("WorkerAssigned", 1).await;
     tokio::time::sleep(Duration::from_secs(1200)).await;
-    assert_eq!(next.history().await.len(), 2, "it waits for its time: {}", lines(&next.history().await));
+    assert_eq!(next.history().await.len(), 2, "the update waits for notBefore: {}", lines(&next.history().await));
 
-    // It is superseded in its turn, by one that fits no plan: what is not as it was planned is not done.
+    // The second update is superseded too, by a request whose plan digest does not match and which is then rejected.
     let third = another(&rig, 78);
-    third.append(asks(json!({ "supersedes": next.update, "planDigest": "0000000000000000" })).into(), 3).await;
+    third.append(request_with(json!({ "supersedes": next.update, "planDigest": "0000000000000000" })).into(), 3).await;
     let (_, state) = next.ended(Duration::from_secs(60)).await;
     assert!(matches!(state.end, Some(End::Superseded(_))), "{:?}", state.end);
     let (_, state) = third.ended(Duration::from_secs(600)).await;
     assert_eq!(rejected(&state), "planDigestDiffers", "{:?}", state.end);
-    assert_eq!(truth.check().iter().sum::<u32>(), 1, "nothing but the node that the first had in hand");
+    assert_eq!(truth.check().iter().sum::<u32>(), 1, "only the first update's current node was stopped");
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     let mut config = quick_world(40);
-    // The log goes on meanwhile.
+    // Keep the log growing.
     config.load_bytes_per_second = 2_000_000;
     let code = || "InsufficientInstanceCapacity".to_owned();
     for instance_type in [TARGET, OLD, OTHER] {
@@ -568,8 +574,8 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     rig.until("InstanceStartFailed", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
-    claimed(&rig, next.update).await;
-    // Others ask, and are answered, for long.
+    until_superseded(&rig, next.update).await;
+    // Other requests arrive and are rejected over the next minute.
     for n in 0..10 {
         let other = another(&rig, 0x1000 + n);
         other.append(request(OTHER).into(), 0x1000 + n).await;
@@ -579,19 +585,19 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     }
     let asked = rig.log.read_last(&next.update.stream()).await.unwrap().unwrap().position.unwrap();
     let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap();
-    let moved = moved.filter(|e| e.event_type == CHECKPOINT).expect("it has moved");
+    let moved = moved.filter(|e| e.event_type == CHECKPOINT).expect("a checkpoint");
     let at = Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap());
     assert!(at < asked, "{at:?} is past the request at {asked:?}");
     worker.abort();
     rig.world.with(|w| w.cease_faults());
-    // A process that knows nothing finds both.
+    // A new worker process finds both updates.
     let (_successor, _stop) = rig.spawn(1);
     next.ended(LIMIT).await;
-    handed_over(&rig, &next).await;
-    // Once it has been admitted the checkpoint goes on.
+    assert_handover(&rig, &next).await;
+    // The checkpoint advances once the request has been admitted.
     let other = another(&rig, 0x2000);
     tokio::time::sleep(Duration::from_secs(15)).await;
-    other.append(asks(json!({ "dwellSeconds": -1 })).into(), 0x2000).await;
+    other.append(request_with(json!({ "dwellSeconds": -1 })).into(), 0x2000).await;
     other.ended(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap().unwrap();
@@ -599,9 +605,9 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_was_admitted_and_waits_for_room_gives_its_place_up() {
+async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     let rig = Rig::new(quick_world(41));
-    // Another cluster's update takes the only room.
+    // An update of another cluster takes the only worker slot.
     let far = Rig::new(quick_world(42));
     let far = Rig { log: rig.log.clone(), clock: rig.clock.clone(), ..far };
     let mut worker = rig.worker(0);
@@ -610,17 +616,17 @@ async fn one_that_was_admitted_and_waits_for_room_gives_its_place_up() {
     let (_stop, stopped) = watch::channel(Stop::No);
     let _worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     let far = Rig { update: UpdateId(Uuid::from_u128(0xfa4)), ..far };
-    far.append(asks(json!({ "cluster": "far", "gates": ["afterFirst"] })).into(), 1).await;
+    far.append(request_with(json!({ "cluster": "far", "gates": ["afterFirst"] })).into(), 1).await;
     far.until("ApprovalAwaited", 1).await;
     rig.append(request(TARGET).into(), 2).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(rig.history().await.len(), 1, "it waits for room");
+    assert_eq!(rig.history().await.len(), 1, "the update waits for a slot");
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 3).await;
     let (history, state) = rig.ended(Duration::from_secs(60)).await;
     assert!(matches!(state.end, Some(End::Superseded(_))), "{:?}", state.end);
-    assert_eq!(claims(&history), [next.update]);
+    assert_eq!(superseded_by(&history), [next.update]);
     far.append(Event::CancelRequested(CancelRequested::default()), 4).await;
     next.ended(LIMIT).await;
-    handed_over(&rig, &next).await;
+    assert_handover(&rig, &next).await;
 }

@@ -1,4 +1,4 @@
-//! What the tests with separate processes stand on.
+//! The harness for tests with separate processes.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -8,26 +8,26 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// All but the last number of loopback addresses that are the caller's own: another run of the tests has others, and so has another test.
+/// Returns the first three octets of a loopback subnet that differs between tests and between test runs.
 pub fn net() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("127.{}.{}", 1 + std::process::id() % 200, NEXT.fetch_add(1, Ordering::Relaxed) % 256)
 }
 
-/// A process that ends with its guard.
+/// A child process that is killed on drop.
 pub struct Process(pub Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself, which is what is wanted.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A simulated cluster and EC2 in a process of their own, and how others are started beside it.
+/// A `sim` process, with helpers that run commands and workers against it.
 pub struct Stage {
-    /// The first node's address; the others follow, EC2 is at the 100th.
+    /// The first node's address. The other nodes have the following addresses, and EC2 has `.100`.
     pub first: String,
     pub dir: TempDir,
     _sim: Process,
@@ -38,7 +38,7 @@ impl Stage {
         Stage::with(&["--speed", "20"])
     }
 
-    pub fn with(wishes: &[&str]) -> Stage {
+    pub fn with(sim_args: &[&str]) -> Stage {
         let net = net();
         let first = format!("{net}.1");
         let dir = tempfile::tempdir().unwrap();
@@ -46,7 +46,7 @@ impl Stage {
         let log = std::fs::File::create(dir.path().join("sim.log")).unwrap();
         let sim = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"))
             .args(["sim", "--seed", "5", "--port", "2177", "--base-ip", &first])
-            .args(wishes)
+            .args(sim_args)
             .args([
                 "--enable-atom-pub-over-http",
                 "--ec2-ip",
@@ -68,7 +68,7 @@ impl Stage {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("the simulated cluster does not serve: {}", stage.log("sim.log"));
+        panic!("the simulated cluster did not start: {}", stage.log("sim.log"));
     }
 
     pub fn file(&self) -> PathBuf {
@@ -98,18 +98,18 @@ impl Stage {
     }
 
     pub fn history(&self, update: &str) -> Vec<Value> {
-        // The store is the cluster being updated: a read may meet an election.
+        // The event store is the cluster being updated, so a read can fail during an election.
         let lines = (0..20).find_map(|_| self.try_run(&["history", update, "--output", "json"]).ok());
         lines.expect("a history").lines().map(|l| serde_json::from_str(l).unwrap()).collect()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the processes under test live in real time")]
+    #[expect(clippy::disallowed_methods, reason = "the processes under test run in real time")]
     pub fn until(&self, worker: &mut Process, number: usize, update: &str, fact: &str, times: usize) {
-        // A take-over takes 35 s, an intent whose call may have been lost is settled after 45 s, a node is done in 10 s.
+        // A takeover takes 35 s, resolving a call with an unknown outcome takes 45 s, and a node update takes 10 s.
         let limit = std::time::Instant::now() + Duration::from_secs(240);
         while std::time::Instant::now() < limit {
             if let Some(status) = worker.0.try_wait().unwrap() {
-                panic!("the worker ended by itself: {status}\n{}", self.log(&format!("worker-{number}.log")));
+                panic!("the worker exited unexpectedly: {status}\n{}", self.log(&format!("worker-{number}.log")));
             }
             if self.history(update).iter().filter(|e| e["type"] == fact).count() >= times {
                 return;
@@ -117,6 +117,6 @@ impl Stage {
             std::thread::sleep(Duration::from_millis(150));
         }
         let types: Vec<Value> = self.history(update).into_iter().map(|mut e| e["type"].take()).collect();
-        panic!("{fact} does not come\n{types:?}\n{}", self.log(&format!("worker-{number}.log")));
+        panic!("{fact} was not recorded\n{types:?}\n{}", self.log(&format!("worker-{number}.log")));
     }
 }

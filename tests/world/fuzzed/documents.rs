@@ -1,5 +1,5 @@
-//! What people write: a request document (`start --from`, JSON), or else a configuration (TOML). Told what is wrong, never a panic; a request
-//! that is accepted is the same when it is read again as it is stored.
+//! Fuzz target for user input: a JSON request (`start --from`) or a TOML configuration. Invalid input must produce an
+//! error instead of a panic, and an accepted request must survive a serialization round trip.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -26,8 +26,8 @@ fn args() -> &'static RequestArgs {
 fn request(text: &str) {
     let Ok(document) = serde_json::from_str::<Value>(text) else { return };
     let Ok(request) = with_document(args(), Some(document), &Config::default()) else { return };
-    let again: UpdateRequested =
-        serde_json::from_value(serde_json::to_value(&request).expect("a request is JSON")).expect("as it is stored");
+    let again: UpdateRequested = serde_json::from_value(serde_json::to_value(&request).expect("a request is JSON"))
+        .expect("a stored request parses");
     assert_eq!(again, request);
     if check_request(&request, &[]).is_empty()
         && let Some(window) = &request.window
@@ -36,7 +36,7 @@ fn request(text: &str) {
     }
 }
 
-/// A request if it begins with `{`, else a configuration.
+/// Parses the input as a request if it starts with `{`, and as a configuration otherwise.
 pub fn read(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if text.starts_with('{') {

@@ -1,4 +1,5 @@
-//! Any stream: decoded, folded, answered and shown, without a panic. A line is an event, as in `tests/fixtures/projections/*.jsonl`.
+//! Fuzz target for streams: decoding, folding, deciding and rendering must not panic. Each input line is one event, as
+//! in `tests/fixtures/projections/*.jsonl`.
 
 #[path = "../../../crates/worker/tests/world/hostile/unseen.rs"]
 mod unseen;
@@ -14,7 +15,7 @@ use esdb_rollout::update::state::{Recorded, fold};
 use serde_json::Value;
 use uuid::Uuid;
 
-/// More is only slower.
+/// Longer inputs only slow the fuzzer down.
 const EVENTS_MAX: usize = 64;
 
 fn stored(n: usize, line: &[u8]) -> StoredEvent {
@@ -33,22 +34,23 @@ fn stored(n: usize, line: &[u8]) -> StoredEvent {
     }
 }
 
-/// Folded in one go, in two parts and again, it is the same.
-pub fn fold_and_look(bytes: &[u8]) {
-    let how = bytes.iter().fold(0_u8, |sum, b| sum.wrapping_mul(31).wrapping_add(*b));
+/// Asserts that folding is deterministic and can be resumed, then runs the decision logic and the views on the result.
+pub fn check_stream(bytes: &[u8]) {
+    let hash = bytes.iter().fold(0_u8, |sum, b| sum.wrapping_mul(31).wrapping_add(*b));
     let lines = bytes.split(|b| *b == b'\n').take(EVENTS_MAX);
     let history: Vec<Recorded> =
         lines.enumerate().map(|(n, line)| decode(&stored(n, line), Moment::default())).collect();
     let whole = fold(&history);
-    let cut = usize::from(how) % (history.len() + 1);
-    let mut on = fold(&history[..cut]);
-    history[cut..].iter().for_each(|recorded| on.evolve(recorded));
-    // What was folded already is passed over.
-    history[..cut].iter().for_each(|recorded| on.evolve(recorded));
-    assert_eq!(on, whole, "folded in two parts");
+    let cut = usize::from(hash) % (history.len() + 1);
+    let mut resumed = fold(&history[..cut]);
+    history[cut..].iter().for_each(|recorded| resumed.evolve(recorded));
+    // Events that were already applied are ignored.
+    history[..cut].iter().for_each(|recorded| resumed.evolve(recorded));
+    assert_eq!(resumed, whole, "folded in two parts");
     assert_eq!(fold(&history), whole, "folded again");
-    let says = [None, Some(InstanceState::Running), Some(InstanceState::Stopped), Some(InstanceState::Terminated)];
+    let instance_states =
+        [None, Some(InstanceState::Running), Some(InstanceState::Stopped), Some(InstanceState::Terminated)];
     for now in [Duration::from_secs(1), Duration::from_secs(100_000_000)] {
-        unseen::look(&history, &whole, says[usize::from(how) % says.len()], Moment(now));
+        unseen::look(&history, &whole, instance_states[usize::from(hash) % instance_states.len()], Moment(now));
     }
 }

@@ -1,4 +1,4 @@
-//! Histories of the other operations and options, played by today's worker. Together they contain every added event type.
+//! Generates histories of the other operations and options. Together they contain every added event type.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 pub const OPERATIONS: [&str; 3] = ["command-with-hooks", "scavenge-with-probe", "restart-with-capacity"];
 
-/// `patch` reboots the first node after it has ended, and no other. `undrain` fails for that node, and `alarm` once.
+/// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
 struct Scripts {
     world: SimWorld,
     has_hooks: bool,
@@ -62,8 +62,8 @@ impl Commands for Scripts {
     }
 }
 
-/// Plays the history of this name on two nodes, and returns its stream.
-pub async fn play(name: &str) -> Vec<Record> {
+/// Runs the named scenario on two nodes and returns the update's stream.
+pub async fn generate(name: &str) -> Vec<Record> {
     let mut data = match name {
         "command-with-hooks" => json!({ "strategy": "Command", "run": { "command": "patch" } }),
         "scavenge-with-probe" => json!({ "strategy": "ScavengeWithProbe", "scavenge": { "throttlePercent": 25 } }),

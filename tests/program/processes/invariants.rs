@@ -1,4 +1,4 @@
-//! What the history of an update must be, whatever happened to its workers and to its store.
+//! Invariants of an update's history that hold despite worker crashes and event store outages.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ fn shown(history: &[Value]) -> Vec<String> {
     history.iter().map(|e| format!("{} {}", e["type"], e["data"]["node"])).collect()
 }
 
-/// It ends once, and no fact stands twice. Gives each fact, with its node.
-pub fn each_fact_once(history: &[Value]) -> Vec<(String, String)> {
+/// Asserts that the update ended once and recorded no event twice. Returns each event type with its node.
+pub fn assert_no_duplicates(history: &[Value]) -> Vec<(String, String)> {
     let shown = shown(history);
     assert_eq!(history.iter().filter(|e| is_end(e)).count(), 1, "{shown:#?}");
     let mut facts: BTreeMap<(String, String), usize> = BTreeMap::new();
     for event in history {
         let name = event["type"].as_str().unwrap();
-        // An intent may be written again by a successor, a wait may be said again, and a take-over is what this is about.
+        // Intents, delays and assignments may repeat after a takeover.
         if !name.ends_with("Requested") && name != "StepDelayed" && name != "WorkerAssigned" {
             *facts.entry((name.to_owned(), event["data"]["node"].to_string())).or_default() += 1;
         }
@@ -29,9 +29,9 @@ pub fn each_fact_once(history: &[Value]) -> Vec<(String, String)> {
     facts.into_keys().collect()
 }
 
-/// What an update's history must be: complete, each fact once, each node stopped and started once.
-pub fn judge(history: &[Value]) {
-    let facts = each_fact_once(history);
+/// Asserts that the update completed, recorded no event twice, and stopped and started each node once.
+pub fn assert_completed(history: &[Value]) {
+    let facts = assert_no_duplicates(history);
     let shown = shown(history);
     let planned = history.iter().find(|e| e["type"] == "UpdatePlanned").expect("a plan");
     let nodes = planned["data"]["members"].as_array().unwrap().len();

@@ -1,4 +1,4 @@
-//! The histories, played by a worker on the simulated world.
+//! Generates resize histories by running a worker against the simulator.
 
 use std::time::Duration;
 
@@ -18,13 +18,12 @@ use uuid::Uuid;
 
 use esdb_rollout_rig::{Rig, quick_world, request, world};
 
-/// The instance of the node in hand.
-async fn instance_in_hand(rig: &Rig) -> InstanceId {
+async fn current_instance(rig: &Rig) -> InstanceId {
     fold(&rig.history().await).in_hand.unwrap().instance
 }
 
-/// Somebody else gives an instance a type that no one asked for.
-fn retyped(rig: &Rig, instance: &InstanceId, state: InstanceState) {
+/// Simulates an external change of an instance's type.
+fn change_type_externally(rig: &Rig, instance: &InstanceId, state: InstanceState) {
     rig.world.with(|w| {
         let n = (0..w.node_count()).find(|n| w.instance_of(*n) == instance).unwrap();
         let is = w.describe_instances(std::slice::from_ref(instance)).unwrap().remove(0);
@@ -32,33 +31,33 @@ fn retyped(rig: &Rig, instance: &InstanceId, state: InstanceState) {
     });
 }
 
-/// Appends what a person says, with when they say it.
-async fn say(rig: &Rig, event: impl Into<Event>, id: u128) {
+/// Appends an operator's command with a timestamp.
+async fn append_command(rig: &Rig, event: impl Into<Event>, id: u128) {
     let command = encode_command(&event.into(), Uuid::from_u128(id), json!({ "at": rig.clock.wall() })).unwrap();
     let last = || async { rig.history().await.last().map(|recorded| recorded.revision) };
     while rig.log.append(&rig.update.stream(), Expected::after(last().await), vec![command.clone()]).await.is_err() {}
 }
 
-/// All that people do to an update, and what may come in between: a pause, a voter that answers nothing for a while, an approval, and in the end a rollback.
+/// A scenario with a pause, a temporarily unresponsive voter, an approval, and finally a rollback.
 async fn steered(rig: &Rig, limit: Duration) {
     let (ada, bob) = (Some("ada".to_owned()), Some("bob".to_owned()));
-    let said = |why: &str| Some(why.to_owned());
+    let reason = |why: &str| Some(why.to_owned());
     let request = UpdateRequested {
         gates: Some(vec![Gate::BeforeLeader]),
         dwell_seconds: Some(15.0),
         by: ada.clone(),
-        why: said("more memory for the index"),
+        why: reason("more memory for the index"),
         ..request("m6i.xlarge")
     };
-    say(rig, request, 1).await;
+    append_command(rig, request, 1).await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("InstanceStopped", 1).await;
-    say(rig, PauseRequested { by: ada.clone(), why: said("the month-end run is on") }, 2).await;
+    append_command(rig, PauseRequested { by: ada.clone(), why: reason("the month-end run is on") }, 2).await;
     rig.until("NodeUpdated", 1).await;
     tokio::time::sleep(Duration::from_secs(150)).await;
-    say(rig, ResumeRequested { by: ada.clone(), why: None }, 3).await;
+    append_command(rig, ResumeRequested { by: ada.clone(), why: None }, 3).await;
     rig.until("NodeUpdated", 2).await;
-    // The voter that was changed last.
+    // Freeze the voter that was updated last.
     let done = fold(&rig.history().await).order.last().cloned().unwrap();
     let frozen = rig.world.with(|w| (0..w.node_count()).find(|n| w.config().names[*n] == done.as_str())).unwrap();
     rig.world.with(|w| w.freeze(frozen));
@@ -67,15 +66,15 @@ async fn steered(rig: &Rig, limit: Duration) {
     rig.until("ApprovalAwaited", 1).await;
     tokio::time::sleep(Duration::from_secs(200)).await;
     let answers = fold(&rig.history().await).awaited.unwrap().revision;
-    let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: bob, why: said("looks fine") };
-    say(rig, granted, 4).await;
+    let granted = ApprovalGranted { answers, check: None, node: None, until: None, by: bob, why: reason("looks fine") };
+    append_command(rig, granted, 4).await;
     rig.until("InstanceStopped", 4).await;
-    say(rig, RollbackRequested { by: ada, why: said("queries got slower") }, 5).await;
+    append_command(rig, RollbackRequested { by: ada, why: reason("queries got slower") }, 5).await;
     rig.ended(limit).await;
 }
 
-/// Plays the history of this name, and gives what then stands in its stream.
-pub async fn play(name: &str) -> Vec<Record> {
+/// Runs the named scenario and returns the update's stream.
+pub async fn generate(name: &str) -> Vec<Record> {
     let limit = Duration::from_secs(3600);
     let mut config = if name == "steered" { world(11) } else { quick_world(11) };
     if matches!(name, "rolled-back" | "held-and-retried") {
@@ -123,11 +122,11 @@ pub async fn play(name: &str) -> Vec<Record> {
             rig.append(request("m6i.xlarge").into(), 1).await;
             let (_worker, _stop) = rig.spawn(0);
             rig.until("InstanceStopRequested", 1).await;
-            let first = instance_in_hand(&rig).await;
-            retyped(&rig, &first, InstanceState::Stopped);
+            let first = current_instance(&rig).await;
+            change_type_externally(&rig, &first, InstanceState::Stopped);
             rig.until("UpdatePaused", 1).await;
             let other = rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).find(|i| *i != first)).unwrap();
-            retyped(&rig, &other, InstanceState::Running);
+            change_type_externally(&rig, &other, InstanceState::Running);
             rig.append(Event::ResumeRequested(ResumeRequested::default()), 2).await;
             rig.until("UpdatePaused", 2).await;
             rig.append(Event::CancelRequested(CancelRequested::default()), 3).await;
