@@ -20,8 +20,8 @@ pub enum Failure {
     BrokenPipe,
 }
 
-const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, and that the event \
-     store has a leader; then try again";
+const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, \
+                            and that the event store has a leader; then try again";
 
 impl Failure {
     /// Creates an error for invalid arguments or an invalid configuration.

@@ -164,7 +164,8 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
     let revision = append_command(log, clock, update, &command).await?;
     ignore_broken_pipe(print(&revision.to_string()))?;
     note(&format!(
-        "cancellation requested; the update ends once every node is running. Follow it with: esdb-rollout watch {update}"
+        "cancellation requested; the update ends once every node is running. Follow it with: esdb-rollout watch \
+         {update}"
     ));
     match Tracked::read(log, clock, update).await {
         Ok(tracked) => {

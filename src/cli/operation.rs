@@ -102,9 +102,9 @@ pub(super) fn strategy_parser<T: Clone + Send + Sync + 'static>(
 
 /// Extends `--strategy` of `start` and `plan` to every operation.
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
-    let help = "Operation to run on each node. A restart stops and starts the instance, which moves it to another host. \
-                The API names are also accepted: Ec2InstanceTypeUpdate, Ec2InstanceRestart, Ec2InstanceReboot and \
-                Scavenge [default: resize]";
+    let help = "Operation to run on each node. A restart stops and starts the instance, which moves it to another \
+                host. The API names are also accepted: Ec2InstanceTypeUpdate, Ec2InstanceRestart, \
+                Ec2InstanceReboot and Scavenge [default: resize]";
     strategy.value_parser(strategy_parser(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart)).help(help)
 }
 
@@ -134,10 +134,10 @@ impl TaskArgs {
         self.spec(None, Spec::default()).map(drop).map_err(|text| clap::Error::raw(ErrorKind::ArgumentConflict, text))
     }
 
-    /// Applies the options to the spec of a document. An option replaces the field that it names, and every other field stays.
+    /// Applies the options to a document's spec. Each option overrides only the corresponding field.
     ///
     /// # Errors
-    /// An option that does not apply to the resulting operation.
+    /// An option does not apply to the resulting operation.
     pub(super) fn spec(&self, strategy: Option<Strategy>, mut spec: Spec) -> Result<Spec, String> {
         let command = self.run.as_ref().map(|name| Operation::Run(Run::of(name.trim())));
         let named = command.or_else(|| self.named.clone()).or(strategy.map(|strategy| Spec::from(strategy).operation));

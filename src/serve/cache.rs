@@ -329,8 +329,7 @@ impl ReadContext {
         if holder.worker == self.me
             && let Some(silent) = loaded.heard.silent.take()
         {
-            // This worker is evidently alive, so its heartbeats are missing because the event store does not accept
-            // them.
+            // This worker is alive, so its heartbeats are missing because the event store does not accept them.
             loaded.heard = Heard::with_store_away(Duration::from_secs_f64(silent));
         }
         loaded.monitor = Some(monitor);

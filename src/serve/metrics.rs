@@ -105,7 +105,7 @@ pub(super) fn text<'a>(
     cache: &UpdateCache,
     read: Option<jiff::Timestamp>,
     nodes: impl Fn(&ClusterName) -> &'a [NodeStatus],
-    refused: &[Summary],
+    rejected: &[Summary],
     calls: &CallMetrics,
     clock: &dyn Clock,
 ) -> Result<String, fmt::Error> {
@@ -123,7 +123,7 @@ pub(super) fn text<'a>(
         metrics.cluster(name, updates, nodes(name), clock);
     }
     // The list is newest first. Iterating in reverse lets the newest value overwrite the others.
-    for summary in refused.iter().rev() {
+    for summary in rejected.iter().rev() {
         if let Some((at, reason)) = summary.requested_at.zip(summary.reasons.first()) {
             let labels = RejectionLabels { cluster: summary.cluster.to_string(), code: reason.code.clone() };
             metrics.rejections.get_or_create(&labels).set(seconds(at));

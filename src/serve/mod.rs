@@ -148,7 +148,7 @@ struct ServerState {
     calls: CallMetrics,
     cache: OnDemand<UpdateCache>,
     /// Requests that were rejected before a worker was assigned.
-    refused: OnDemand<Option<Vec<Summary>>>,
+    rejected: OnDemand<Option<Vec<Summary>>>,
     clusters: BTreeMap<ClusterName, ServedCluster>,
     /// Clients for each cluster's nodes and EC2. Empty if this server cannot make plans.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
@@ -177,7 +177,7 @@ impl ServerState {
         });
         let clusters = clusters.collect();
         let cache = cache::spawn(config.clone(), me.clone(), log.clone(), clock.clone());
-        let refused = rejected::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
+        let rejected = rejected::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
         Arc::new(Self {
             me,
             config,
@@ -186,7 +186,7 @@ impl ServerState {
             access: Arc::new(access),
             calls,
             cache,
-            refused,
+            rejected,
             clusters,
             handles,
             commands,

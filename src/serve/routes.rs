@@ -47,8 +47,8 @@ const HEADERS: [(HeaderName, &str); 4] = [
     (REFERRER_POLICY, "no-referrer"),
     (
         CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; \
-         frame-ancestors 'none'",
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     ),
 ];
 
@@ -107,12 +107,12 @@ fn id(path: Id) -> Result<UpdateId, ApiProblem> {
 async fn scrape(State(server): State<Arc<ServerState>>) -> Result<Response, ApiProblem> {
     // A scrape does not wait for the nodes. The previous poll is recent enough to show whether a node that was left
     // down is back.
-    let reads = (server.cache(), poll_all_nodes(&server, Duration::ZERO), server.refused.get(Duration::ZERO));
-    let ((cache, read), seen, refused) = tokio::join!(reads.0, reads.1, reads.2);
+    let reads = (server.cache(), poll_all_nodes(&server, Duration::ZERO), server.rejected.get(Duration::ZERO));
+    let ((cache, read), seen, rejected) = tokio::join!(reads.0, reads.1, reads.2);
     let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).map_or(&[][..], |(_, nodes)| nodes);
-    let refused = refused.map(|snapshot| snapshot.seen).unwrap_or_default();
+    let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
     let text =
-        metrics::text(&cache, read, nodes, refused.as_deref().unwrap_or_default(), &server.calls, &*server.clock);
+        metrics::text(&cache, read, nodes, rejected.as_deref().unwrap_or_default(), &server.calls, &*server.clock);
     let text = text.map_err(|error| {
         ApiProblem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -183,19 +183,19 @@ async fn updates(
     let is_loading =
         |cache: &UpdateCache| cache.clusters.iter().any(|(name, updates)| is_wanted(name) && updates.is_loading());
     let cache = server.cache.get_when(LIST_TIMEOUT, |cache| !is_loading(cache));
-    let (cache, refused) = tokio::join!(cache, server.refused.get(LIST_TIMEOUT));
-    let loading = cache.as_ref().is_none_or(|cache| is_loading(&cache.seen)) || refused.is_none();
+    let (cache, rejected) = tokio::join!(cache, server.rejected.get(LIST_TIMEOUT));
+    let loading = cache.as_ref().is_none_or(|cache| is_loading(&cache.seen)) || rejected.is_none();
     let cache = cache.map(|snapshot| snapshot.seen).unwrap_or_default();
-    let refused = refused.map(|snapshot| snapshot.seen).unwrap_or_default();
+    let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
     let mut found: Vec<Summary> = Vec::new();
-    let mut complete = cache.read.is_some() && refused.is_some();
+    let mut complete = cache.read.is_some() && rejected.is_some();
     for (name, updates) in cache.clusters.iter().filter(|(name, _)| is_wanted(name)) {
         complete &= updates.is_complete() && updates.read_error.is_none();
         found.extend(updates.summaries(name, &*server.clock));
     }
     let is_new = |one: &&Summary| is_wanted(&one.cluster) && found.iter().all(|known| known.update != one.update);
-    let refused: Vec<Summary> = refused.iter().flatten().filter(is_new).cloned().collect();
-    found.extend(refused);
+    let rejected: Vec<Summary> = rejected.iter().flatten().filter(is_new).cloned().collect();
+    found.extend(rejected);
     found.sort_by_key(|summary| std::cmp::Reverse(summary.requested_at));
     found.truncate(limit.unwrap_or(DEFAULT_LIMIT));
     Ok(Json(json!({ "complete": complete, "loading": loading, "updates": found })))

@@ -70,7 +70,7 @@ const IMPURE: &[&str] = &[
     "reqwest",
 ];
 
-/// Identifiers that belong to a front end, and that the application layer must not use: arguments, printing and HTTP.
+/// Identifiers for arguments, printing and HTTP, which only a front end may use.
 const FRONT_END: &[&str] =
     &["clap", "indicatif", "print", "println", "eprint", "eprintln", "stdin", "stdout", "stderr", "axum", "reqwest"];
 

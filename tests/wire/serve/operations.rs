@@ -26,7 +26,8 @@ const FIRST: (&str, usize) = ("esdb-4", 3);
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// `crash` takes its node down and fails two minutes later. `patch` declares a restart that never comes. `refuse` fails. All others succeed.
+/// Test commands. `crash` takes its node down and fails two minutes later, `patch` declares a restart that never
+/// happens, and `refuse` fails. All others succeed.
 struct Scripts {
     world: SimWorld,
     before_node: Option<&'static str>,
@@ -162,7 +163,7 @@ impl Running {
         self.served.get(&path.replace("ID", &self.rig.update.to_string())).await.text().await.unwrap()
     }
 
-    /// The events of the page, one line each.
+    /// Returns the update's events from the API, one per line.
     async fn events(&self) -> String {
         let events = self.served.json(&format!("/api/updates/{}/history", self.rig.update)).await;
         let line = |event: &Value| {
