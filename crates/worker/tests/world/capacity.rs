@@ -1,4 +1,4 @@
-//! Updates for which capacity is held.
+//! Updates that reserve capacity before they stop a node.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(3600);
 const OLD: &str = "m6i.large";
 const NEW: &str = "m6i.xlarge";
 
-async fn ask(rig: &Rig, request: UpdateRequested) {
+async fn submit(rig: &Rig, request: UpdateRequested) {
     let mut data = event_data(&request.into()).unwrap();
     Task::HoldCapacity.put(&mut data);
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
@@ -28,8 +28,8 @@ fn is_down(w: &World) -> bool {
     (0..w.node_count()).any(|n| w.instance_state(n) != InstanceState::Running)
 }
 
-/// Whatever becomes free while a node is down is taken by others at once.
-fn others_take_all(rig: &Rig) -> tokio::task::JoinHandle<()> {
+/// Simulates other AWS customers, who immediately take any capacity that is freed while a node is down.
+fn take_freed_capacity(rig: &Rig) -> tokio::task::JoinHandle<()> {
     let world = rig.world.clone();
     tokio::spawn(async move {
         loop {
@@ -43,10 +43,10 @@ fn others_take_all(rig: &Rig) -> tokio::task::JoinHandle<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_comes_back_though_all_capacity_is_gone_and_nothing_is_left_reserved() {
+async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() {
     let rig = Rig::new(quick_world(401));
-    let (truth, others) = (rig.watch_truth(), others_take_all(&rig));
-    ask(&rig, request(NEW)).await;
+    let (truth, others) = (rig.watch_truth(), take_freed_capacity(&rig));
+    submit(&rig, request(NEW)).await;
     let (worker, _stop) = rig.spawn(0);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
@@ -55,17 +55,17 @@ async fn a_node_comes_back_though_all_capacity_is_gone_and_nothing_is_left_reser
     assert!(!shown.contains("InstanceStartFailed"), "{shown}");
     assert_eq!(rig.world.with(|w| w.reservations()), [], "{shown}");
     let count = |fact: &str| outline(&history).lines().filter(|l| l.split(' ').next() == Some(fact)).count();
-    // Each node takes the first place for its old type itself, and others of its zone may take one as well.
+    // Each node occupies the first reservation for its old type itself, and other nodes in its zone may occupy one too.
     assert!((12..=16).contains(&count("CapacityRequested")) && count("CapacityReleased") == 4, "{shown}");
     worker.abort();
     others.abort();
 }
 
-/// What the test above is worth: without held capacity the same update brings its nodes back late, or as they were.
+/// The control for the test above: without reservations, nodes start late or with their old type.
 #[tokio::test(start_paused = true)]
-async fn without_held_capacity_the_same_lack_keeps_a_node_down() {
+async fn without_a_reservation_the_same_shortage_keeps_a_node_down() {
     let rig = Rig::new(quick_world(401));
-    let others = others_take_all(&rig);
+    let others = take_freed_capacity(&rig);
     rig.append(request(NEW).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
     rig.until("InstanceStartFailed", 4).await;
@@ -75,16 +75,18 @@ async fn without_held_capacity_the_same_lack_keeps_a_node_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_node_is_stopped_for_which_there_is_no_place_and_a_person_is_called() {
-    for lacks in [OLD, NEW] {
+async fn a_node_without_reserved_capacity_is_not_stopped_and_the_update_parks() {
+    for sold_out in [OLD, NEW] {
         let rig = Rig::new(quick_world(402));
         let truth = rig.watch_truth();
-        rig.world.with(|w| w.sell_out(lacks, true));
-        ask(&rig, request(NEW)).await;
+        rig.world.with(|w| w.sell_out(sold_out, true));
+        submit(&rig, request(NEW)).await;
         let (worker, _stop) = rig.spawn(0);
         rig.until("UpdateParked", 1).await;
         let shown = lines(&rig.history().await);
-        assert!(shown.contains(&format!("esdb-4 is not stopped, since EC2 holds no place for it; none for {lacks}")));
+        assert!(shown.contains(&format!(
+            "esdb-4 is not stopped, because EC2 has no capacity reserved for it; none for {sold_out}"
+        )));
         rig.append(CancelRequested::default().into(), 2).await;
         let (history, _) = rig.ended(LIMIT).await;
         assert_eq!(truth.check(), [0; 4], "{}", lines(&history));
@@ -94,10 +96,10 @@ async fn no_node_is_stopped_for_which_there_is_no_place_and_a_person_is_called()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_type_is_held_where_there_is_none_of_the_first() {
+async fn a_fallback_type_is_reserved_if_the_target_type_has_no_capacity() {
     let rig = Rig::new(quick_world(403));
     rig.world.with(|w| w.sell_out(NEW, true));
-    ask(&rig, UpdateRequested { fallback_types: Some(vec!["m6i.2xlarge".into()]), ..request(NEW) }).await;
+    submit(&rig, UpdateRequested { fallback_types: Some(vec!["m6i.2xlarge".into()]), ..request(NEW) }).await;
     let (worker, _stop) = rig.spawn(0);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
@@ -106,20 +108,20 @@ async fn the_next_type_is_held_where_there_is_none_of_the_first() {
     worker.abort();
 }
 
-/// A person stops an instance in order to resize it, and the update pauses for that stop before the type is changed.
+/// An operator stops an instance to resize it. The update pauses for that stop before the type has changed.
 #[tokio::test(start_paused = true)]
-async fn the_way_back_of_a_node_that_was_resized_by_hand_is_the_type_that_it_has_now() {
-    const BY_HAND: &str = "m6i.2xlarge";
-    for fallback_types in [None, Some(vec![BY_HAND.into()])] {
+async fn a_manually_resized_node_falls_back_to_its_current_type() {
+    const MANUAL_TYPE: &str = "m6i.2xlarge";
+    for fallback_types in [None, Some(vec![MANUAL_TYPE.into()])] {
         let rig = Rig::new(quick_world(404));
-        ask(&rig, UpdateRequested { fallback_types, dwell_seconds: Some(20.0), ..request(NEW) }).await;
+        submit(&rig, UpdateRequested { fallback_types, dwell_seconds: Some(20.0), ..request(NEW) }).await;
         let (worker, _stop) = rig.spawn(0);
         rig.until("NodeUpdated", 1).await;
         let n = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
         let id = rig.world.with(|w| w.instance_of(n).clone());
         rig.fleet.stop(&id).await.unwrap();
         rig.until("UpdatePaused", 1).await;
-        rig.fleet.modify_type(&id, &BY_HAND.into()).await.unwrap();
+        rig.fleet.modify_type(&id, &MANUAL_TYPE.into()).await.unwrap();
         rig.fleet.start(&id).await.unwrap();
         for resume in [2, 3] {
             tokio::time::sleep(Duration::from_secs(60)).await;
@@ -132,7 +134,7 @@ async fn the_way_back_of_a_node_that_was_resized_by_hand_is_the_type_that_it_has
             let Event::InstanceStopRequested(stop) = &**event else { return None };
             (stop.instance == id).then(|| stop.return_types.clone())
         });
-        assert_eq!(types, Some(vec![NEW.into(), BY_HAND.into()]), "{shown}");
+        assert_eq!(types, Some(vec![NEW.into(), MANUAL_TYPE.into()]), "{shown}");
         assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
         worker.abort();
     }

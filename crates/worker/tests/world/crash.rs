@@ -1,4 +1,4 @@
-//! The worker dies at each append and around each call of an update, one by one; another process of the same name goes on.
+//! Crashes the worker at each append and each call of an update in turn. A new process with the same name continues.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use tokio::sync::watch;
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
-/// Intents may be written again after a crash, and what waits may be said again; everything else is said once.
+/// Intents, delays and assignments may be recorded again after a crash. Every other event is recorded once.
 fn may_repeat(line: &str) -> bool {
     let name = line.split(' ').next().unwrap_or_default();
     name.ends_with("Requested") || name == "StepDelayed" || name == "WorkerAssigned"
 }
 
-async fn dies_at(at: usize, when: When) -> bool {
+async fn crashes_at(at: usize, when: When) -> bool {
     let rig = Rig::new(quick_world(11));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -25,7 +25,7 @@ async fn dies_at(at: usize, when: When) -> bool {
     let (worker, _stop) = mined(&rig, &bomb).spawn(0);
     tokio::select! {
         () = bomb.gone.notified() => {}
-        // An update of a few minutes that ends without reaching that many appends and calls: there are no more.
+        // The update finished before it reached this crash point, so all crash points have been tested.
         _ = rig.ended(Duration::from_secs(3600)) => {
             worker.abort();
             return false;
@@ -38,7 +38,7 @@ async fn dies_at(at: usize, when: When) -> bool {
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     successor.abort();
     let shown = lines(&history);
-    let which = format!("died {when:?} number {at}");
+    let which = format!("crashed {when:?} number {at}");
     assert!(matches!(state.end, Some(End::Completed(_))), "{which}: {:?}\n{shown}", state.end);
     assert_eq!(truth.check(), [1, 1, 1, 1], "{which}: each instance is stopped once\n{shown}");
     let outline = outline(&history);
@@ -46,26 +46,26 @@ async fn dies_at(at: usize, when: When) -> bool {
     let all = once.len();
     once.sort_unstable();
     once.dedup();
-    assert_eq!(once.len(), all, "{which}: each fact stands once\n{shown}");
+    assert_eq!(once.len(), all, "{which}: each event is recorded once\n{shown}");
     true
 }
 
-async fn dies_at_each(when: When) {
+async fn crashes_at_each(when: When) {
     let mut at = 0;
-    while dies_at(at, when).await {
+    while crashes_at(at, when).await {
         at += 1;
     }
     assert!(at > 60, "an update has more than 60 appends and calls, this one had {at}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn dying_before_each_append_and_call_loses_nothing_and_stops_nothing_twice() {
-    dies_at_each(When::Before).await;
+async fn a_crash_before_any_append_or_call_loses_nothing_and_stops_no_node_twice() {
+    crashes_at_each(When::Before).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn dying_after_each_append_and_call_loses_nothing_and_stops_nothing_twice() {
-    dies_at_each(When::After).await;
+async fn a_crash_after_any_append_or_call_loses_nothing_and_stops_no_node_twice() {
+    crashes_at_each(When::After).await;
 }
 
 fn all_run(rig: &Rig) -> bool {
@@ -73,8 +73,9 @@ fn all_run(rig: &Rig) -> bool {
     rig.world.with(|w| (0..w.node_count()).all(|n| runs(w.instance_state(n))))
 }
 
-/// Seconds until the node that is down is started, where no worker lives for longer than this, and each is followed by another a second later.
-async fn brought_back(rig: &Rig, lives: Duration, name_of: &dyn Fn(u128) -> String) -> f64 {
+/// Returns the seconds until the stopped node is started, when each worker crashes after `lifetime` and is replaced a
+/// second later.
+async fn seconds_to_recover(rig: &Rig, lifetime: Duration, name_of: &dyn Fn(u128) -> String) -> f64 {
     let began = rig.clock.now();
     for number in 1..60 {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -82,7 +83,7 @@ async fn brought_back(rig: &Rig, lives: Duration, name_of: &dyn Fn(u128) -> Stri
         worker.writer.worker = WorkerName(name_of(number));
         let (_stop, stopped) = watch::channel(Stop::No);
         let running = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
-        for _ in 0..lives.as_millis() / 100 {
+        for _ in 0..lifetime.as_millis() / 100 {
             tokio::time::sleep(Duration::from_millis(100)).await;
             if all_run(rig) {
                 running.abort();
@@ -91,11 +92,11 @@ async fn brought_back(rig: &Rig, lives: Duration, name_of: &dyn Fn(u128) -> Stri
         }
         running.abort();
     }
-    panic!("it was never started again\n{}", lines(&rig.history().await));
+    panic!("the node was never started again\n{}", lines(&rig.history().await));
 }
 
-/// The worker dies as an instance stops.
-async fn dead_at_a_stop(seed: u64) -> Rig {
+/// Crashes the worker while an instance is stopping.
+async fn crashed_during_a_stop(seed: u64) -> Rig {
     let rig = Rig::new(quick_world(seed));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
@@ -106,8 +107,9 @@ async fn dead_at_a_stop(seed: u64) -> Rig {
     rig
 }
 
-/// The worker dies between the intent to start an instance and the call: whether that is under way is not known for three quarters of a minute.
-async fn dead_before_a_start(seed: u64) -> Rig {
+/// Crashes the worker between the intent to start an instance and the call. For 45 s, the next worker cannot know
+/// whether the call is in flight.
+async fn crashed_before_a_start(seed: u64) -> Rig {
     for at in 10..40 {
         let rig = Rig::new(quick_world(seed));
         rig.append(request("m6i.xlarge").into(), 1).await;
@@ -119,20 +121,20 @@ async fn dead_before_a_start(seed: u64) -> Rig {
             return rig;
         }
     }
-    panic!("no start is announced");
+    panic!("no start intent was recorded");
 }
 
-/// As a supervisor does with one that dies again and again: none of them lives as long as a lease.
+/// A crash loop under a supervisor: no worker runs for as long as a lease lasts.
 #[tokio::test(start_paused = true)]
 async fn workers_that_crash_every_few_seconds_bring_a_node_back() {
     let names: [&dyn Fn(u128) -> String; 2] = [&|_| "w1".into(), &|number| format!("w1-{number}")];
     for (seed, seconds) in [(71, 7), (72, 9), (73, 11)] {
         for (n, name_of) in names.into_iter().enumerate() {
-            let lives = Duration::from_secs(seconds);
-            let stopped = brought_back(&dead_at_a_stop(seed).await, lives, name_of).await;
-            let announced = brought_back(&dead_before_a_start(seed).await, lives, name_of).await;
+            let lifetime = Duration::from_secs(seconds);
+            let stopped = seconds_to_recover(&crashed_during_a_stop(seed).await, lifetime, name_of).await;
+            let announced = seconds_to_recover(&crashed_before_a_start(seed).await, lifetime, name_of).await;
             let shown =
-                format!("lives of {seconds} s, names {n}: {stopped:.0} s, and {announced:.0} s with a start announced");
+                format!("lifetime {seconds} s, names {n}: {stopped:.0} s, {announced:.0} s after a start intent");
             println!("{shown}");
             assert!(stopped < 60.0 && announced < 120.0, "{shown}");
         }

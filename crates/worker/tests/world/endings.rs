@@ -1,5 +1,5 @@
-//! No wait without an end: whatever a node, an instance or EC2 never does, the update ends, goes on or calls a person, and a stop whose
-//! outcome nobody knows is not taken for one that was refused.
+//! Faults of nodes, instances and EC2. Every wait is bounded: the update finishes, continues or parks. A stop with an
+//! unknown outcome is never treated as rejected.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 const TARGET: &str = "m6i.xlarge";
 
-fn asks(more: serde_json::Value) -> UpdateRequested {
+fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     serde_json::from_value(request).unwrap()
@@ -39,38 +39,38 @@ fn seconds(s: u64) -> Duration {
     Duration::from_secs(s)
 }
 
-/// EC2 between the worker and the simulated one.
-struct Between {
+/// Injects faults between the worker and the simulated EC2.
+struct FaultyEc2 {
     inner: Arc<dyn Fleet>,
-    /// What the next stops are answered with, and whether they are carried out.
+    /// The error codes of the next stops, and whether each stop takes effect anyway.
     stops: Mutex<Vec<(&'static str, bool)>>,
-    /// What the next reboots are refused with.
+    /// The error codes of the next reboots.
     reboots: Mutex<Vec<&'static str>>,
-    /// An instance that is terminated, and was forgotten.
+    /// A terminated instance that EC2 no longer lists.
     forgotten: Mutex<Option<InstanceId>>,
-    /// An instance that never gets from `stopping` to `stopped`.
+    /// An instance that is stuck in `stopping`.
     stuck: Mutex<Option<InstanceId>>,
-    /// A type that nobody may give an instance.
-    kept_from: Mutex<Option<InstanceType>>,
+    /// An instance type that the worker has no permission to set.
+    denied_type: Mutex<Option<InstanceType>>,
 }
 
-impl Between {
-    fn put(rig: &mut Rig, stops: &[(&'static str, bool)]) -> Arc<Between> {
+impl FaultyEc2 {
+    fn put(rig: &mut Rig, stops: &[(&'static str, bool)]) -> Arc<FaultyEc2> {
         let stops = Mutex::new(stops.iter().rev().copied().collect());
-        let (reboots, forgotten, stuck, kept_from) = Default::default();
-        let between = Arc::new(Between { inner: rig.fleet.clone(), stops, reboots, forgotten, stuck, kept_from });
-        rig.fleet = between.clone();
-        between
+        let (reboots, forgotten, stuck, denied_type) = Default::default();
+        let faulty = Arc::new(FaultyEc2 { inner: rig.fleet.clone(), stops, reboots, forgotten, stuck, denied_type });
+        rig.fleet = faulty.clone();
+        faulty
     }
 }
 
 fn fails(call: &str, code: &str) -> FleetError {
-    let (call, message) = (call.into(), "as the test says".into());
+    let (call, message) = (call.into(), "injected by the test".into());
     FleetError { call, class: classify(code), code: code.into(), message, request_id: None }
 }
 
 #[async_trait]
-impl Fleet for Between {
+impl Fleet for FaultyEc2 {
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         let mut found = self.inner.describe(ids).await?;
         let forgotten = self.forgotten.lock().unwrap().clone();
@@ -102,7 +102,7 @@ impl Fleet for Between {
     }
 
     async fn modify_type(&self, id: &InstanceId, to: &InstanceType) -> Result<Done, FleetError> {
-        if self.kept_from.lock().unwrap().as_ref() == Some(to) {
+        if self.denied_type.lock().unwrap().as_ref() == Some(to) {
             return Err(fails("ModifyInstanceAttribute", "UnauthorizedOperation"));
         }
         self.inner.modify_type(id, to).await
@@ -129,35 +129,35 @@ impl Fleet for Between {
     }
 }
 
-/// What becomes of a priority that a node is told.
+/// How a node handles a request to set its priority.
 #[derive(Clone, Copy, PartialEq)]
-enum Told {
-    /// It takes it.
-    Takes,
-    /// The first is not answered, and waits in the node's queue.
-    TakesTheFirstLate,
-    /// This one waits in its queue.
-    Late(i32),
-    /// It takes the first, and denies what comes after it.
-    TakesOne,
-    /// It denies it.
+enum PriorityBehavior {
+    /// The node applies the request.
+    Applies,
+    /// The first request times out, but stays in the node's queue.
+    AppliesFirstLate,
+    /// This priority is queued, and is applied before the next request.
+    Queued(i32),
+    /// The node applies the first request and denies all later ones.
+    AppliesOnce,
+    /// The node denies the request.
     Denies,
 }
 
-/// The nodes, with somebody in between.
-struct Nodes {
+/// Injects faults between the worker and the nodes.
+struct FaultyNodes {
     inner: Arc<dyn ClusterAdmin>,
-    priorities: Mutex<Told>,
-    /// A node that does not answer this worker.
-    walled_off: Mutex<Option<Address>>,
-    /// Whether a host name says anything of where the node runs.
+    priorities: Mutex<PriorityBehavior>,
+    /// A node that this worker cannot reach.
+    unreachable: Mutex<Option<Address>>,
+    /// Whether host names resolve to addresses.
     resolves: bool,
 }
 
 #[async_trait]
-impl ClusterAdmin for Nodes {
+impl ClusterAdmin for FaultyNodes {
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
-        if self.walled_off.lock().unwrap().as_ref() == Some(node) {
+        if self.unreachable.lock().unwrap().as_ref() == Some(node) {
             return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3_000 });
         }
         self.inner.gossip(node).await
@@ -180,24 +180,26 @@ impl ClusterAdmin for Nodes {
     }
 
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError> {
-        let told = *self.priorities.lock().unwrap();
-        match told {
-            Told::Takes => self.inner.set_priority(node, priority).await,
-            Told::TakesTheFirstLate => {
-                *self.priorities.lock().unwrap() = Told::Late(priority);
+        let behavior = *self.priorities.lock().unwrap();
+        match behavior {
+            PriorityBehavior::Applies => self.inner.set_priority(node, priority).await,
+            PriorityBehavior::AppliesFirstLate => {
+                *self.priorities.lock().unwrap() = PriorityBehavior::Queued(priority);
                 tokio::time::sleep(seconds(3)).await;
                 Err(NodeError::TimedOut { node: node.clone(), after_ms: 3_000 })
             }
-            Told::Late(first) => {
-                *self.priorities.lock().unwrap() = Told::Takes;
+            PriorityBehavior::Queued(first) => {
+                *self.priorities.lock().unwrap() = PriorityBehavior::Applies;
                 self.inner.set_priority(node, first).await?;
                 self.inner.set_priority(node, priority).await
             }
-            Told::TakesOne => {
-                *self.priorities.lock().unwrap() = Told::Denies;
+            PriorityBehavior::AppliesOnce => {
+                *self.priorities.lock().unwrap() = PriorityBehavior::Denies;
                 self.inner.set_priority(node, priority).await
             }
-            Told::Denies => Err(NodeError::Status { node: node.clone(), what: "priority".into(), status: 403 }),
+            PriorityBehavior::Denies => {
+                Err(NodeError::Status { node: node.clone(), what: "priority".into(), status: 403 })
+            }
         }
     }
 
@@ -210,37 +212,37 @@ impl ClusterAdmin for Nodes {
     }
 }
 
-fn nodes(rig: &mut Rig, priorities: Told) -> Arc<Nodes> {
-    let (priorities, walled_off) = (Mutex::new(priorities), Mutex::default());
-    let nodes = Arc::new(Nodes { inner: rig.admin.clone(), priorities, walled_off, resolves: true });
+fn nodes(rig: &mut Rig, priorities: PriorityBehavior) -> Arc<FaultyNodes> {
+    let (priorities, unreachable) = (Mutex::new(priorities), Mutex::default());
+    let nodes = Arc::new(FaultyNodes { inner: rig.admin.clone(), priorities, unreachable, resolves: true });
     rig.admin = nodes.clone();
     nodes
 }
 
-/// Plays an update; `meddle` has the world while it runs. The rules hold in it.
-async fn play<F: Future<Output = ()>>(rig: &Rig, asked: UpdateRequested, meddle: F) -> (Vec<Recorded>, State) {
+/// Runs an update concurrently with `intervene`, and checks the safety invariants.
+async fn play<F: Future<Output = ()>>(rig: &Rig, asked: UpdateRequested, intervene: F) -> (Vec<Recorded>, State) {
     let truth = rig.watch_truth();
-    let found = play_unwatched(rig, asked, meddle).await;
+    let found = play_unwatched(rig, asked, intervene).await;
     truth.check();
     found
 }
 
-/// The same, where somebody else breaks the rules.
+/// Like `play`, without the invariants, for scenarios in which the test itself violates them.
 async fn play_unwatched<F: Future<Output = ()>>(
     rig: &Rig,
     asked: UpdateRequested,
-    meddle: F,
+    intervene: F,
 ) -> (Vec<Recorded>, State) {
     rig.append(asked.into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    meddle.await;
+    intervene.await;
     let found = rig.ended(LIMIT).await;
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     found
 }
 
-/// The update waits for a person, with this code.
+/// Waits until the update is parked with this code.
 async fn parked(rig: &Rig, code: &str) {
     for _ in 0..2 * 3600 {
         let history = rig.history().await;
@@ -249,7 +251,7 @@ async fn parked(rig: &Rig, code: &str) {
         }
         tokio::time::sleep(seconds(1)).await;
     }
-    panic!("no person is called for {code}\n{}", lines(&rig.history().await));
+    panic!("the update did not park with {code}\n{}", lines(&rig.history().await));
 }
 
 fn ended_as(found: &(Vec<Recorded>, State)) -> String {
@@ -261,8 +263,8 @@ fn ended_as(found: &(Vec<Recorded>, State)) -> String {
     }
 }
 
-fn in_hand(w: &World) -> usize {
-    (0..w.node_count()).find(|n| w.instance_type(*n) == TARGET).expect("the first")
+fn first_resized(w: &World) -> usize {
+    (0..w.node_count()).find(|n| w.instance_type(*n) == TARGET).expect("a node has the target type")
 }
 
 fn terminate(w: &mut World, n: usize) {
@@ -276,10 +278,10 @@ fn cancel() -> Event {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_ends_in_a_fault_may_have_been_carried_out() {
+async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
     for code in ["ServiceUnavailable", "InternalError", "Unreadable", "NoCode"] {
         let mut rig = Rig::new(quick_world(41));
-        Between::put(&mut rig, &[(code, true)]);
+        FaultyEc2::put(&mut rig, &[(code, true)]);
         let pauses = async {
             rig.until("InstanceStopRequested", 1).await;
             rig.append(PauseRequested::default().into(), 2).await;
@@ -296,12 +298,12 @@ async fn a_stop_that_ends_in_a_fault_may_have_been_carried_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unresolved_stop_of_a_node_that_is_silent_calls_a_person() {
+async fn an_unresolved_stop_of_an_unresponsive_node_parks_the_update() {
     let mut rig = Rig::new(quick_world(42));
-    Between::put(&mut rig, &[("ServiceUnavailable", false)]);
+    FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
     let dies = async {
         rig.until("InstanceStopRequested", 1).await;
-        // The replica's process ends for good, and its instance runs on.
+        // The replica's process exits permanently, while its instance keeps running.
         rig.world.with(|w| w.shutdown(3));
         rig.append(cancel(), 2).await;
         parked(&rig, "stopUnresolved").await;
@@ -315,16 +317,16 @@ async fn an_unresolved_stop_of_a_node_that_is_silent_calls_a_person() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_process_keeps_ending_calls_a_person() {
+async fn a_node_in_a_crash_loop_parks_the_update() {
     let rig = Rig::new(quick_world(44));
     let flaps = async {
         rig.until("NodeRejoined", 1).await;
-        let n = rig.world.with(|w| in_hand(w));
+        let n = rig.world.with(|w| first_resized(w));
         let flapping = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 if rig.world.with(|w| w.reachability(n)) == Reachability::Answers {
-                    // Too short to prove anything.
+                    // The process runs too briefly to count as caught up.
                     tokio::time::sleep(Duration::from_millis(1300)).await;
                     rig.world.with(|w| w.kill(n));
                 }
@@ -346,7 +348,7 @@ async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
         let ends = async {
             rig.until(fact, 1).await;
             rig.world.with(|w| {
-                let n = in_hand(w);
+                let n = first_resized(w);
                 terminate(w, n);
             });
         };
@@ -356,7 +358,7 @@ async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_terminated_while_it_is_made_to_follow_ends_the_update() {
+async fn a_leader_that_is_terminated_during_the_leadership_transfer_ends_the_update() {
     for fact in ["PriorityLoweringRequested", "PriorityLowered", "ResignationRequested"] {
         let mut config = quick_world(46);
         config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
@@ -374,13 +376,13 @@ async fn a_leader_that_is_terminated_while_it_is_made_to_follow_ends_the_update(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_that_nobody_can_agree_on_does_not_keep_a_cancelled_update() {
+async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
     let mut config = quick_world(47);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
     let goes = async {
         rig.until("ResignationRequested", 1).await;
-        // The replica goes for good: from now on there is no agreement of all.
+        // The replica shuts down permanently, so the members can never all agree.
         rig.world.with(|w| w.shutdown(3));
         tokio::time::sleep(seconds(5)).await;
         rig.append(cancel(), 2).await;
@@ -392,7 +394,7 @@ async fn an_election_that_nobody_can_agree_on_does_not_keep_a_cancelled_update()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lowered_leader_that_falls_silent_calls_a_person() {
+async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
     let mut config = quick_world(48);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
     let rig = Rig::new(config);
@@ -409,21 +411,21 @@ async fn a_lowered_leader_that_falls_silent_calls_a_person() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_instance_that_ec2_has_forgotten_does_not_keep_an_end_from_being_recorded() {
+async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
     let mut rig = Rig::new(quick_world(49));
-    let between = Between::put(&mut rig, &[]);
+    let faulty = FaultyEc2::put(&mut rig, &[]);
     let forgets = async {
         rig.until("NodeUpdated", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         rig.until("UpdatePaused", 1).await;
-        // A follower that is not in hand is terminated, and an hour later EC2 knows nothing of it.
+        // A follower other than the current node is terminated, and EC2 later stops listing it.
         let (n, id) = rig.world.with(|w| {
             let n = (0..3).find(|n| w.own_state(*n) == NodeState::Follower).unwrap();
             terminate(w, n);
             (n, w.instance_of(n).clone())
         });
         tokio::time::sleep(seconds(60)).await;
-        *between.forgotten.lock().unwrap() = Some(id);
+        *faulty.forgotten.lock().unwrap() = Some(id);
         tokio::time::sleep(seconds(600)).await;
         assert!(n < 3);
         rig.append(cancel(), 3).await;
@@ -432,13 +434,13 @@ async fn an_instance_that_ec2_has_forgotten_does_not_keep_an_end_from_being_reco
     assert_eq!(ended_as(&found), "cancelled, 1 down", "{}", lines(&found.0));
 }
 
-/// It is gone: nothing more can be stopped, and nobody waits until EC2 knows of it again.
+/// The instance is gone. The update stops no more nodes, and does not wait for EC2 to list it again.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_ec2_has_forgotten_does_not_hold_up_what_comes_next() {
-    // One that is done, and one that is still to be.
+async fn a_member_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_it() {
+    // The member is either already updated or still pending.
     for is_done in [true, false] {
         let mut rig = Rig::new(quick_world(69));
-        let between = Between::put(&mut rig, &[]);
+        let faulty = FaultyEc2::put(&mut rig, &[]);
         let forgets = async {
             rig.until("NodeUpdated", 1).await;
             rig.append(PauseRequested::default().into(), 2).await;
@@ -450,9 +452,9 @@ async fn a_member_that_ec2_has_forgotten_does_not_hold_up_what_comes_next() {
                 w.instance_of(n).clone()
             });
             tokio::time::sleep(seconds(60)).await;
-            *between.forgotten.lock().unwrap() = Some(id);
+            *faulty.forgotten.lock().unwrap() = Some(id);
             tokio::time::sleep(seconds(600)).await;
-            // Of the pause, and of what somebody else did.
+            // Resume from the operator's pause, and from the pauses for external changes.
             for number in 3..6 {
                 rig.append(ResumeRequested::default().into(), number).await;
                 tokio::time::sleep(seconds(60)).await;
@@ -465,13 +467,13 @@ async fn a_member_that_ec2_has_forgotten_does_not_hold_up_what_comes_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_node_is_stopped_on_a_history_that_cannot_be_trusted() {
+async fn no_node_is_stopped_once_the_history_is_illegal() {
     let mut rig = Rig::new(quick_world(50));
-    Between::put(&mut rig, &[("ServiceUnavailable", false)]);
+    FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("InstanceStopRequested", 1).await;
-    // The call came to nothing; and somebody claims what cannot be.
+    // The stop had no effect, so the event appended here is impossible.
     let claimed = TypeModified {
         node: "esdb-4".into(),
         attempt: 1,
@@ -491,9 +493,9 @@ async fn no_node_is_stopped_on_a_history_that_cannot_be_trusted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_rest_between_two_nodes_is_counted_from_the_end_of_the_first() {
+async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
     let rig = Rig::new(quick_world(51));
-    let asked = asks(json!({ "gates": ["afterFirst"], "dwellSeconds": 60, "nodes": ["esdb-4", "esdb-1"] }));
+    let asked = request_with(json!({ "gates": ["afterFirst"], "dwellSeconds": 60, "nodes": ["esdb-4", "esdb-1"] }));
     let approves = async {
         rig.until("ApprovalAwaited", 1).await;
         let answers = rig.history().await.last().unwrap().revision;
@@ -508,14 +510,14 @@ async fn the_rest_between_two_nodes_is_counted_from_the_end_of_the_first() {
         let found = shown.lines().filter(|l| l.contains(fact)).nth(nth).unwrap_or_else(|| panic!("{shown}"));
         found.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap()
     };
-    let rested = at("NodeSelected", 1) - at("NodeUpdated", 0);
-    assert!((90.0..100.0).contains(&rested), "{rested}\n{shown}");
+    let dwelled = at("NodeSelected", 1) - at("NodeUpdated", 0);
+    assert!((90.0..100.0).contains(&dwelled), "{dwelled}\n{shown}");
     let dwells = |r: &&Recorded| matches!(&r.body, Body::Event(e) if matches!(&**e, Event::StepDelayed(d) if d.reason == "dwelling"));
-    assert_eq!(history.iter().filter(dwells).count(), 1, "a status can tell\n{shown}");
+    assert_eq!(history.iter().filter(dwells).count(), 1, "the delay is recorded for `status`\n{shown}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn there_is_no_rest_after_a_node_that_was_skipped() {
+async fn there_is_no_dwell_time_after_a_skipped_node() {
     let rig = Rig::new(quick_world(52));
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "dwellSeconds": 600, "nodes": ["esdb-4", "esdb-2"],
         "resumes": [{ "node": "esdb-4", "done": true }, { "node": "esdb-2" }] });
@@ -525,13 +527,13 @@ async fn there_is_no_rest_after_a_node_that_was_skipped() {
     assert!(outline(&history).contains("NodeSkipped esdb-4"), "{shown}");
 }
 
-/// Two instances stand under each other's names in the worker's configuration.
+/// Two instances are swapped in the worker's configuration.
 #[tokio::test(start_paused = true)]
-async fn a_machine_that_is_not_the_nodes_is_started_again_as_it_was_and_the_update_fails() {
+async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     let mut rig = Rig::new(quick_world(53));
-    // From where the worker runs nothing speaks against it.
-    let (priorities, walled_off) = (Mutex::new(Told::Takes), Mutex::default());
-    rig.admin = Arc::new(Nodes { inner: rig.admin.clone(), priorities, walled_off, resolves: false });
+    // Host names do not resolve on the worker's machine, so the preflight checks cannot detect the swap.
+    let (priorities, unreachable) = (Mutex::new(PriorityBehavior::Applies), Mutex::default());
+    rig.admin = Arc::new(FaultyNodes { inner: rig.admin.clone(), priorities, unreachable, resolves: false });
     let worker = rig.worker(0);
     let mut clusters = (*worker.clusters).clone();
     let (node, machine) = rig.world.with(|w| {
@@ -551,7 +553,7 @@ async fn a_machine_that_is_not_the_nodes_is_started_again_as_it_was_and_the_upda
         clusters.values_mut().next().unwrap().nodes.insert(format!("esdb-{}", n + 1).as_str().into(), mapping);
     }
     let worker = Worker { clusters: Arc::new(clusters), ..worker };
-    rig.append(asks(json!({ "nodes": [format!("esdb-{}", node + 1)] })).into(), 1).await;
+    rig.append(request_with(json!({ "nodes": [format!("esdb-{}", node + 1)] })).into(), 1).await;
     let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
     let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     let found = rig.ended(seconds(900)).await;
@@ -559,7 +561,7 @@ async fn a_machine_that_is_not_the_nodes_is_started_again_as_it_was_and_the_upda
     assert_eq!(ended_as(&found), "failed instanceNotTheNodes", "{shown}");
     rig.world.with(|w| {
         assert_eq!(w.instance_state(machine), InstanceState::Running, "{shown}");
-        assert_eq!(w.instance_type(machine), "m6i.large", "as it was\n{shown}");
+        assert_eq!(w.instance_type(machine), "m6i.large", "the type is unchanged\n{shown}");
     });
     assert!(outline(&found.0).contains("Untagged"), "{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
@@ -567,10 +569,10 @@ async fn a_machine_that_is_not_the_nodes_is_started_again_as_it_was_and_the_upda
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_its_supervisor_restarts_while_the_stop_is_not_carried_out_was_not_stopped() {
+async fn a_process_restart_during_a_throttled_stop_does_not_count_as_the_stop() {
     for strategy in ["Ec2InstanceTypeUpdate", "Ec2InstanceRestart"] {
         let mut rig = Rig::new(quick_world(54));
-        Between::put(&mut rig, &[("RequestLimitExceeded", false); 3]);
+        FaultyEc2::put(&mut rig, &[("RequestLimitExceeded", false); 3]);
         let target = (strategy == "Ec2InstanceTypeUpdate").then_some(TARGET);
         let asked =
             json!({ "cluster": "prod", "strategy": strategy, "nodes": ["esdb-4"], "targetInstanceType": target });
@@ -588,15 +590,16 @@ async fn a_process_that_its_supervisor_restarts_while_the_stop_is_not_carried_ou
     }
 }
 
-/// The process that is to be stopped is first seen by the successor after the intent to stop it, and has more data than may be missing.
+/// The next worker first observes the old process after the stop intent. The log is larger than the tolerance for
+/// missing data.
 #[tokio::test(start_paused = true)]
-async fn a_take_over_before_the_stop_takes_no_restart_for_lost_data() {
+async fn a_takeover_before_the_stop_does_not_report_data_loss() {
     for seed in 55..60 {
         let mut config = quick_world(seed);
         config.initial_log_bytes = 600_000_000;
         let mut rig = Rig::new(config);
-        Between::put(&mut rig, &[("ServiceUnavailable", false)]);
-        rig.append(asks(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
+        FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
+        rig.append(request_with(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
         rig.until("InstanceStopRequested", 1).await;
         worker.abort();
@@ -609,58 +612,59 @@ async fn a_take_over_before_the_stop_takes_no_restart_for_lost_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_comes_further_and_never_arrives_calls_a_person() {
+async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     let mut config = quick_world(60);
     (config.load_bytes_per_second, config.catch_up_bytes_per_second) = (50_000, 20_000);
     let rig = Rig::new(config);
-    let asked = asks(json!({ "nodes": ["esdb-4"], "nodeTimeoutSeconds": 900 }));
+    let asked = request_with(json!({ "nodes": ["esdb-4"], "nodeTimeoutSeconds": 900 }));
     rig.append(asked.into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
     parked(&rig, "catchUpTakesLong").await;
     let history = rig.history().await;
     let began = fold(&history).in_hand.map(|h| h.step);
-    assert_eq!(began, Some(Step::Rejoined), "it is left running\n{}", lines(&history));
+    assert_eq!(began, Some(Step::Rejoined), "the node keeps running\n{}", lines(&history));
     worker.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_instance_that_hangs_in_stopping_while_it_is_to_start_calls_a_person() {
+async fn an_instance_that_is_stuck_in_stopping_before_its_start_parks_the_update() {
     let mut rig = Rig::new(quick_world(61));
-    let between = Between::put(&mut rig, &[]);
+    let faulty = FaultyEc2::put(&mut rig, &[]);
     let hangs = async {
         rig.until("InstanceStartRequested", 1).await;
-        *between.stuck.lock().unwrap() = Some(rig.world.with(|w| w.instance_of(3).clone()));
+        *faulty.stuck.lock().unwrap() = Some(rig.world.with(|w| w.instance_of(3).clone()));
         parked(&rig, "instanceStopsNot").await;
-        *between.stuck.lock().unwrap() = None;
+        *faulty.stuck.lock().unwrap() = None;
     };
-    let found = play(&rig, asks(json!({ "nodes": ["esdb-4"] })), hangs).await;
+    let found = play(&rig, request_with(json!({ "nodes": ["esdb-4"] })), hangs).await;
     assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
 }
 
-/// It had no room for the new type, and the right to go back is gone: what is left is the type that it has.
+/// The new type has no capacity, and the permission to restore the old type is gone. Only the new type can be retried.
 #[tokio::test(start_paused = true)]
-async fn an_instance_that_cannot_be_given_its_old_type_back_is_started_as_it_is() {
+async fn an_instance_whose_old_type_cannot_be_restored_is_started_with_the_new_type() {
     let mut config = quick_world(63);
     let code = "InsufficientInstanceCapacity".to_owned();
     config.faults.push(Fault::StartFails { instance_type: TARGET.into(), code, times: 5 });
     let mut rig = Rig::new(config);
-    let between = Between::put(&mut rig, &[]);
-    *between.kept_from.lock().unwrap() = Some("m6i.large".into());
-    let found = play(&rig, asks(json!({ "nodes": ["esdb-1"] })), async {}).await;
+    let faulty = FaultyEc2::put(&mut rig, &[]);
+    *faulty.denied_type.lock().unwrap() = Some("m6i.large".into());
+    let found = play(&rig, request_with(json!({ "nodes": ["esdb-1"] })), async {}).await;
     let shown = lines(&found.0);
     assert_eq!(ended_as(&found), "completed", "{shown}");
     let count = |fact: &str, of: &str| shown.lines().filter(|l| l.contains(fact) && l.contains(of)).count();
     assert_ne!(count("UpdateParked", "instanceWillNotStart"), 0, "{shown}");
-    // Three for want of room, then two, each between two tries to change the type; before the third it has room.
+    // Three starts fail for lack of capacity, then two more, each between two attempts to change the type. Capacity is
+    // available before the third.
     assert_eq!((count("InstanceStartFailed", TARGET), count("InstanceStartFailed", "m6i.large")), (5, 5), "{shown}");
 }
 
-/// Whether EC2 gives this worker no answer.
+/// While set, this worker's EC2 calls never return.
 #[derive(Default)]
-struct Deaf(AtomicBool);
+struct Ec2Outage(AtomicBool);
 
 #[async_trait]
-impl Tap for Deaf {
+impl Tap for Ec2Outage {
     async fn before(&self, kind: Kind, _: &str) -> usize {
         if matches!(kind, Kind::Ec2 | Kind::Ec2Change) && self.0.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
@@ -671,12 +675,12 @@ impl Tap for Deaf {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_does_not_hear_ec2_leaves_a_node_that_is_down_to_whoever_does() {
+async fn a_worker_that_cannot_reach_ec2_hands_a_stopped_node_over_to_one_that_can() {
     for another in [true, false] {
         let rig = Rig::new(quick_world(62));
         rig.append(request(TARGET).into(), 1).await;
-        let deaf = Arc::new(Deaf::default());
-        let (_worker, _stop) = tapped(&rig, deaf.clone()).spawn(0);
+        let outage = Arc::new(Ec2Outage::default());
+        let (_worker, _stop) = tapped(&rig, outage.clone()).spawn(0);
         rig.until("WorkerAssigned", 1).await;
         let (_stop_of_other, stopped) = watch::channel(Stop::No);
         if another {
@@ -685,17 +689,17 @@ async fn whoever_does_not_hear_ec2_leaves_a_node_that_is_down_to_whoever_does() 
             tokio::spawn(other.run(StartPoint::CheckpointOrBeginning, stopped));
         }
         rig.until("InstanceStopRequested", 2).await;
-        deaf.0.store(true, Ordering::Relaxed);
-        let deaf_since = rig.clock.now();
+        outage.0.store(true, Ordering::Relaxed);
+        let outage_since = rig.clock.now();
         if another {
             rig.until("InstanceStarted", 2).await;
-            let down = rig.clock.now().since(deaf_since);
+            let down = rig.clock.now().since(outage_since);
             assert!(down < seconds(75), "{down:?}");
         } else {
             parked(&rig, "instanceUnseen").await;
             tokio::time::sleep(seconds(300)).await;
         }
-        deaf.0.store(false, Ordering::Relaxed);
+        outage.0.store(false, Ordering::Relaxed);
         let found = rig.ended(LIMIT).await;
         let shown = lines(&found.0);
         assert_eq!(ended_as(&found), "completed", "{shown}");
@@ -713,54 +717,54 @@ fn leader(rig: &Rig) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_priority_that_is_lowered_late_is_given_back_all_the_same() {
+async fn a_priority_that_is_lowered_late_is_still_restored() {
     let mut rig = Rig::new(quick_world(62));
-    let told = nodes(&mut rig, Told::TakesTheFirstLate);
+    let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesFirstLate);
     let n = leader(&rig);
     let cancels = async {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(cancel(), 2).await;
     };
-    let found = play(&rig, asks(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
+    let found = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
     let shown = lines(&found.0);
     assert_eq!(ended_as(&found), "cancelled, 0 down", "{shown}");
-    let late = *told.priorities.lock().unwrap();
-    assert!(late == Told::Takes, "nothing is left in its queue\n{shown}");
+    let late = *faulty_nodes.priorities.lock().unwrap();
+    assert!(late == PriorityBehavior::Applies, "no request is left in the node's queue\n{shown}");
     assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{shown}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_takes_no_priority_is_let_go_with_the_reason() {
+async fn a_leader_that_denies_the_priority_change_fails_the_update() {
     let mut rig = Rig::new(quick_world(63));
-    nodes(&mut rig, Told::Denies);
+    nodes(&mut rig, PriorityBehavior::Denies);
     let n = leader(&rig);
-    let found = play(&rig, asks(json!({ "nodes": [format!("esdb-{}", n + 1)] })), async {}).await;
+    let found = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), async {}).await;
     assert_eq!(ended_as(&found), "failed priorityNotLowered", "{}", lines(&found.0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_priority_that_cannot_be_given_back_calls_a_person_and_is_given_back_once_it_can() {
+async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
     let mut rig = Rig::new(quick_world(64));
-    let told = nodes(&mut rig, Told::TakesOne);
+    let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesOnce);
     let n = leader(&rig);
     let cancels = async {
         rig.until("PriorityLoweringRequested", 1).await;
         rig.append(cancel(), 2).await;
         parked(&rig, "priorityNotRestored").await;
-        *told.priorities.lock().unwrap() = Told::Takes;
+        *faulty_nodes.priorities.lock().unwrap() = PriorityBehavior::Applies;
     };
-    let found = play(&rig, asks(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
+    let found = play(&rig, request_with(json!({ "nodes": [format!("esdb-{}", n + 1)] })), cancels).await;
     assert_eq!(ended_as(&found), "cancelled, 0 down", "{}", lines(&found.0));
     assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{}", lines(&found.0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reboot_that_was_throttled_is_asked_for_again() {
+async fn a_throttled_reboot_is_retried() {
     let mut config = quick_world(65);
     config.faults.push(Fault::StaysSilent { node: 3, for_: None });
     let mut rig = Rig::new(config);
-    *Between::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 2];
-    let found = play(&rig, asks(json!({ "onSilentNode": "reboot" })), async {}).await;
+    *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 2];
+    let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), async {}).await;
     let outline = outline(&found.0);
     let times = |fact| outline.matches(fact).count();
     assert_eq!(
@@ -769,12 +773,13 @@ async fn a_reboot_that_was_throttled_is_asked_for_again() {
     );
 }
 
-/// It keeps ending, so that a cancellation is to bring it back as it was. EC2 refuses that stop, and the node recovers.
+/// The node is in a crash loop, so the cancellation tries to roll it back. EC2 rejects that stop, and the node
+/// recovers.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_not_stopped_a_second_time_is_waited_for_until_it_has_caught_up() {
+async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
     let mut rig = Rig::new(quick_world(71));
-    let ec2 = Between::put(&mut rig, &[]);
-    let meddles = async {
+    let ec2 = FaultyEc2::put(&mut rig, &[]);
+    let intervenes = async {
         rig.until("NodeRejoined", 1).await;
         ec2.stops.lock().unwrap().push(("OperationNotPermitted", false));
         rig.append(cancel(), 2).await;
@@ -786,48 +791,49 @@ async fn a_node_that_is_not_stopped_a_second_time_is_waited_for_until_it_has_cau
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     };
-    let found = play(&rig, request(TARGET), meddles).await;
+    let found = play(&rig, request(TARGET), intervenes).await;
     let shown = lines(&found.0);
     let times = ["InstanceStopRequested", "CaughtUp"].map(|fact| outline(&found.0).matches(fact).count());
     assert_eq!((ended_as(&found).as_str(), times), ("cancelled, 0 down", [2, 1]), "{shown}");
 }
 
-/// EC2 is busy each time that the reboot is asked for, and meanwhile somebody else sees to the node.
+/// EC2 throttles every reboot call, and meanwhile an operator repairs the node.
 #[tokio::test(start_paused = true)]
-async fn a_reboot_that_is_not_needed_any_more_is_not_announced_again() {
-    for by_hand in ["stopped", "rebooted, and heard by the other nodes first"] {
+async fn a_reboot_that_is_no_longer_needed_is_not_retried() {
+    for by_hand in ["stopped", "rebooted, and seen by the other nodes first"] {
         let mut config = quick_world(65);
         config.faults.push(Fault::StaysSilent { node: 3, for_: None });
         let mut rig = Rig::new(config);
-        *Between::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 10];
-        let told = nodes(&mut rig, Told::Takes);
-        let mends = async {
+        *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 10];
+        let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
+        let repairs = async {
             rig.until("InstanceRebootRequested", 6).await;
             let (id, address) = rig.world.with(|w| (w.instance_of(3).clone(), w.address(3).clone()));
             rig.world.with(|w| w.cease_faults());
             if by_hand == "stopped" {
                 rig.world.with(|w| w.stop_instances(&[id])).unwrap();
             } else {
-                *told.walled_off.lock().unwrap() = Some(address);
+                *faulty_nodes.unreachable.lock().unwrap() = Some(address);
                 rig.world.with(|w| w.reboot_instance(&id)).unwrap();
                 tokio::time::sleep(seconds(60)).await;
-                *told.walled_off.lock().unwrap() = None;
+                *faulty_nodes.unreachable.lock().unwrap() = None;
             }
         };
-        let found = play_unwatched(&rig, asks(json!({ "onSilentNode": "reboot", "nodes": ["esdb-4"] })), mends).await;
+        let found =
+            play_unwatched(&rig, request_with(json!({ "onSilentNode": "reboot", "nodes": ["esdb-4"] })), repairs).await;
         let asked = outline(&found.0).matches("InstanceRebootRequested").count();
         assert_eq!((ended_as(&found).as_str(), asked), ("completed", 6), "{by_hand}\n{}", lines(&found.0));
     }
 }
 
-/// Nothing was done to it, so that nobody waits for what comes of it.
+/// A rejected reboot has no effect, so the worker does not wait for one.
 #[tokio::test(start_paused = true)]
-async fn a_reboot_that_is_refused_is_made_with_new_credentials_or_calls_a_person_at_once() {
+async fn a_rejected_reboot_is_retried_with_new_credentials_or_parks_immediately() {
     for (code, reboots) in [("ExpiredToken", 2), ("UnauthorizedOperation", 1)] {
         let mut config = quick_world(70);
         config.faults.push(Fault::StaysSilent { node: 3, for_: None });
         let mut rig = Rig::new(config);
-        *Between::put(&mut rig, &[]).reboots.lock().unwrap() = vec![code];
+        *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec![code];
         let watches = async {
             rig.until("InstanceRebootRequested", 1).await;
             let asked = rig.clock.now();
@@ -835,7 +841,7 @@ async fn a_reboot_that_is_refused_is_made_with_new_credentials_or_calls_a_person
                 parked(&rig, "nodeSilent").await;
                 let found = fold(&rig.history().await).parked.unwrap().found;
                 assert!(found.contains(code), "{found}");
-                // A person does it by hand.
+                // An operator reboots the instance manually.
                 rig.world.with(|w| {
                     let id = w.instance_of(3).clone();
                     w.reboot_instance(&id).unwrap();
@@ -845,39 +851,39 @@ async fn a_reboot_that_is_refused_is_made_with_new_credentials_or_calls_a_person
             }
             assert!(rig.clock.now().since(asked) < seconds(60), "{code}: {}", lines(&rig.history().await));
         };
-        let found = play(&rig, asks(json!({ "onSilentNode": "reboot" })), watches).await;
+        let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), watches).await;
         let asked = outline(&found.0).matches("InstanceRebootRequested").count();
         assert_eq!((ended_as(&found).as_str(), asked), ("completed", reboots), "{code}\n{}", lines(&found.0));
     }
 }
 
-/// It serves: with it the cluster would lose perhaps the second of three voters.
+/// The node is in service, so a reboot could take down a second of the three voters.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_only_this_worker_does_not_reach_is_not_rebooted() {
+async fn a_node_that_only_this_worker_cannot_reach_is_not_rebooted() {
     let mut rig = Rig::new(quick_world(66));
-    let told = nodes(&mut rig, Told::Takes);
-    let walls_off = async {
+    let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
+    let isolates = async {
         rig.until("InstanceStartRequested", 1).await;
-        let address = rig.world.with(|w| w.config().addresses[in_hand(w)].clone());
-        *told.walled_off.lock().unwrap() = Some(address);
+        let address = rig.world.with(|w| w.config().addresses[first_resized(w)].clone());
+        *faulty_nodes.unreachable.lock().unwrap() = Some(address);
         parked(&rig, "nodeNotReached").await;
         tokio::time::sleep(seconds(60)).await;
-        *told.walled_off.lock().unwrap() = None;
+        *faulty_nodes.unreachable.lock().unwrap() = None;
     };
-    let found = play(&rig, asks(json!({ "onSilentNode": "reboot" })), walls_off).await;
+    let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), isolates).await;
     assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
     assert!(!outline(&found.0).contains("Reboot"), "{}", lines(&found.0));
 }
 
-/// The quorum hangs by a thread: what is tried is the type that surely starts, and not the new one.
+/// The quorum has no margin left, so the worker uses the type that is known to start.
 #[tokio::test(start_paused = true)]
-async fn where_another_voter_falls_silent_the_node_in_hand_goes_back_to_its_old_type() {
+async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive() {
     let mut config = quick_world(67);
     (config.voters, config.replicas, config.ec2_stop) = (5, 0, seconds(15));
     config.addresses = (1..=5).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
     config.names = (1..=5).map(|n| format!("esdb-{n}")).collect();
     let rig = Rig::new(config);
-    // Three of five are left, so that the store goes on.
+    // Three of five voters remain, so the event store stays available.
     let freezes = async {
         rig.until("InstanceStopRequested", 1).await;
         let frozen = (0..5).rev().find(|n| *n != leader(&rig)).unwrap();
@@ -885,51 +891,52 @@ async fn where_another_voter_falls_silent_the_node_in_hand_goes_back_to_its_old_
         rig.until("InstanceStarted", 1).await;
         rig.world.with(|w| w.unfreeze(frozen));
     };
-    let found = play(&rig, asks(json!({})), freezes).await;
+    let found = play(&rig, request_with(json!({})), freezes).await;
     assert_eq!(ended_as(&found), "failed voterLost", "{}", lines(&found.0));
 }
 
-/// A member is gone for good, which is not the node in hand: nothing more is stopped, and nobody waits for it.
+/// The update stops no more nodes, and does not wait for the terminated member.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_is_terminated_beside_the_node_in_hand_ends_the_update() {
-    // In hand, before its stop; in hand, on its way back; between two nodes.
+async fn the_termination_of_another_member_ends_the_update() {
+    // Before the current node's stop, after its start, and between two nodes.
     for (fact, times) in [("TagRequested", 3), ("InstanceStarted", 2), ("NodeUpdated", 1)] {
         let rig = Rig::new(quick_world(68));
         let terminates = async {
             rig.until(fact, times).await;
             let hand = fold(&rig.history().await).in_hand.map(|hand| hand.node.to_string());
-            // Whoever leads goes on.
+            // Spare the leader.
             rig.world.with(|w| {
                 let beside = |n: &usize| Some(&w.config().names[*n]) != hand.as_ref() && w.leader() != Some(*n);
                 let gone = (0..4).rev().find(beside).unwrap();
                 terminate(w, gone);
             });
         };
-        let found = play_unwatched(&rig, asks(json!({ "onFailure": "rollBackAll" })), terminates).await;
+        let found = play_unwatched(&rig, request_with(json!({ "onFailure": "rollBackAll" })), terminates).await;
         let shown = lines(&found.0);
         let Some(End::Failed(end)) = &found.1.end else { panic!("{fact}: {:?}\n{shown}", found.1.end) };
         assert_eq!((end.code.as_str(), end.not_running.len()), ("otherInstanceTerminated", 1), "{fact}\n{shown}");
     }
 }
 
-/// Its certificate was renewed, and the worker's CA file was not: it serves, nothing is to be done to it, and nobody has to stay for it.
+/// The node's certificate was renewed, but the worker's CA file was not. The node is in service and needs no action, so
+/// the worker may exit.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_serves_and_does_not_answer_this_worker_is_not_down_and_holds_up_no_sigterm() {
+async fn a_node_that_only_this_worker_cannot_reach_is_not_down_and_does_not_delay_sigterm() {
     let mut rig = Rig::new(quick_world(64));
-    let between = nodes(&mut rig, Told::Takes);
-    rig.append(asks(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
+    let faulty = nodes(&mut rig, PriorityBehavior::Applies);
+    rig.append(request_with(json!({ "nodes": ["esdb-4"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("InstanceStopped", 1).await;
-    *between.walled_off.lock().unwrap() = Some(rig.world.with(|w| w.address(3).clone()));
+    *faulty.unreachable.lock().unwrap() = Some(rig.world.with(|w| w.address(3).clone()));
     parked(&rig, "nodeNotReached").await;
     let history = rig.history().await;
     let shown = Progress::of(rig.update, &fold(&history), &history, rig.clock.wall());
-    assert_eq!((shown.verdict, shown.trouble()), ("parked", None), "it runs: {shown}");
+    assert_eq!((shown.verdict, shown.trouble()), ("parked", None), "the node is running: {shown}");
     stop.send(Stop::AtSafePoint).unwrap();
-    tokio::time::timeout(seconds(10), worker).await.expect("it does not wait for the node").unwrap().unwrap();
+    tokio::time::timeout(seconds(10), worker).await.expect("the worker exits without waiting").unwrap().unwrap();
 
-    // The CA file is there, and the next worker goes on.
-    *between.walled_off.lock().unwrap() = None;
+    // The CA file is fixed, and the next worker continues.
+    *faulty.unreachable.lock().unwrap() = None;
     let (successor, stop) = rig.spawn(1);
     let found = rig.ended(LIMIT).await;
     assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));

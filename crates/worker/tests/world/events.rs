@@ -1,6 +1,7 @@
-//! The stored JSON of every type, frozen (`tests/fixtures/events/*.json`). These files are the storage contract: they are changed by hand, by adding,
-//! never by renaming. `Type.json` has every field; `Type.minimal.json` has none that may be absent.
-//! `added/` has the types and fields that the released `Event` cannot hold.
+//! The stored JSON of every event type, compared with `tests/fixtures/events/*.json`. These fixtures are the storage
+//! contract: they are edited manually, and names are only ever added. `Type.json` has every field, and
+//! `Type.minimal.json` has only the required ones. `added/` has the types and fields that the released `Event` cannot
+//! represent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -32,17 +33,17 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-/// Types of the other streams.
+/// The event types of streams other than update streams.
 const RECORDS: [&str; 5] = ["UpdateAdmitted", "UpdateReleased", HEARTBEAT, CHECKPOINT, REVIEWED];
 
-/// Always written, and yet read where it is absent: people write these by hand.
+/// Fields that are always written but optional when read, because operators write these events manually.
 const DEFAULTED: [(&str, &str); 1] = [("UpdateRequested", "strategy")];
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events")
 }
 
-/// All files: name without `.json`, and text.
+/// Returns the text of each fixture, keyed by its file name without `.json`.
 fn files() -> BTreeMap<String, String> {
     files_in(&folder())
 }
@@ -64,13 +65,13 @@ fn is_of_an_update(file: &str) -> bool {
     !RECORDS.contains(&type_of(file))
 }
 
-/// The files of the events of an update's stream: name, and data.
+/// Returns the name and data of each fixture of an update stream event.
 fn update_files() -> Vec<(String, Value)> {
     let own = files().into_iter().filter(|(file, _)| is_of_an_update(file));
     own.map(|(file, text)| (file, serde_json::from_str(&text).unwrap())).collect()
 }
 
-/// Pretty, keys sorted, one line feed at the end.
+/// Pretty-prints with sorted keys and one trailing newline.
 fn canonical(value: &Value) -> String {
     fn sorted(value: &Value) -> Value {
         match value {
@@ -85,8 +86,8 @@ fn canonical(value: &Value) -> String {
     serde_json::to_string_pretty(&sorted(value)).unwrap() + "\n"
 }
 
-/// Metadata as this program writes it.
-fn ours() -> Value {
+/// Metadata as a worker writes it.
+fn worker_metadata() -> Value {
     json!({
         "worker": "worker-a",
         "incarnation": "7d1c2b3a-4e5f-4a6b-8c7d-9e0f1a2b3c4d",
@@ -95,8 +96,8 @@ fn ours() -> Value {
     })
 }
 
-/// Metadata of anybody else.
-fn theirs() -> Value {
+/// Metadata from any other writer.
+fn other_metadata() -> Value {
     json!({ "at": "yesterday" })
 }
 
@@ -133,7 +134,7 @@ fn at() -> jiff::Timestamp {
     "2026-01-10T22:00:00.123456Z".parse().unwrap()
 }
 
-/// Through the encoder that the product uses for this event.
+/// Encodes the event with the encoder that the product uses for its kind.
 fn encoded(event: &Event) -> NewEvent {
     match event.kind() {
         Kind::Command => encode_command(event, Uuid::from_u128(4), json!({})).unwrap(),
@@ -152,7 +153,7 @@ fn every_type_has_a_file_and_every_file_a_type() {
     let full: BTreeSet<&str> = files.keys().map(String::as_str).filter(|f| !f.ends_with(".minimal")).collect();
     assert_eq!(full, types);
     for file in files.keys() {
-        assert!(types.contains(type_of(file)), "{file}.json is of no type");
+        assert!(types.contains(type_of(file)), "{file}.json matches no event type");
     }
 }
 
@@ -160,7 +161,7 @@ fn every_type_has_a_file_and_every_file_a_type() {
 fn files_decode_and_encode_back_to_the_byte() {
     for (file, text) in files().into_iter().filter(|(file, _)| is_of_an_update(file)) {
         let data: Value = serde_json::from_str(&text).unwrap();
-        let event = event(type_of(&file), data, ours());
+        let event = event(type_of(&file), data, worker_metadata());
         assert_eq!(event.type_name(), type_of(&file));
         let new = encoded(&event);
         assert_eq!(new.event_type, type_of(&file));
@@ -175,7 +176,7 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
     for (file, text) in files {
         let event = StoredEvent {
             revision: Revision(0),
-            ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), ours())
+            ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata())
         };
         let Entry { recorded, extension, spec, .. } = Entry::decode(&event, Moment::default());
         let fact = match recorded.body {
@@ -192,26 +193,26 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
 }
 
 #[test]
-fn a_full_file_has_no_gap_and_a_minimal_one_only_what_must_be() {
+fn full_fixtures_have_every_field_and_minimal_ones_only_required_fields() {
     let files: BTreeMap<String, Value> = update_files().into_iter().collect();
     for (file, data) in &files {
         let fields = data.as_object().unwrap();
         let type_name = type_of(file);
         if type_name == file {
-            assert!(fields.values().all(|v| !v.is_null()), "{file} leaves something out");
+            assert!(fields.values().all(|v| !v.is_null()), "{file} has a null field");
         } else {
             let full = files[type_name].as_object().unwrap();
-            assert!(fields.keys().all(|k| full.contains_key(k)), "{file} has a field that {type_name} has not");
+            assert!(fields.keys().all(|k| full.contains_key(k)), "{file} has a field that {type_name} lacks");
         }
     }
-    // A field may be absent exactly if the minimal file, where there is one, does without it; without it all decodes the same way.
+    // A field is optional exactly if the type has a minimal fixture that omits it.
     for (type_name, full) in files.iter().filter(|(file, _)| !file.ends_with(".minimal")) {
         let minimal = files.get(&format!("{type_name}.minimal")).unwrap_or(full);
         for field in full.as_object().unwrap().keys() {
             let needed = minimal.get(field).is_some_and(|v| !v.is_null()) && !DEFAULTED.contains(&(type_name, field));
             let mut without = full.clone();
             without.as_object_mut().unwrap().remove(field);
-            match body(type_name, without, theirs()) {
+            match body(type_name, without, other_metadata()) {
                 Body::Event(_) => assert!(!needed, "{type_name} decodes without {field}"),
                 Body::Unreadable { type_name: named, problem } => {
                     assert!(needed, "{type_name} does not decode without {field}: {problem}");
@@ -225,13 +226,13 @@ fn a_full_file_has_no_gap_and_a_minimal_one_only_what_must_be() {
 }
 
 #[test]
-fn a_fact_of_ours_that_lacks_a_field_is_of_a_newer_worker_and_a_command_is_not() {
+fn an_undecodable_fact_from_a_worker_is_newer_and_an_undecodable_command_is_unreadable() {
     for type_name in Event::TYPES {
         let full: Value = serde_json::from_str(&files()[*type_name]).unwrap();
         let mut broken = full.as_object().unwrap().clone();
-        // No field of any type is of this shape.
+        // No field of any event type has this shape.
         broken.values_mut().for_each(|v| *v = json!({ "another": "shape" }));
-        match (Event::kind_of(type_name).unwrap(), body(type_name, Value::Object(broken), ours())) {
+        match (Event::kind_of(type_name).unwrap(), body(type_name, Value::Object(broken), worker_metadata())) {
             (Kind::Fact, Body::Newer { type_name: named }) => assert_eq!(&named, type_name),
             (Kind::Command, Body::Unreadable { type_name: named, .. }) => assert_eq!(&named, type_name),
             (_, other) => panic!("{type_name}: {other:?}"),
@@ -242,14 +243,14 @@ fn a_fact_of_ours_that_lacks_a_field_is_of_a_newer_worker_and_a_command_is_not()
 #[test]
 fn unknown_fields_are_ignored() {
     for (file, data) in update_files() {
-        let known = event(type_of(&file), data.clone(), ours());
+        let known = event(type_of(&file), data.clone(), worker_metadata());
         let mut more = data;
         add_unknown(&mut more);
-        assert_eq!(event(type_of(&file), more, ours()), known, "{file}");
+        assert_eq!(event(type_of(&file), more, worker_metadata()), known, "{file}");
     }
 }
 
-/// Adds a field to every object, also to those within.
+/// Adds an unknown field to every object, recursively.
 fn add_unknown(value: &mut Value) {
     match value {
         Value::Object(map) => {
@@ -262,13 +263,13 @@ fn add_unknown(value: &mut Value) {
 }
 
 #[test]
-fn unknown_types_are_newer_if_ours_and_unreadable_if_not() {
+fn unknown_types_are_newer_if_a_worker_wrote_them_and_unreadable_otherwise() {
     for type_name in ["NodeTerminated", "updateRequested", "", HEARTBEAT, "UpdateAdmitted"] {
-        assert_eq!(body(type_name, json!({}), ours()), Body::Newer { type_name: type_name.into() });
-        match body(type_name, json!({}), theirs()) {
+        assert_eq!(body(type_name, json!({}), worker_metadata()), Body::Newer { type_name: type_name.into() });
+        match body(type_name, json!({}), other_metadata()) {
             Body::Unreadable { type_name: named, problem } => {
                 assert_eq!(named, type_name);
-                assert_eq!(problem, "no type of this contract");
+                assert_eq!(problem, "unknown event type");
             }
             other @ (Body::Event(_) | Body::Newer { .. }) => panic!("{type_name}: {other:?}"),
         }
@@ -276,21 +277,22 @@ fn unknown_types_are_newer_if_ours_and_unreadable_if_not() {
 }
 
 #[test]
-fn data_that_is_no_json_is_unreadable() {
+fn data_that_is_not_json_is_unreadable() {
     let mut raw = stored("PauseRequested", Value::Null, Value::Null);
     raw.is_json = false;
-    let problem = "its data is no JSON, or of more parts than are read".to_owned();
+    let problem = "the data is not JSON, or has too many elements".to_owned();
     assert_eq!(decode(&raw, Moment::default()).body, Body::Unreadable { type_name: "PauseRequested".into(), problem });
 }
 
-/// A request may be longer than what comes after it, and who and why are not counted.
+/// A request has a higher size limit than later commands. `by` and `why` do not count towards the limit.
 #[test]
 fn a_command_is_read_up_to_its_limit() {
     for (revision, most) in [(0, 64 * 1024), (7, 4 * 1024)] {
         for (bytes, is_read) in [(most, true), (most + 1, false)] {
-            // Two of them are the key's, and two are quotes.
+            // The key and the quotes account for four bytes.
             let data = json!({ "no": "x".repeat(bytes - 4), "why": "x".repeat(most) });
-            let command = StoredEvent { revision: Revision(revision), ..stored("PauseRequested", data, theirs()) };
+            let command =
+                StoredEvent { revision: Revision(revision), ..stored("PauseRequested", data, other_metadata()) };
             let read = decode(&command, Moment::default()).body;
             assert_eq!(matches!(read, Body::Event(_)), is_read, "{bytes} bytes at revision {revision}");
         }
@@ -298,7 +300,7 @@ fn a_command_is_read_up_to_its_limit() {
 }
 
 #[test]
-fn who_and_why_of_a_command_may_stand_in_its_metadata() {
+fn by_and_why_of_a_command_may_be_in_its_metadata() {
     let metadata = json!({ "by": "otto", "why": "by metadata" });
     for type_name in Event::TYPES.iter().filter(|t| Event::kind_of(t) == Some(Kind::Command)) {
         let minimal: Value = serde_json::from_str(&files()[&format!("{type_name}.minimal")]).unwrap();
@@ -306,15 +308,15 @@ fn who_and_why_of_a_command_may_stand_in_its_metadata() {
         assert_eq!((&data["by"], &data["why"]), (&json!("otto"), &json!("by metadata")), "{type_name}");
         let full: Value = serde_json::from_str(&files()[*type_name]).unwrap();
         let data = event_data(&event(type_name, full.clone(), metadata.clone())).unwrap();
-        assert_eq!(data, full, "{type_name}: the data goes before the metadata");
+        assert_eq!(data, full, "{type_name}: data takes precedence over metadata");
     }
 }
 
 #[test]
-fn the_moment_is_the_writers_if_it_is_ours_and_else_the_stores() {
+fn the_timestamp_comes_from_worker_metadata_or_else_from_the_event_store() {
     let at = |metadata| decode(&stored("PauseRequested", json!({}), metadata), Moment::default()).at.to_string();
-    assert_eq!(at(ours()), "2026-01-10T22:00:00.123Z");
-    assert_eq!(at(theirs()), "2026-01-10T22:00:01Z");
+    assert_eq!(at(worker_metadata()), "2026-01-10T22:00:00.123Z");
+    assert_eq!(at(other_metadata()), "2026-01-10T22:00:01Z");
     assert_eq!(at(Value::Null), "2026-01-10T22:00:01Z");
 }
 
@@ -323,14 +325,14 @@ fn admission_events_decode_and_encode_back_to_the_byte() {
     for type_name in ["UpdateAdmitted", "UpdateReleased"] {
         let text = &files()[type_name];
         let data: Value = serde_json::from_str(text).unwrap();
-        let event = decode_admission(&stored(type_name, data.clone(), ours())).expect("an admission event");
+        let event = decode_admission(&stored(type_name, data.clone(), worker_metadata())).expect("an admission event");
         let new = encode_admission(&ClusterName::from("prod"), &event, Some(Revision(6)), &writer(), at()).unwrap();
         assert_eq!(new.event_type, type_name);
         assert_eq!(&canonical(&new.data), text);
         let mut more = data;
         add_unknown(&mut more);
-        assert_eq!(decode_admission(&stored(type_name, more, ours())), Some(event));
-        assert_eq!(decode_admission(&stored(type_name, json!({}), ours())), None);
+        assert_eq!(decode_admission(&stored(type_name, more, worker_metadata())), Some(event));
+        assert_eq!(decode_admission(&stored(type_name, json!({}), worker_metadata())), None);
     }
 }
 
@@ -339,7 +341,7 @@ fn an_update_is_active_until_it_is_released_itself() {
     let [one, other] = [1, 2].map(|n| UpdateId(Uuid::from_u128(n)));
     let facts =
         [("UpdateAdmitted", one), ("UpdateReleased", other), ("UpdateReleased", one), ("UpdateAdmitted", other)];
-    let history = facts.map(|(event_type, update)| stored(event_type, json!({ "update": update }), ours()));
+    let history = facts.map(|(event_type, update)| stored(event_type, json!({ "update": update }), worker_metadata()));
     let active = |upto: usize| Admissions::fold(&history[..upto]).active;
     assert_eq!([1, 2, 3, 4].map(active), [Some(one), Some(one), None, Some(other)]);
 }
@@ -364,7 +366,7 @@ fn the_workers_own_records_decode_and_encode_back_to_the_byte() {
 
 #[test]
 fn metadata_and_ids_of_facts_are_frozen_too() {
-    let fact = event("UpdateParked", serde_json::from_str(&files()["UpdateParked"]).unwrap(), ours());
+    let fact = event("UpdateParked", serde_json::from_str(&files()["UpdateParked"]).unwrap(), worker_metadata());
     let new = encoded(&fact);
     let expected = json!({
         "$correlationId": "00000000-0000-0000-0000-000000000001",
@@ -375,13 +377,13 @@ fn metadata_and_ids_of_facts_are_frozen_too() {
         "at": "2026-01-10T22:00:00.123Z",
     });
     assert_eq!(new.metadata, expected);
-    // Computed apart, from the words of the contract.
+    // Computed independently, from the contract's definition.
     assert_eq!(new.id.to_string(), "55452c7b-bbbb-5ca8-841e-53c7ec30bee7");
 }
 
-/// The words of every enumeration that is stored, in every spelling that was ever written.
+/// Covers every stored enumeration, in every spelling that was ever written.
 #[test]
-fn words_are_frozen() {
+fn enumerated_values_are_frozen() {
     fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(words: &[(&str, T)]) {
         for (word, value) in words {
             assert_eq!(serde_json::to_value(value).unwrap(), json!(word));

@@ -1,5 +1,5 @@
-//! The fence outside the store: the tag on the instance in hand, in the world and in the history. Deaths around its appends and calls are
-//! played in `crash.rs`.
+//! The fencing tag on the current node's instance, checked in the simulated EC2 and in the history. `crash.rs` covers
+//! worker crashes around the tag's appends and calls.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,66 +23,67 @@ use tokio::time::Instant;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
-const ANOTHERS: &str = "11111111-2222-4333-8444-555555555555@8";
+const OTHER_TAG: &str = "11111111-2222-4333-8444-555555555555@8";
 
-/// What becomes of one call about a tag.
+/// The injected outcome of one call that writes or removes a tag.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fate {
+enum CallOutcome {
     Refused(&'static str),
-    DoneUnheard,
-    /// Done when the worker has just stopped listening, and denied by every description for ten seconds more.
+    ResponseLost,
+    /// The call takes effect just as the worker times out, and `DescribeInstances` omits the tag for another ten
+    /// seconds.
     DoneLate,
-    LostUnheard,
+    RequestLost,
 }
 
-/// As long as a lost call may take, and no longer than the worker listens.
+/// The longest that a call can take without exceeding the worker's timeout.
 const LATE: Duration = Duration::from_millis(9_900);
-const DENIED: Duration = Duration::from_secs(10);
+const TAG_HIDDEN_FOR: Duration = Duration::from_secs(10);
 
-/// EC2, with a fate for the first calls that write a tag, and for those that remove one.
-struct Fated {
+/// An EC2 with injected outcomes for the first calls that write a tag, and the first that remove one.
+struct FaultyTags {
     inner: Arc<dyn Fleet>,
-    tags: Vec<Fate>,
-    untags: Vec<Fate>,
+    tags: Vec<CallOutcome>,
+    untags: Vec<CallOutcome>,
     made: [AtomicUsize; 2],
-    /// Until when no description tells of a tag.
+    /// `DescribeInstances` omits the tag until this time.
     denied: Mutex<Option<Instant>>,
 }
 
-impl Fated {
+impl FaultyTags {
     async fn call(
         &self,
         name: &str,
         which: usize,
         done: impl Future<Output = Result<Done, FleetError>>,
     ) -> Result<Done, FleetError> {
-        let fates = [&self.tags, &self.untags][which];
-        match fates.get(self.made[which].fetch_add(1, Ordering::SeqCst)) {
+        let outcomes = [&self.tags, &self.untags][which];
+        match outcomes.get(self.made[which].fetch_add(1, Ordering::SeqCst)) {
             None => done.await,
-            Some(Fate::Refused(code)) => Err(FleetError {
+            Some(CallOutcome::Refused(code)) => Err(FleetError {
                 call: name.into(),
                 class: classify(code),
                 code: (*code).into(),
-                message: "as the test says".into(),
+                message: "injected by the test".into(),
                 request_id: None,
             }),
-            Some(Fate::DoneUnheard) => {
+            Some(CallOutcome::ResponseLost) => {
                 done.await?;
                 std::future::pending().await
             }
-            Some(Fate::DoneLate) => {
+            Some(CallOutcome::DoneLate) => {
                 tokio::time::sleep(LATE).await;
-                *self.denied.lock().unwrap() = Some(Instant::now() + DENIED);
+                *self.denied.lock().unwrap() = Some(Instant::now() + TAG_HIDDEN_FOR);
                 done.await?;
                 std::future::pending().await
             }
-            Some(Fate::LostUnheard) => std::future::pending().await,
+            Some(CallOutcome::RequestLost) => std::future::pending().await,
         }
     }
 }
 
 #[async_trait]
-impl Fleet for Fated {
+impl Fleet for FaultyTags {
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         let mut described = self.inner.describe(ids).await?;
         if self.denied.lock().unwrap().is_some_and(|until| Instant::now() < until) {
@@ -119,14 +120,14 @@ impl Fleet for Fated {
     }
 }
 
-fn fated(rig: &Rig, tags: &[Fate], untags: &[Fate]) -> Rig {
+fn with_faults(rig: &Rig, tags: &[CallOutcome], untags: &[CallOutcome]) -> Rig {
     let inner = rig.fleet.clone();
     let (tags, untags) = (tags.to_vec(), untags.to_vec());
-    let fleet = Arc::new(Fated { inner, tags, untags, made: Default::default(), denied: Default::default() });
+    let fleet = Arc::new(FaultyTags { inner, tags, untags, made: Default::default(), denied: Default::default() });
     Rig { fleet, ..rig.share() }
 }
 
-/// A worker whose cluster has no fence.
+/// Creates a worker with `fence = false` for its cluster.
 fn unfenced(rig: &Rig, number: u128) -> Worker {
     let worker = rig.worker(number);
     let mut clusters = (*worker.clusters).clone();
@@ -152,7 +153,7 @@ fn tags(world: &SimWorld) -> Vec<Option<String>> {
     (0..world.with(|w| w.node_count())).map(|n| tag_of(world, n)).collect()
 }
 
-/// What was found wrong, and the values of the tag that were seen.
+/// The violations found, and the tag values observed.
 #[derive(Debug, Default)]
 struct Seen {
     wrong: Vec<String>,
@@ -160,35 +161,36 @@ struct Seen {
 }
 
 impl Seen {
-    fn look(&mut self, world: &SimWorld, update: UpdateId) {
+    fn check_tags(&mut self, world: &SimWorld, update: UpdateId) {
         let ours: Vec<(usize, String)> = (0..4).filter_map(|n| Some((n, tag_of(world, n)?))).collect();
         for (_, value) in &ours {
             if !value.starts_with(&format!("{update}@")) {
-                self.wrong.push(format!("a tag of another: {value}"));
+                self.wrong.push(format!("another update's tag: {value}"));
             }
             if !self.values.contains(value) {
                 self.values.push(value.clone());
             }
         }
         if ours.len() > 1 {
-            self.wrong.push(format!("two carry a tag: {ours:?}"));
+            self.wrong.push(format!("several instances are tagged: {ours:?}"));
         }
         for n in 0..4 {
             let off = world.with(|w| w.instance_state(n)) != InstanceState::Running;
             if off && !ours.iter().any(|(tagged, _)| *tagged == n) {
-                self.wrong.push(format!("node {n} is off and carries no tag"));
+                self.wrong.push(format!("node {n} is not running and has no tag"));
             }
         }
     }
 }
 
-/// Looks at the world itself, all the time: no instance is off without this update's tag, and no two carry one.
+/// Polls the simulated world for two invariants: every instance that is not running has this update's tag, and at most
+/// one instance has a tag.
 fn watch_tags(world: &SimWorld, update: UpdateId) -> Arc<Mutex<Seen>> {
     let found: Arc<Mutex<Seen>> = Arc::default();
     let (world, sink) = (world.clone(), found.clone());
     tokio::spawn(async move {
         loop {
-            sink.lock().unwrap().look(&world, update);
+            sink.lock().unwrap().check_tags(&world, update);
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
@@ -216,7 +218,7 @@ fn verdict(state: &State) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_instance_carries_the_tag_while_it_is_in_hand_and_the_value_names_its_fact() {
+async fn the_current_node_is_tagged_with_the_revision_of_its_intent() {
     let rig = Rig::new(quick_world(21));
     let truth = rig.watch_truth();
     let seen = watch_tags(&rig.world, rig.update);
@@ -238,9 +240,9 @@ async fn each_instance_carries_the_tag_while_it_is_in_hand_and_the_value_names_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_without_a_fence_is_updated_as_ever_whatever_its_tags_say() {
+async fn a_cluster_with_fencing_disabled_ignores_tags() {
     let rig = Rig::new(quick_world(22));
-    set_tag(&rig.world, 2, Some(ANOTHERS));
+    set_tag(&rig.world, 2, Some(OTHER_TAG));
     rig.world.with(|w| w.facts_mut().denied.extend(["CreateTags".to_owned(), "DeleteTags".to_owned()]));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (_stop, stopped) = watch::channel(Stop::No);
@@ -248,55 +250,59 @@ async fn a_cluster_without_a_fence_is_updated_as_ever_whatever_its_tags_say() {
     let (history, state) = rig.ended(LIMIT).await;
     assert_eq!(verdict(&state), "completed", "{}", lines(&history));
     assert!(!outline(&history).contains("Tag"), "{}", lines(&history));
-    assert_eq!(tags(&rig.world), [None, None, Some(ANOTHERS.to_owned()), None]);
+    assert_eq!(tags(&rig.world), [None, None, Some(OTHER_TAG.to_owned()), None]);
 }
 
-/// What becomes of the calls, how the update must end, how often each instance is stopped, and what is left on the instances.
-type Row = (&'static [Fate], &'static [Fate], &'static str, u32, usize);
+/// The outcomes of the tag calls and of the untag calls, the expected result, the stops per instance, and the number of
+/// tags left behind.
+type Row = (&'static [CallOutcome], &'static [CallOutcome], &'static str, u32, usize);
 
 const ROWS: &[Row] = &[
-    (&[Fate::Refused("RequestLimitExceeded"); 3], &[], "completed", 1, 0),
-    (&[Fate::DoneUnheard], &[], "completed", 1, 0),
-    (&[Fate::LostUnheard; 2], &[], "completed", 1, 0),
-    (&[Fate::Refused("RequestLimitExceeded"); 10], &[], "failed fenceNotWritten", 0, 0),
-    (&[Fate::Refused("UnauthorizedOperation")], &[], "failed fenceNotWritten", 0, 0),
-    (&[Fate::LostUnheard; 10], &[], "failed fenceNotWritten", 0, 0),
-    (&[], &[Fate::Refused("RequestLimitExceeded"); 3], "completed", 1, 0),
-    (&[], &[Fate::DoneUnheard], "completed", 1, 0),
-    (&[], &[Fate::LostUnheard; 2], "completed", 1, 0),
-    (&[], &[Fate::LostUnheard; 5], "completed", 1, 1),
-    (&[], &[Fate::Refused("RequestLimitExceeded"); 5], "completed", 1, 1),
-    (&[], &[Fate::Refused("UnauthorizedOperation"); 4], "completed", 1, 4),
+    (&[CallOutcome::Refused("RequestLimitExceeded"); 3], &[], "completed", 1, 0),
+    (&[CallOutcome::ResponseLost], &[], "completed", 1, 0),
+    (&[CallOutcome::RequestLost; 2], &[], "completed", 1, 0),
+    (&[CallOutcome::Refused("RequestLimitExceeded"); 10], &[], "failed fenceNotWritten", 0, 0),
+    (&[CallOutcome::Refused("UnauthorizedOperation")], &[], "failed fenceNotWritten", 0, 0),
+    (&[CallOutcome::RequestLost; 10], &[], "failed fenceNotWritten", 0, 0),
+    (&[], &[CallOutcome::Refused("RequestLimitExceeded"); 3], "completed", 1, 0),
+    (&[], &[CallOutcome::ResponseLost], "completed", 1, 0),
+    (&[], &[CallOutcome::RequestLost; 2], "completed", 1, 0),
+    (&[], &[CallOutcome::RequestLost; 5], "completed", 1, 1),
+    (&[], &[CallOutcome::Refused("RequestLimitExceeded"); 5], "completed", 1, 1),
+    (&[], &[CallOutcome::Refused("UnauthorizedOperation"); 4], "completed", 1, 4),
 ];
 
 #[tokio::test(start_paused = true)]
-async fn whatever_becomes_of_the_calls_a_tag_keeps_no_node_down_and_no_update_from_its_end() {
+async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
     for (tag, untag, wanted, stops, left) in ROWS {
         let rig = Rig::new(quick_world(23));
         let truth = rig.watch_truth();
-        let (history, state) = fated(&rig, tag, untag).run(request("m6i.xlarge"), LIMIT).await;
+        let (history, state) = with_faults(&rig, tag, untag).run(request("m6i.xlarge"), LIMIT).await;
         let shown = format!("{tag:?} {untag:?}\n{}", lines(&history));
         assert_eq!((verdict(&state).as_str(), truth.check()), (*wanted, vec![*stops; 4]), "{shown}");
-        let standing: Vec<String> = tags(&rig.world).into_iter().flatten().collect();
-        assert_eq!(standing.len(), *left, "{standing:?} {shown}");
+        let remaining: Vec<String> = tags(&rig.world).into_iter().flatten().collect();
+        assert_eq!(remaining.len(), *left, "{remaining:?} {shown}");
         let untagged = of_type(&history, "Untagged").into_iter().map(data_of);
-        let told: Vec<String> =
+        let reported: Vec<String> =
             untagged.filter(|d| d.get("code").is_some()).map(|d| d["value"].as_str().unwrap().to_owned()).collect();
-        assert!(standing.iter().all(|value| told.contains(value)) && told.len() == *left, "{told:?} {shown}");
+        assert!(
+            remaining.iter().all(|value| reported.contains(value)) && reported.len() == *left,
+            "{reported:?} {shown}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn anothers_tag_holds_the_update_up_for_a_while_and_is_never_touched() {
+async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modified() {
     for (removed, wanted) in [(true, "completed"), (false, "failed fencedByAnother")] {
         let rig = Rig::new(quick_world(24));
         let truth = rig.watch_truth();
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
         rig.until("NodeUpdated", 1).await;
-        // On a node that is not the next one: another update is at work on this cluster, and that is enough.
+        // The tag is not on the next node. A tag on any member shows that another update is active on the cluster.
         let leader = rig.world.with(|w| w.leader().unwrap());
-        set_tag(&rig.world, leader, Some(ANOTHERS));
+        set_tag(&rig.world, leader, Some(OTHER_TAG));
         let before = outline(&rig.history().await).matches("InstanceStopRequested").count();
         rig.until("StepDelayed", 1).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
@@ -304,7 +310,7 @@ async fn anothers_tag_holds_the_update_up_for_a_while_and_is_never_touched() {
         assert_eq!(outline(&history).matches("InstanceStopRequested").count(), before, "{}", lines(&history));
         let delayed = data_of(of_type(&history, "StepDelayed").last().unwrap());
         assert_eq!(delayed["reason"], "fencedByAnother");
-        assert!(delayed["detail"].as_str().unwrap().contains(ANOTHERS), "{delayed}");
+        assert!(delayed["detail"].as_str().unwrap().contains(OTHER_TAG), "{delayed}");
         if removed {
             set_tag(&rig.world, leader, None);
         }
@@ -316,18 +322,18 @@ async fn anothers_tag_holds_the_update_up_for_a_while_and_is_never_touched() {
         if removed {
             assert_eq!(stops, 4, "{shown}");
         } else {
-            left[leader] = Some(ANOTHERS.to_owned());
+            left[leader] = Some(OTHER_TAG.to_owned());
             assert_eq!(stops as usize, before, "{shown}");
             let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
-            assert!(end.remedy.contains(ANOTHERS) && end.not_running.is_empty(), "{end:?}");
+            assert!(end.remedy.contains(OTHER_TAG) && end.not_running.is_empty(), "{end:?}");
         }
         assert_eq!(tags(&rig.world), left, "{shown}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tag_written_over_ours_calls_the_stop_off_and_one_that_is_removed_is_written_again() {
-    for (by, wanted) in [(Some(ANOTHERS), "failed fencedByAnother"), (None, "completed")] {
+async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
+    for (by, wanted) in [(Some(OTHER_TAG), "failed fencedByAnother"), (None, "completed")] {
         let rig = Rig::new(quick_world(25));
         let truth = rig.watch_truth();
         rig.append(request("m6i.xlarge").into(), 1).await;
@@ -339,7 +345,7 @@ async fn a_tag_written_over_ours_calls_the_stop_off_and_one_that_is_removed_is_w
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         };
-        // Within the second look at it.
+        // Change the tag before the worker verifies it a second time.
         tokio::time::sleep(Duration::from_millis(300)).await;
         set_tag(&rig.world, n, by);
         let (history, state) = rig.ended(LIMIT).await;
@@ -352,7 +358,7 @@ async fn a_tag_written_over_ours_calls_the_stop_off_and_one_that_is_removed_is_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tag_that_something_removes_again_and_again_is_told_as_that_from_the_second_time_on() {
+async fn a_repeatedly_removed_tag_is_reported_after_the_second_attempt() {
     let rig = Rig::new(quick_world(31));
     let world = rig.world.clone();
     tokio::spawn(async move {
@@ -363,11 +369,11 @@ async fn a_tag_that_something_removes_again_and_again_is_told_as_that_from_the_s
     });
     let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
     let shown = lines(&history);
-    let told =
+    let reported =
         of_type(&history, "StepDelayed").into_iter().find(|r| data_of(r)["reason"] == "tagRemoved").expect(&shown);
-    assert!(data_of(told)["detail"].as_str().unwrap().starts_with("something removes the tag"), "{shown}");
+    assert!(data_of(reported)["detail"].as_str().unwrap().starts_with("something removes the tag"), "{shown}");
     assert_eq!(
-        of_type(&history, "TagRequested").into_iter().filter(|r| r.revision < told.revision).count(),
+        of_type(&history, "TagRequested").into_iter().filter(|r| r.revision < reported.revision).count(),
         2,
         "{shown}"
     );
@@ -377,35 +383,36 @@ async fn a_tag_that_something_removes_again_and_again_is_told_as_that_from_the_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_cancels_after_the_tag_leaves_none_behind() {
-    for (fates, after) in [(&[][..], 0), (&[], 1), (&[Fate::DoneUnheard], 1), (&[Fate::DoneLate], 1)] {
-        let rig = fated(&Rig::new(quick_world(26)), fates, &[]);
+async fn a_cancellation_after_tagging_leaves_no_tag() {
+    for (outcomes, after) in [(&[][..], 0), (&[], 1), (&[CallOutcome::ResponseLost], 1), (&[CallOutcome::DoneLate], 1)]
+    {
+        let rig = with_faults(&Rig::new(quick_world(26)), outcomes, &[]);
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_worker, _stop) = rig.spawn(0);
         rig.until("TagRequested", 1).await;
         tokio::time::sleep(Duration::from_secs(after)).await;
         rig.append(Event::CancelRequested(CancelRequested::default()), 2).await;
         let (history, state) = rig.ended(LIMIT).await;
-        let shown = format!("{fates:?}\n{}", lines(&history));
+        let shown = format!("{outcomes:?}\n{}", lines(&history));
         assert_eq!(verdict(&state), "cancelled", "{shown}");
         assert_eq!(tags(&rig.world), [None, None, None, None], "{shown}");
         assert_eq!(of_type(&history, "Untagged").len(), 1, "{shown}");
     }
 }
 
-/// A turn of a few seconds, as with a short command.
+/// A node update can take only a few seconds, for example with a short command.
 #[tokio::test(start_paused = true)]
-async fn the_tag_is_removed_at_once_unless_it_was_asked_for_twice() {
-    for (fates, waits) in [(&[][..], false), (&[Fate::LostUnheard], true)] {
-        let rig = fated(&Rig::new(quick_world(26)), fates, &[]);
+async fn the_tag_is_removed_immediately_unless_it_was_requested_twice() {
+    for (outcomes, waits) in [(&[][..], false), (&[CallOutcome::RequestLost], true)] {
+        let rig = with_faults(&Rig::new(quick_world(26)), outcomes, &[]);
         let (history, _) = rig.run(request("m6i.xlarge"), LIMIT).await;
         let waited = of_type(&history, "Untagged")[0].at.duration_since(of_type(&history, "CaughtUp")[0].at);
-        assert_eq!(waited.as_secs() >= 1, waits, "{fates:?}\n{}", lines(&history));
+        assert_eq!(waited.as_secs() >= 1, waits, "{outcomes:?}\n{}", lines(&history));
     }
 }
 
-/// Plays an update without a fence up to a fact, by a worker as it was before there was one, and goes on with one that has it.
-async fn goes_on_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, State) {
+/// Runs an update without fencing up to an event, as a release without tags would, then continues it with fencing.
+async fn enable_fencing_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, State) {
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -421,10 +428,10 @@ async fn goes_on_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, State) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_stopped_without_a_tag_before_there_were_any_goes_on() {
+async fn an_update_that_started_without_fencing_continues_with_it() {
     let facts = ["InstanceStopRequested", "InstanceStopped", "InstanceStartRequested", "CaughtUp", "NodeUpdated"];
     for fact in facts {
-        let (rig, history, state) = goes_on_after(fact, 1).await;
+        let (rig, history, state) = enable_fencing_after(fact, 1).await;
         let shown = lines(&history);
         assert_eq!(verdict(&state), "completed", "{fact}\n{shown}");
         assert_eq!(tags(&rig.world), [None, None, None, None], "{fact}\n{shown}");
@@ -436,7 +443,7 @@ async fn a_node_that_was_stopped_without_a_tag_before_there_were_any_goes_on() {
     }
 }
 
-/// A request with a check waived: the command stands before a worker comes.
+/// Appends a request and a waiver of the `fence` check, before any worker starts.
 async fn waived(rig: &Rig, request: UpdateRequested, node: &str) {
     rig.append(request.into(), 1).await;
     let waiver = json!({ "answers": 0, "check": "fence", "node": node, "by": "ann", "why": "that worker is gone" });
@@ -444,16 +451,16 @@ async fn waived(rig: &Rig, request: UpdateRequested, node: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn anothers_tag_refuses_the_plan_unless_a_person_takes_it_for_left_behind() {
+async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     let rig = Rig::new(quick_world(28));
-    set_tag(&rig.world, 1, Some(ANOTHERS));
+    set_tag(&rig.world, 1, Some(OTHER_TAG));
     let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
     assert_eq!(verdict(&state), "rejected fence", "{}", lines(&history));
     let Some(End::Rejected(end)) = &state.end else { panic!() };
-    assert!(end.reasons[0].found.contains(ANOTHERS) && end.reasons[0].remedy.contains("waive"), "{:?}", end.reasons);
-    assert_eq!(tag_of(&rig.world, 1).as_deref(), Some(ANOTHERS));
+    assert!(end.reasons[0].found.contains(OTHER_TAG) && end.reasons[0].remedy.contains("waive"), "{:?}", end.reasons);
+    assert_eq!(tag_of(&rig.world, 1).as_deref(), Some(OTHER_TAG));
 
-    // Waived, it is overwritten when its node is in hand; the nodes before it are not held up.
+    // A waived tag does not block earlier nodes, and is overwritten when its node is updated.
     let rig = Rig { update: UpdateId(uuid::Uuid::from_u128(0xabc1)), ..rig.share() };
     waived(&rig, request("m6i.xlarge"), "esdb-2").await;
     let (_worker, stop) = rig.spawn(1);
@@ -463,16 +470,16 @@ async fn anothers_tag_refuses_the_plan_unless_a_person_takes_it_for_left_behind(
     assert_eq!(verdict(&state), "completed", "{shown}");
     let stale: BTreeMap<_, _> =
         state.plan.iter().flat_map(|p| &p.members).map(|m| (m.node.as_str(), m.stale_fence.as_deref())).collect();
-    assert_eq!((stale["esdb-2"], stale["esdb-1"]), (Some(ANOTHERS), None));
+    assert_eq!((stale["esdb-2"], stale["esdb-1"]), (Some(OTHER_TAG), None));
     assert_eq!(tags(&rig.world), [None, None, None, None], "{shown}");
 
-    // Another value than the one that was there when it was waived is another's tag.
+    // The waiver covers only the value that the tag had when the update was planned.
     let rig = Rig::new(quick_world(29));
-    set_tag(&rig.world, 1, Some(ANOTHERS));
+    set_tag(&rig.world, 1, Some(OTHER_TAG));
     waived(&rig, request("m6i.xlarge"), "esdb-2").await;
     let (_worker, _stop) = rig.spawn(0);
     rig.until("NodeSelected", 1).await;
-    let newer = ANOTHERS.replace("@8", "@9");
+    let newer = OTHER_TAG.replace("@8", "@9");
     set_tag(&rig.world, 1, Some(&newer));
     let (history, state) = rig.ended(LIMIT).await;
     assert_eq!(verdict(&state), "failed fencedByAnother", "{}", lines(&history));
@@ -480,7 +487,7 @@ async fn anothers_tag_refuses_the_plan_unless_a_person_takes_it_for_left_behind(
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_right_to_tag_an_update_is_refused_before_anything_is_touched() {
+async fn without_permission_to_tag_an_update_is_rejected_before_any_change() {
     for action in ["CreateTags", "DeleteTags"] {
         let rig = Rig::new(quick_world(30));
         rig.world.with(|w| w.facts_mut().denied.insert(action.into()));

@@ -1,5 +1,5 @@
-//! Streams that nobody should have written: whatever stands there is folded without a panic, and told apart from what is sound; the worker
-//! answers or parks that one update, and the others go on.
+//! Malformed and forged streams. Any stream folds without a panic, and an illegal history is detected. The worker
+//! rejects the bad event or parks the affected update, and other updates continue.
 
 mod order;
 pub mod unseen;
@@ -27,8 +27,8 @@ use uuid::Uuid;
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
-/// Every frozen example: stored type and data.
-fn vocabulary() -> Vec<(String, Value)> {
+/// Returns the type and data of every event fixture.
+fn fixtures() -> Vec<(String, Value)> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events");
     let mut found: Vec<(String, Value)> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -79,7 +79,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_json_under_any_type_is_decoded_to_something(which in 0..200_usize, data in json_value(), ours in any::<bool>()) {
+    fn any_json_under_any_type_decodes_without_a_panic(which in 0..200_usize, data in json_value(), ours in any::<bool>()) {
         let types = Event::TYPES;
         let event_type = types.get(which % (types.len() + 1)).copied().unwrap_or("SomethingElse");
         let recorded = decode(&stored(0, event_type, data, ours), Moment::default());
@@ -91,14 +91,14 @@ proptest! {
     }
 
     #[test]
-    fn any_order_of_events_folds_and_folding_on_is_folding_from_the_start(picks in prop::collection::vec(0..1000_usize, 1..40), cut in 0..40_usize) {
-        let words = vocabulary();
-        let request = words.iter().position(|(name, _)| name == "UpdateRequested").unwrap();
-        let order: Vec<usize> = [request].into_iter().chain(picks.into_iter().map(|p| p % words.len())).collect();
+    fn any_event_order_folds_and_an_incremental_fold_equals_a_full_fold(picks in prop::collection::vec(0..1000_usize, 1..40), cut in 0..40_usize) {
+        let examples = fixtures();
+        let request = examples.iter().position(|(name, _)| name == "UpdateRequested").unwrap();
+        let order: Vec<usize> = [request].into_iter().chain(picks.into_iter().map(|p| p % examples.len())).collect();
         let history: Vec<Recorded> = order
             .iter()
             .enumerate()
-            .map(|(i, w)| decode(&stored(i, &words[*w].0, words[*w].1.clone(), true), Moment::default()))
+            .map(|(i, w)| decode(&stored(i, &examples[*w].0, examples[*w].1.clone(), true), Moment::default()))
             .collect();
         let whole = fold(&history);
         let cut = cut.min(history.len());
@@ -106,16 +106,16 @@ proptest! {
         for recorded in &history[cut..] {
             on.evolve(recorded);
         }
-        // What was folded already is passed over.
+        // Events that were already folded are ignored.
         for recorded in &history[..cut] {
             on.evolve(recorded);
         }
         prop_assert_eq!(&on, &whole);
         prop_assert_eq!(whole.last_revision(), Some(Revision(history.len() as u64 - 1)));
-        // A node counts as out of service, or as done, only by facts in a legal order.
-        if let Some(hand) = &whole.in_hand {
-            prop_assert!(whole.plan.as_ref().is_some_and(|p| p.members.iter().any(|m| m.node == hand.node)));
-            prop_assert!(!hand.step.out_of_service() || !hand.return_types.is_empty());
+        // Only events in a legal order can mark a node as out of service or as updated.
+        if let Some(current) = &whole.in_hand {
+            prop_assert!(whole.plan.as_ref().is_some_and(|p| p.members.iter().any(|m| m.node == current.node)));
+            prop_assert!(!current.step.out_of_service() || !current.return_types.is_empty());
         }
         if let Some(answer) = answer_command(&whole) {
             prop_assert_eq!(answer.kind(), Kind::Fact);
@@ -123,7 +123,7 @@ proptest! {
     }
 }
 
-/// The stream of an update that really ran.
+/// Returns the stream of a complete simulated update.
 fn real_history() -> &'static [StoredEvent] {
     static HISTORY: OnceLock<Vec<StoredEvent>> = OnceLock::new();
     HISTORY.get_or_init(|| {
@@ -137,15 +137,15 @@ fn real_history() -> &'static [StoredEvent] {
     })
 }
 
-/// One thing that is done to a history.
+/// One modification of a history.
 #[derive(Clone, Debug)]
 enum Forgery {
     Drop(usize),
     Repeat(usize, usize),
     Swap(usize, usize),
     Cut(usize),
-    Say(usize, usize),
-    /// Another leaf at this place of this event.
+    Insert(usize, usize),
+    /// Replaces one JSON leaf: the index of the event, the index of the leaf, and the new value.
     Leaf(usize, usize, Value),
 }
 
@@ -173,12 +173,12 @@ fn forgery() -> impl Strategy<Value = Forgery> {
         1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Repeat(a, b)),
         1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Swap(a, b)),
         2 => at.clone().prop_map(Forgery::Cut),
-        1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Say(a, b)),
+        1 => (at.clone(), at.clone()).prop_map(|(a, b)| Forgery::Insert(a, b)),
         6 => (at.clone(), at, leaf).prop_map(|(a, b, v)| Forgery::Leaf(a, b, v)),
     ]
 }
 
-/// Every leaf of a value, in order.
+/// Returns every leaf of a value, in order.
 fn leaves(value: &mut Value) -> Vec<&mut Value> {
     let is_leaf = match value {
         Value::Array(items) => items.is_empty(),
@@ -202,9 +202,9 @@ fn forged(forgeries: &[Forgery]) -> Vec<StoredEvent> {
             Forgery::Repeat(a, b) => history.insert(b % len, history[a % len].clone()),
             Forgery::Swap(a, b) => history.swap(a % len, b % len),
             Forgery::Cut(a) => history.truncate(1 + a % len),
-            Forgery::Say(a, b) => {
-                let words = vocabulary();
-                let (name, data) = &words[a % words.len()];
+            Forgery::Insert(a, b) => {
+                let examples = fixtures();
+                let (name, data) = &examples[a % examples.len()];
                 history.insert(b % len, stored(0, name, data.clone(), true));
             }
             Forgery::Leaf(a, b, with) => {
@@ -231,7 +231,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_history_that_was_tampered_with_is_folded_judged_and_shown_without_a_panic(
+    fn a_tampered_history_is_folded_audited_and_displayed_without_a_panic(
         forgeries in prop::collection::vec(forgery(), 1..8),
         which in 0..4_usize,
         late in any::<bool>(),
@@ -252,7 +252,7 @@ proptest! {
 }
 
 #[test]
-fn a_time_limit_that_no_plan_accepts_stops_no_worker() {
+fn an_invalid_node_timeout_does_not_crash_the_worker() {
     let selected = real_history().iter().position(|e| e.event_type == "NodeSelected").unwrap();
     for number in [-1.0, 0.0, 1e18, 1e30, f64::MAX] {
         let mut history = real_history()[..=selected].to_vec();
@@ -266,8 +266,8 @@ fn a_time_limit_that_no_plan_accepts_stops_no_worker() {
     }
 }
 
-/// What somebody writes who wishes us ill: type, data, metadata.
-fn ill(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
+/// Returns malformed events, as type, data and metadata.
+fn malformed(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     let ours = serde_json::to_vec(&json!({ "worker": "w1", "incarnation": incarnation })).unwrap();
     let deep = [vec![b'['; 100_000], vec![b']'; 100_000]].concat();
     let nested = format!("{}1{}", "{\"a\":".repeat(120), "}".repeat(120)).into_bytes();
@@ -288,7 +288,7 @@ fn ill(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     ]
 }
 
-/// A second cluster whose store is the first one's, and a worker for both.
+/// Creates two clusters that share the first one's event store, and a worker for both.
 fn two_clusters(seed: u64) -> (Rig, Rig, Worker) {
     let (one, other) = (Rig::new(quick_world(seed)), Rig::new(quick_world(seed + 1000)));
     let other = Rig { log: one.log.clone(), clock: one.clock.clone(), ..other };
@@ -317,10 +317,10 @@ async fn write(rig: &Rig, stream: &str, id: u128, event: (&str, Vec<u8>, Vec<u8>
 }
 
 #[tokio::test(start_paused = true)]
-async fn ill_written_events_are_answered_and_the_update_and_the_others_go_on() {
+async fn malformed_events_are_refused_and_all_updates_continue() {
     let (one, other, worker) = two_clusters(31);
     let truth = one.watch_truth();
-    let ill = ill(Uuid::from_u128(0xbad));
+    let malformed = malformed(Uuid::from_u128(0xbad));
     let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
     let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     one.append(request("m6i.xlarge").into(), 1).await;
@@ -330,10 +330,10 @@ async fn ill_written_events_are_answered_and_the_update_and_the_others_go_on() {
     let mut id = 1000;
     for fact in ["UpdatePlanned", "InstanceStopRequested", "InstanceStarted", "NodeUpdated"] {
         one.until(fact, 1).await;
-        for event in ill.clone() {
+        for event in malformed.clone() {
             id += 1;
             write(&one, update.as_str(), id, event.clone()).await;
-            // In streams of its own, of nobody, of workers and of clusters, too.
+            // Also write it to a new update stream, an invalidly named stream, and worker and cluster streams.
             for stream in ["clusterUpdate-7f1c2a34-0000-4000-8000-000000000001", "clusterUpdate-x", "updateWorker-w9"] {
                 id += 1;
                 write(&one, stream, id, event.clone()).await;
@@ -348,7 +348,7 @@ async fn ill_written_events_are_answered_and_the_update_and_the_others_go_on() {
     assert!(matches!(state.end, Some(End::Completed(_))), "{:?}\n{}", state.broken, lines(&history));
     assert_eq!(truth.check(), [1, 1, 1, 1], "{}", lines(&history));
     let refused = outline(&history).matches("CommandRefused").count();
-    assert!(refused >= ill.len() * 3, "{refused} answers\n{}", lines(&history));
+    assert!(refused >= malformed.len() * 3, "{refused} refusals\n{}", lines(&history));
     let (history, state) = other.ended(Duration::from_secs(7200)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     stop.send(Stop::AtSafePoint).unwrap();
@@ -356,7 +356,7 @@ async fn ill_written_events_are_answered_and_the_update_and_the_others_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forged_facts_park_that_update_with_every_node_running_and_the_others_go_on() {
+async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates_continue() {
     let forgeries: [(&str, &str, &[&str]); 3] = [
         ("UpdatePlanned", "UpdateCompleted", &["selected"]),
         ("InstanceStopRequested", "NodeUpdated", &["caught up"]),
@@ -382,11 +382,12 @@ async fn forged_facts_park_that_update_with_every_node_running_and_the_others_go
         other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
         let (history, state) = other.ended(Duration::from_secs(7200)).await;
         assert!(matches!(state.end, Some(End::Completed(_))), "{fact}: {}", lines(&history));
-        // The next node may have been taken before the forgery stood.
+        // The next node may have been selected before the forged event was appended.
         assert!(truth.check().iter().all(|stops| *stops <= 1), "{fact}");
         let parked = one.history().await;
-        assert!(parked.len() < 60, "{fact}: nothing is said again and again\n{}", lines(&parked));
-        // A person ends it, and is told what does not run: what was not folded may have stopped it.
+        assert!(parked.len() < 60, "{fact}: no event is repeated endlessly\n{}", lines(&parked));
+        // An operator cancels. The result lists the stopped nodes, because events that were not folded may have stopped
+        // them.
         let instance = one.world.with(|w| w.instance_of(1).clone());
         one.world.with(|w| w.stop_instances(std::slice::from_ref(&instance))).unwrap();
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -399,9 +400,9 @@ async fn forged_facts_park_that_update_with_every_node_running_and_the_others_go
         one.world.with(|w| w.start_instances(std::slice::from_ref(&instance))).unwrap();
         tokio::time::sleep(Duration::from_secs(300)).await;
         let found: Vec<_> = cancelled.nodes.iter().filter_map(|n| n.left_in.as_deref()).collect();
-        // The first node may not have been taken yet when the forgery stood.
+        // The first node may not have been selected yet when the forged event was appended.
         assert!(found == left || found.is_empty() && fact == "UpdateCompleted", "{fact}: {found:?}");
-        // The cluster is free for another, whose plan finds what was left on the node in hand.
+        // The cluster is released. The next update's preflight checks find any tag left on the current node.
         let next = Rig { update: UpdateId(Uuid::from_u128(902)), ..one.share() };
         next.append(request("m6i.xlarge").into(), 903).await;
         let (_, state) = next.ended(Duration::from_secs(7200)).await;
@@ -417,9 +418,9 @@ async fn forged_facts_park_that_update_with_every_node_running_and_the_others_go
     }
 }
 
-/// The answer repeats who asked and why, with metadata of its own, and must be no larger than the store takes.
+/// The response repeats `by` and `why` and adds metadata, but must still fit the event store's size limit.
 #[tokio::test(start_paused = true)]
-async fn a_command_as_large_as_the_store_takes_is_answered() {
+async fn a_command_of_the_maximum_event_size_gets_a_response() {
     let (one, _, worker) = two_clusters(61);
     let truth = one.watch_truth();
     let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
@@ -444,9 +445,9 @@ async fn a_command_as_large_as_the_store_takes_is_answered() {
     truth.check();
 }
 
-/// Of commands without an answer so many are held, and no more: the update is not folded on, and can still be cancelled.
+/// Beyond the limit, the history counts as illegal and is no longer folded, but the update can still be cancelled.
 #[test]
-fn no_more_unanswered_commands_are_held_than_a_worker_can_bear() {
+fn the_number_and_size_of_pending_commands_are_bounded() {
     let request = stored(0, "UpdateRequested", json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" }), false);
     let mut state = State::default();
     state.evolve(&decode(&request, Moment::default()));
@@ -468,15 +469,15 @@ fn no_more_unanswered_commands_are_held_than_a_worker_can_bear() {
     assert_eq!(state.unanswered.len(), UNANSWERED_HELD);
     let largest = state.unanswered.iter().take(commands.len()).map(|u| format!("{u:?}").len()).max();
     assert!(largest.is_some_and(|bytes| bytes < 5_000), "{largest:?}");
-    assert!(state.broken.as_ref().is_some_and(|why| why.contains("unanswered")), "{:?}", state.broken);
+    assert!(state.broken.as_ref().is_some_and(|why| why.contains("pending commands")), "{:?}", state.broken);
     let cancel = stored(UNANSWERED_HELD + 501, "CancelRequested", json!({}), false);
     state.evolve(&decode(&cancel, Moment::default()));
     assert!(state.cancelled.is_some());
 }
 
-/// Facts that look legal, as long as the store takes them and as many as there may be, fill nobody's memory.
+/// Facts that look legal cannot exhaust memory, however large or numerous they are.
 #[test]
-fn no_more_of_forged_facts_is_held_than_of_written_ones() {
+fn the_state_kept_for_forged_facts_is_bounded() {
     let real = real_history();
     let upto = |event_type: &str| real.iter().position(|e| e.event_type == event_type).unwrap() + 1;
     let mut state = State::default();
@@ -488,7 +489,7 @@ fn no_more_of_forged_facts_is_held_than_of_written_ones() {
     let begun = upto("InstanceStartRequested");
     real[..begun].iter().for_each(|e| go(&mut state, e, e.data.clone()));
     let asked = &real[begun - 1];
-    let failed: Vec<_> = vocabulary().into_iter().filter(|(t, _)| t == "InstanceStartFailed").map(|(_, d)| d).collect();
+    let failed: Vec<_> = fixtures().into_iter().filter(|(t, _)| t == "InstanceStartFailed").map(|(_, d)| d).collect();
     for attempt in 1..=2_000 {
         let mut data = failed[0].clone();
         for key in ["node", "instance", "type"] {
@@ -509,7 +510,7 @@ fn no_more_of_forged_facts_is_held_than_of_written_ones() {
     assert_eq!((state.awaited.as_ref().map(|a| a.node.clone()), state.broken), (Some(None), None));
 }
 
-/// A request that could not be written down again with its answer begins nothing.
+/// A request starts nothing if it is too large to be repeated in its response.
 #[tokio::test(start_paused = true)]
 async fn a_request_that_is_too_large_is_rejected() {
     let (one, _, worker) = two_clusters(62);
@@ -521,7 +522,7 @@ async fn a_request_that_is_too_large_is_rejected() {
     let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     let (_, state) = one.ended(Duration::from_secs(900)).await;
     let Some(End::Rejected(rejected)) = state.end else { panic!("{:?}", state.end) };
-    assert!(rejected.reasons[0].found.contains("65536 are the most"), "{:?}", rejected.reasons);
+    assert!(rejected.reasons[0].found.contains("the limit is 65536"), "{:?}", rejected.reasons);
     working.abort();
 }
 
@@ -559,14 +560,14 @@ async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     assert!(waited < Duration::from_secs(60), "the node was down for {waited:?}");
     let (history, state) = other.ended(Duration::from_secs(7200)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    // Once the node is back, each is answered, and then the update goes on.
+    // Once the node has rejoined, the worker responds to every command and the update continues.
     let (_, state) = one.ended(Duration::from_secs(7200)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{:?}", state.broken);
     assert_eq!(truth.check(), [1, 1, 1, 1]);
     working.abort();
 }
 
-/// A store in which one stream cannot be read, as one of large events over a slow link, or the whole log may not.
+/// An event store in which one stream is unavailable (as with large events over a slow link), or `$all` is denied.
 struct Withheld {
     stream: String,
     withheld: AtomicBool,
@@ -576,7 +577,7 @@ impl Withheld {
     fn new(stream: &str) -> Arc<Withheld> {
         Arc::new(Withheld { stream: stream.into(), withheld: AtomicBool::new(true) })
     }
-    fn give(&self) {
+    fn allow(&self) {
         self.withheld.store(false, Ordering::Relaxed);
     }
     fn withholds(&self, stream: &str) -> bool {
@@ -599,7 +600,7 @@ impl Tap for Withheld {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_cannot_be_read_keeps_no_other_waiting() {
+async fn an_unreadable_stream_does_not_block_other_updates() {
     let (one, other, worker) = two_clusters(63);
     let withheld = Withheld::new(one.update.stream().as_str());
     let worker = Worker { log: tapped(&one, withheld.clone()).log.clone(), ..worker };
@@ -610,16 +611,16 @@ async fn a_stream_that_cannot_be_read_keeps_no_other_waiting() {
     other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
     let (history, state) = other.ended(Duration::from_secs(900)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-    assert_eq!(one.history().await.len(), 1, "nothing was read of it");
-    withheld.give();
+    assert_eq!(one.history().await.len(), 1, "the request has not been read");
+    withheld.allow();
     let (history, state) = one.ended(Duration::from_secs(900)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     working.abort();
 }
 
-/// A node that starts denies for a while what it cannot look up.
+/// The worker waits because a starting node denies reads until it can look up permissions.
 #[tokio::test(start_paused = true)]
-async fn whoever_may_not_read_the_whole_log_waits_for_a_minute_and_then_says_so() {
+async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
     let rig = Rig::new(quick_world(64));
     let withheld = Withheld::new("$all");
     let (denied, _stop) = tapped(&rig, withheld.clone()).spawn(0);
@@ -627,7 +628,7 @@ async fn whoever_may_not_read_the_whole_log_waits_for_a_minute_and_then_says_so(
     assert!(matches!(ended, Err(WorkerError::MayNotReadAll(_))), "{ended:?}");
     let (let_in, stop) = tapped(&rig, withheld.clone()).spawn(1);
     tokio::time::sleep(Duration::from_secs(30)).await;
-    withheld.give();
+    withheld.allow();
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (history, state) = rig.ended(Duration::from_secs(900)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));

@@ -1,4 +1,4 @@
-//! What a worker does while nothing happens, and while a thousand updates wait: every call is counted, in virtual time.
+//! The load that a worker causes while it is idle, and while a thousand updates wait. Every call is counted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -21,10 +21,10 @@ use uuid::Uuid;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world};
 
-/// Clusters of a large fleet, each with an update that waits.
+/// The number of clusters in a large fleet, each with a waiting update.
 const MANY: u128 = 1000;
 
-/// Calls by kind and by what they are about: a kind of stream, a node, EC2.
+/// Counts calls by kind and by stream prefix.
 #[derive(Default)]
 struct Counted(Mutex<BTreeMap<(Kind, &'static str), u64>>);
 
@@ -40,7 +40,7 @@ impl Tap for Counted {
     async fn after(&self, _number: usize) {}
 }
 
-/// Calls a minute.
+/// Calls per minute.
 #[derive(Debug)]
 struct PerMinute(BTreeMap<(Kind, &'static str), f64>);
 
@@ -55,7 +55,7 @@ impl PerMinute {
 }
 
 impl Counted {
-    /// Counts what happens in so many minutes from now.
+    /// Counts the calls of the next `minutes` minutes.
     async fn over(&self, minutes: u64) -> PerMinute {
         self.0.lock().unwrap().clear();
         tokio::time::sleep(Duration::from_secs(60 * minutes)).await;
@@ -66,7 +66,7 @@ impl Counted {
     }
 }
 
-/// A worker that knows `clusters` clusters, all on the nodes of one world, and is told of.
+/// Starts a worker whose calls are counted. It has `clusters` clusters, which all use the nodes of one world.
 fn watched(rig: &Rig, clusters: u128, limits: Limits) -> (Arc<Counted>, watch::Sender<Stop>) {
     let counted = Arc::new(Counted::default());
     let mut worker = tapped(rig, counted.clone()).worker(0);
@@ -78,8 +78,8 @@ fn watched(rig: &Rig, clusters: u128, limits: Limits) -> (Arc<Counted>, watch::S
     (counted, stop)
 }
 
-/// Asks for an update of each cluster.
-async fn ask(rig: &Rig, clusters: u128) {
+/// Requests an update of each cluster.
+async fn submit(rig: &Rig, clusters: u128) {
     for n in 0..clusters {
         let update = UpdateId(Uuid::from_u128(0xa00_0000 + n));
         let data = json!({ "cluster": format!("c{n}"), "targetInstanceType": "m6i.xlarge", "notBefore": "2026-01-09T00:00:00Z" });
@@ -89,7 +89,7 @@ async fn ask(rig: &Rig, clusters: u128) {
     }
 }
 
-/// How many streams of updates have so many events.
+/// Counts the update streams that have exactly `events` events.
 fn streams_of(rig: &Rig, events: usize) -> usize {
     let mut lengths: BTreeMap<String, usize> = BTreeMap::new();
     for record in rig.world.with(|w| w.committed()).into_iter().filter(|r| r.stream.starts_with(UPDATE_PREFIX)) {
@@ -98,7 +98,7 @@ fn streams_of(rig: &Rig, events: usize) -> usize {
     lengths.values().filter(|length| **length == events).count()
 }
 
-/// Waits until something holds, up to an hour.
+/// Waits up to an hour for a condition.
 async fn until(holds: impl Fn() -> bool) {
     for _ in 0..3600 {
         if holds() {
@@ -106,41 +106,42 @@ async fn until(holds: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("it does not come");
+    panic!("timed out waiting for the condition");
 }
 
-/// What a worker does in any case: a heartbeat every 5 s (a read, an append), a look at the admissions every 5 s (a read a cluster, up to
-/// a hundred clusters; 20 a second at most beyond), and a look whether the store has a leader every 5 s (a read).
-fn idle_apart_from(found: &PerMinute, clusters: f64) {
+/// Asserts that the worker causes only its baseline load. Every 5 s it sends a heartbeat (a read and an append), checks
+/// that the event store has a leader (a read), and polls the admissions (a read per cluster up to 100 clusters; at most
+/// 20 reads per second beyond that).
+fn assert_baseline_load(found: &PerMinute, clusters: f64) {
     assert!(found.of(Kind::Append, WORKER_PREFIX) <= 12.5 && found.all(Kind::Append) <= 12.5, "{found:?}");
     assert!(found.of(Kind::Read, WORKER_PREFIX) <= 12.5, "{found:?}");
-    let looks = if clusters > 100.0 { 1.2 } else { 12.5 };
-    assert!(found.of(Kind::Read, ADMISSION_PREFIX) <= clusters * looks + 12.5, "{found:?}");
+    let polls = if clusters > 100.0 { 1.2 } else { 12.5 };
+    assert!(found.of(Kind::Read, ADMISSION_PREFIX) <= clusters * polls + 12.5, "{found:?}");
     for kind in [Kind::Subscribe, Kind::Node, Kind::NodeChange, Kind::Ec2, Kind::Ec2Change] {
         assert!(found.all(kind) == 0.0, "{found:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_worker_beats_and_looks_every_five_seconds_and_does_nothing_else() {
+async fn an_idle_worker_only_sends_heartbeats_and_polls_every_five_seconds() {
     let rig = Rig::new(quick_world(51));
     let (counted, _stop) = watched(&rig, 1, Limits::default());
     tokio::time::sleep(Duration::from_secs(60)).await;
     let found = counted.over(10).await;
-    idle_apart_from(&found, 1.0);
+    assert_baseline_load(&found, 1.0);
     assert_eq!(found.of(Kind::Read, UPDATE_PREFIX), 0.0, "{found:?}");
-    // It lives.
+    // The worker is still sending heartbeats.
     assert!(found.of(Kind::Append, WORKER_PREFIX) >= 11.0, "{found:?}");
 }
 
-/// Positions of the checkpoint, as it was moved.
+/// Returns the recorded checkpoint positions, in order.
 fn checkpoints(rig: &Rig) -> Vec<u64> {
     let records = rig.world.with(|w| w.committed()).into_iter().filter(|r| r.event_type == CHECKPOINT);
     records.map(|r| serde_json::from_slice::<CheckpointMoved>(&r.data).unwrap().commit).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_checkpoint_follows_a_log_in_which_nothing_is_ours_seldom_and_our_own_heartbeats_not_at_all() {
+async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heartbeats() {
     let mut config = quick_world(54);
     config.load_bytes_per_second = 4_000_000;
     let rig = Rig::new(config);
@@ -149,7 +150,7 @@ async fn the_checkpoint_follows_a_log_in_which_nothing_is_ours_seldom_and_our_ow
     let found = counted.over(30).await;
     assert!(found.of(Kind::Append, "other") <= 1.0, "{found:?}");
     let end = rig.log.end_of_log().await.unwrap().unwrap().commit;
-    let at = *checkpoints(&rig).last().expect("it moves");
+    let at = *checkpoints(&rig).last().expect("the checkpoint advances");
     assert!(end - at < 2 * 4_000_000 * 120, "{at} of {end}");
     assert!(checkpoints(&rig).is_sorted());
 
@@ -160,38 +161,39 @@ async fn the_checkpoint_follows_a_log_in_which_nothing_is_ours_seldom_and_our_ow
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_that_waits_for_room_costs_a_read_a_minute() {
+async fn a_queued_update_costs_one_read_per_minute() {
     let rig = Rig::new(quick_world(52));
-    ask(&rig, MANY).await;
+    submit(&rig, MANY).await;
     let (counted, _stop) = watched(&rig, MANY, Limits::default());
     until(|| streams_of(&rig, 2) == 1).await;
     tokio::time::sleep(Duration::from_secs(90)).await;
     assert_eq!(
         (streams_of(&rig, 1), streams_of(&rig, 2)),
         (MANY as usize - 1, 1),
-        "one has begun, and waits for its time"
+        "one update is admitted and waits for its start time"
     );
     let found = counted.over(2).await;
-    idle_apart_from(&found, MANY as f64);
+    assert_baseline_load(&found, MANY as f64);
     assert!(found.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{found:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_that_waits_for_its_time_costs_a_read_a_minute_and_nobody_is_asked() {
+async fn a_scheduled_update_costs_one_read_per_minute_and_no_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(53));
-    ask(&rig, MANY).await;
+    submit(&rig, MANY).await;
     let all = Limits { own: MANY as usize, fleet: MANY as usize, failures: None };
     let (counted, _stop) = watched(&rig, MANY, all);
     until(|| streams_of(&rig, 2) == MANY as usize).await;
     tokio::time::sleep(Duration::from_secs(90)).await;
     let found = counted.over(2).await;
-    idle_apart_from(&found, MANY as f64);
+    assert_baseline_load(&found, MANY as f64);
     assert!(found.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{found:?}");
 }
 
-/// Another worker has taken the update, and will fall silent: until then it is its own to look at.
+/// Another worker takes the lease and never sends a heartbeat. Until the lease expires, only the holder polls the
+/// cluster.
 #[tokio::test(start_paused = true)]
-async fn an_update_that_another_holds_costs_a_look_a_second_and_nobody_is_asked() {
+async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(54));
     rig.append(esdb_rollout_rig::request("m6i.xlarge").into(), 1).await;
     let counted = Arc::new(Counted::default());
@@ -215,9 +217,9 @@ async fn an_update_that_another_holds_costs_a_look_a_second_and_nobody_is_asked(
     for kind in [Kind::Node, Kind::NodeChange, Kind::Ec2, Kind::Ec2Change] {
         assert_eq!(of(kind), 0, "{counts:?}");
     }
-    // The holder's heartbeat and the stream once a second, and its own heartbeat.
+    // The worker reads the holder's heartbeat and the update stream once per second, plus its own heartbeat.
     assert!(counts[&(Kind::Read, WORKER_PREFIX)] <= 14 && counts[&(Kind::Read, UPDATE_PREFIX)] <= 11, "{counts:?}");
-    // It takes the update back, looks anew, and goes on.
+    // The worker takes the update back, observes the cluster again, and continues.
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", esdb_rollout_rig::lines(&history));
 }

@@ -1,4 +1,4 @@
-//! Several clusters and several workers on one store, in virtual time: how much is done at a time, by whom, and what is handed over.
+//! Several workers and clusters on one event store: concurrency limits and admission.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,18 +22,18 @@ use esdb_rollout_rig::{Rig, lines, quick_world};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-/// Clusters `c0`, `c1`, …, each with an update of its own; the first holds the store.
+/// Clusters `c0`, `c1`, …, each with its own update. The first cluster hosts the event store.
 struct Fleet {
     rigs: Vec<Rig>,
 }
 
-struct Working {
+struct RunningWorker {
     task: JoinHandle<Result<(), WorkerError>>,
     stop: watch::Sender<Stop>,
 }
 
-impl Working {
-    async fn leaves(self) {
+impl RunningWorker {
+    async fn shut_down(self) {
         self.stop.send_replace(Stop::AtSafePoint);
         self.task.await.unwrap().unwrap();
     }
@@ -72,10 +72,10 @@ impl Fleet {
         worker
     }
 
-    fn spawn(&self, name: &str, incarnation: u128, limits: Limits) -> Working {
+    fn spawn(&self, name: &str, incarnation: u128, limits: Limits) -> RunningWorker {
         let (stop, stopped) = watch::channel(Stop::No);
         let worker = self.worker(name, incarnation, limits);
-        Working { task: tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped)), stop }
+        RunningWorker { task: tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped)), stop }
     }
 
     async fn request(&self, n: usize) {
@@ -102,7 +102,7 @@ fn assigned(history: &[Recorded]) -> Vec<WorkerAssigned> {
         .collect()
 }
 
-/// When an update was taken, and when it ended.
+/// Returns the times at which an update was assigned and at which it ended.
 fn span(history: &[Recorded]) -> (jiff::Timestamp, jiff::Timestamp) {
     let taken = history.iter().find(|r| matches!(&r.body, Body::Event(e) if e.type_name() == "WorkerAssigned"));
     (taken.unwrap().at, history.last().unwrap().at)
@@ -111,10 +111,10 @@ fn span(history: &[Recorded]) -> (jiff::Timestamp, jiff::Timestamp) {
 const MANY: Limits = Limits { own: 10, fleet: 10, failures: None };
 
 #[tokio::test(start_paused = true)]
-async fn one_update_runs_at_a_time_over_all_clusters_and_workers_the_oldest_first() {
+async fn updates_run_one_at_a_time_across_clusters_and_workers_oldest_first() {
     for seed in 1..=6 {
         let fleet = Fleet::new(seed, 4, vec![]);
-        // Asked for before any worker lives, in this order; the workers meet all of them at once.
+        // Submit the requests in this order before any worker starts, so that the workers find them all at once.
         for n in [2, 0, 3, 1] {
             fleet.request(n).await;
         }
@@ -136,8 +136,8 @@ async fn one_update_runs_at_a_time_over_all_clusters_and_workers_the_oldest_firs
 }
 
 impl Fleet {
-    /// Another request for a cluster.
-    async fn ask_again(&self, n: usize, number: u128) -> Rig {
+    /// Submits another request for cluster `n`.
+    async fn request_again(&self, n: usize, number: u128) -> Rig {
         let again = Rig { update: UpdateId(Uuid::from_u128(number)), ..self.rigs[n].share() };
         let request = json!({ "cluster": format!("c{n}"), "targetInstanceType": "m6i.xlarge" });
         again.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), number).await;
@@ -153,9 +153,9 @@ fn refused(state: &State) -> &str {
 }
 
 #[tokio::test(start_paused = true)]
-async fn admissions_that_the_store_refuses_hold_up_their_own_cluster_only() {
+async fn an_unwritable_admission_stream_blocks_only_its_own_cluster() {
     let fleet = Fleet::new(10, 3, vec![]);
-    // The streams of all clusters stand in the first one's world.
+    // The streams of all clusters are stored in the first cluster.
     let store = &fleet.rigs[0];
     store.tombstone("updatedCluster-c0").await;
     fleet.request(0).await;
@@ -163,7 +163,7 @@ async fn admissions_that_the_store_refuses_hold_up_their_own_cluster_only() {
     let _worker = fleet.spawn("w0", 0, Limits::default());
     let (_, state) = fleet.rigs[0].ended(LIMIT).await;
     assert_eq!(refused(&state), "admissionRefused");
-    // One that ends and cannot be released is no reason for others to wait either.
+    // An update that ends but cannot be released does not block other clusters either.
     fleet.rigs[1].until("NodeUpdated", 1).await;
     store.tombstone("updatedCluster-c1").await;
     fleet.request(2).await;
@@ -173,9 +173,9 @@ async fn admissions_that_the_store_refuses_hold_up_their_own_cluster_only() {
     }
 }
 
-/// Perhaps a node is out of service by it, and no history names that node.
+/// The cluster stays blocked because the update may have left a node out of service, and no history says which.
 #[tokio::test(start_paused = true)]
-async fn an_update_whose_stream_was_deleted_holds_up_its_own_cluster_and_no_other() {
+async fn an_update_whose_stream_was_deleted_blocks_only_its_own_cluster() {
     let fleet = Fleet::new(11, 2, vec![]);
     let deleted = &fleet.rigs[0];
     let _workers = [0, 1].map(|w| fleet.spawn(&format!("w{w}"), w, Limits::default()));
@@ -185,16 +185,16 @@ async fn an_update_whose_stream_was_deleted_holds_up_its_own_cluster_and_no_othe
     fleet.request(1).await;
     let (history, end) = fleet.ended(1).await;
     assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
-    // A process that knows nothing of it touches it as little.
+    // A new worker, which never saw the update, does not release the cluster either.
     let _next = fleet.spawn("w2", 2, Limits::default());
     tokio::time::sleep(Duration::from_secs(300)).await;
-    let (_, state) = fleet.ask_again(0, 0x70).await.ended(LIMIT).await;
+    let (_, state) = fleet.request_again(0, 0x70).await.ended(LIMIT).await;
     assert_eq!(refused(&state), "clusterBusy");
 }
 
-/// Somebody unlocks a cluster by deleting what says that it is taken.
+/// An operator unlocks a cluster by deleting its admission stream.
 #[tokio::test(start_paused = true)]
-async fn admissions_that_were_deleted_are_read_anew() {
+async fn a_deleted_admission_stream_is_read_again() {
     let fleet = Fleet::new(12, 2, vec![]);
     let _workers = [0, 1].map(|w| fleet.spawn(&format!("w{w}"), w, Limits::default()));
     fleet.request(0).await;
@@ -205,15 +205,15 @@ async fn admissions_that_were_deleted_are_read_anew() {
         let (history, end) = fleet.ended(n).await;
         assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
     }
-    let (history, state) = fleet.ask_again(0, 0x73).await.ended(LIMIT).await;
+    let (history, state) = fleet.request_again(0, 0x73).await.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
 }
 
-/// What one worker does not see or may not do, for a while.
+/// Stream prefixes that are temporarily hidden from one worker, unavailable to it, or denied to it.
 #[derive(Default)]
-struct Veiled {
+struct StoreFaults {
     hidden: Mutex<Option<&'static str>>,
-    away: Mutex<Option<&'static str>>,
+    unavailable: Mutex<Option<&'static str>>,
     denied: Mutex<Option<&'static str>>,
     appends: AtomicUsize,
 }
@@ -223,7 +223,7 @@ fn is_of(names: &Mutex<Option<&'static str>>, stream: &str) -> bool {
 }
 
 #[async_trait]
-impl Tap for Veiled {
+impl Tap for StoreFaults {
     async fn before(&self, kind: Kind, _: &str) -> usize {
         self.appends.fetch_add(usize::from(kind == Kind::Append), Ordering::Relaxed)
     }
@@ -232,7 +232,7 @@ impl Tap for Veiled {
         is_of(&self.hidden, stream)
     }
     fn is_away(&self, stream: &str) -> bool {
-        is_of(&self.away, stream)
+        is_of(&self.unavailable, stream)
     }
     fn denies(&self, kind: Kind, stream: &str) -> bool {
         kind == Kind::Append && is_of(&self.denied, stream)
@@ -240,85 +240,86 @@ impl Tap for Veiled {
 }
 
 impl Fleet {
-    fn spawn_veiled(&self, name: &str, incarnation: u128) -> (Arc<Veiled>, Working) {
-        let veiled = Arc::new(Veiled::default());
-        let rigs = self.rigs.iter().map(|rig| tapped(rig, veiled.clone())).collect();
-        (veiled, Fleet { rigs }.spawn(name, incarnation, MANY))
+    fn spawn_with_faults(&self, name: &str, incarnation: u128) -> (Arc<StoreFaults>, RunningWorker) {
+        let store_faults = Arc::new(StoreFaults::default());
+        let rigs = self.rigs.iter().map(|rig| tapped(rig, store_faults.clone())).collect();
+        (store_faults, Fleet { rigs }.spawn(name, incarnation, MANY))
     }
 }
 
-/// The holder's beats were not heard for longer than the lease, and then no answer tells whether they are by now.
+/// The holder's heartbeats are hidden for longer than the lease lasts. Then reads fail, so it is unknown whether they
+/// have resumed.
 #[tokio::test(start_paused = true)]
-async fn nothing_is_taken_over_on_what_was_known_before_a_read_that_failed() {
+async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
     let fleet = Fleet::new(13, 1, vec![]);
     let rig = &fleet.rigs[0];
     let _holder = fleet.spawn("w0", 0, MANY);
     let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 60 });
     rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
     rig.until("NodeSelected", 1).await;
-    let (veiled, _other) = fleet.spawn_veiled("w1", 1);
-    *veiled.denied.lock().unwrap() = Some("clusterUpdate-");
-    *veiled.hidden.lock().unwrap() = Some("updateWorker-w0");
+    let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
+    *store_faults.denied.lock().unwrap() = Some("clusterUpdate-");
+    *store_faults.hidden.lock().unwrap() = Some("updateWorker-w0");
     tokio::time::sleep(Duration::from_secs(60)).await;
-    *veiled.away.lock().unwrap() = Some("updateWorker-w0");
-    *veiled.denied.lock().unwrap() = None;
+    *store_faults.unavailable.lock().unwrap() = Some("updateWorker-w0");
+    *store_faults.denied.lock().unwrap() = None;
     tokio::time::sleep(Duration::from_secs(30)).await;
-    (*veiled.hidden.lock().unwrap(), *veiled.away.lock().unwrap()) = (None, None);
+    (*store_faults.hidden.lock().unwrap(), *store_faults.unavailable.lock().unwrap()) = (None, None);
     let (history, end) = fleet.ended(0).await;
     assert!(matches!(end, End::Completed(_)) && assigned(&history).len() == 1, "{}", lines(&history));
 }
 
-/// What another worker wrote is not committed yet: it shows in no read, and an append meets it.
+/// Another worker's event is not committed yet: reads do not return it, but appends conflict with it.
 #[tokio::test(start_paused = true)]
-async fn whoever_meets_what_no_read_shows_asks_no_more_often_for_it() {
+async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
     let fleet = Fleet::new(14, 1, vec![]);
     let first = fleet.spawn("w0", 0, MANY);
     fleet.request(0).await;
     fleet.ended(0).await;
-    first.leaves().await;
-    let (veiled, _other) = fleet.spawn_veiled("w1", 1);
-    *veiled.hidden.lock().unwrap() = Some("updatedCluster-");
+    first.shut_down().await;
+    let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
+    *store_faults.hidden.lock().unwrap() = Some("updatedCluster-");
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let before = veiled.appends.load(Ordering::Relaxed);
-    let again = fleet.ask_again(0, 0x74).await;
+    let before = store_faults.appends.load(Ordering::Relaxed);
+    let again = fleet.request_again(0, 0x74).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
-    let appends = veiled.appends.load(Ordering::Relaxed) - before;
+    let appends = store_faults.appends.load(Ordering::Relaxed) - before;
     assert!((10..100).contains(&appends), "{appends} in half a minute");
-    *veiled.hidden.lock().unwrap() = None;
+    *store_faults.hidden.lock().unwrap() = None;
     let (history, state) = again.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
 }
 
-/// Whoever hears of an end asks for the next update at once.
+/// A client requests the next update as soon as it sees the previous one end.
 #[tokio::test(start_paused = true)]
-async fn a_request_between_an_end_and_its_release_waits_for_that() {
+async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
     let fleet = Fleet::new(15, 1, vec![]);
-    let (veiled, _worker) = fleet.spawn_veiled("w0", 0);
+    let (store_faults, _worker) = fleet.spawn_with_faults("w0", 0);
     fleet.request(0).await;
     fleet.rigs[0].until("NodeUpdated", 3).await;
-    *veiled.denied.lock().unwrap() = Some("updatedCluster-");
+    *store_faults.denied.lock().unwrap() = Some("updatedCluster-");
     fleet.ended(0).await;
-    let again = fleet.ask_again(0, 0x75).await;
+    let again = fleet.request_again(0, 0x75).await;
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(again.history().await.len(), 1, "{}", lines(&again.history().await));
-    *veiled.denied.lock().unwrap() = None;
+    *store_faults.denied.lock().unwrap() = None;
     let (history, state) = again.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_takes_no_more_than_it_may_and_resumes_what_was_begun_all_the_same() {
+async fn a_worker_at_its_limit_starts_no_update_but_still_takes_one_over() {
     let fleet = Fleet::new(7, 2, vec![]);
-    let one_hand = Limits { own: 1, ..MANY };
-    let elder = fleet.spawn("w0", 0, one_hand);
+    let one_slot = Limits { own: 1, ..MANY };
+    let first_worker = fleet.spawn("w0", 0, one_slot);
     fleet.request(0).await;
     fleet.rigs[0].until("WorkerAssigned", 1).await;
-    let other = fleet.spawn("w1", 1, one_hand);
+    let other = fleet.spawn("w1", 1, one_slot);
     fleet.request(1).await;
     fleet.rigs[1].until("InstanceStopRequested", 1).await;
-    assert_eq!(assigned(&fleet.rigs[1].history().await)[0].worker, "w1".into(), "the elder has its hand full");
-    // The elder dies; the other, whose hand is full, too, takes its update over: a node may be down.
-    elder.task.abort();
+    assert_eq!(assigned(&fleet.rigs[1].history().await)[0].worker, "w1".into(), "w0 has no free slot");
+    // The first worker crashes. The other has no free slot either, but takes over because a node may be down.
+    first_worker.task.abort();
     fleet.rigs[0].until("WorkerAssigned", 2).await;
     let (history, end) = fleet.ended(0).await;
     assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
@@ -327,7 +328,7 @@ async fn a_worker_takes_no_more_than_it_may_and_resumes_what_was_begun_all_the_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_failures_in_a_row_nothing_new_begins_until_a_person_says_so() {
+async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_them() {
     let fails = Fault::StartFails { instance_type: "m6i.xlarge".into(), code: "Unsupported".into(), times: u32::MAX };
     let fleet = Fleet::new(8, 3, vec![fails]);
     let limits = Limits { failures: Some(1), ..MANY };
@@ -338,8 +339,8 @@ async fn after_failures_in_a_row_nothing_new_begins_until_a_person_says_so() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     fleet.request(1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
-    assert_eq!(fleet.rigs[1].history().await.len(), 1, "it waits");
-    // One that came after it and is not wanted any more is answered meanwhile.
+    assert_eq!(fleet.rigs[1].history().await.len(), 1, "the request is queued");
+    // A later request can still be cancelled in the meantime.
     fleet.request(2).await;
     fleet.rigs[2].append(Event::CancelRequested(CancelRequested::default()), 77).await;
     let (_, end) = fleet.ended(2).await;
@@ -354,7 +355,7 @@ async fn after_failures_in_a_row_nothing_new_begins_until_a_person_says_so() {
     fleet.rigs[0].log.append(&REVIEW_STREAM.into(), Expected::NoStream, vec![reviewed]).await.unwrap();
     let (history, end) = fleet.ended(1).await;
     assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
-    // What was completed since starts the count again, and the cluster whose request was cancelled is free.
+    // A completed update resets the failure count, and the cluster of the cancelled request is free.
     let again = Rig { update: UpdateId(Uuid::from_u128(78)), ..fleet.rigs[2].share() };
     let request = json!({ "cluster": "c2", "targetInstanceType": "m6i.xlarge" });
     again.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 79).await;
@@ -363,7 +364,7 @@ async fn after_failures_in_a_row_nothing_new_begins_until_a_person_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_is_asked_to_stop_hands_over_and_nobody_waits_for_the_lease() {
+async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
     for (step, fact) in ["NodeSelected", "InstanceStopRequested", "NodeUpdated"].into_iter().enumerate() {
         for same_name in [false, true] {
             let fleet = Fleet::new(9, 1, vec![]);
@@ -378,9 +379,9 @@ async fn a_worker_that_is_asked_to_stop_hands_over_and_nobody_waits_for_the_leas
                 Some(second) => (first, Some(second)),
                 None => (first, None),
             };
-            leaver.leaves().await;
+            leaver.shut_down().await;
             let left = fleet.rigs[0].clock.now();
-            // A restart under the same name overwrites the heartbeat that said so.
+            // A restart under the same name supersedes the heartbeat that announced the handover.
             let _next = same_name.then(|| fleet.spawn("w0", 2, Limits::default()));
             fleet.rigs[0].until("WorkerAssigned", 2).await;
             let waited = fleet.rigs[0].clock.now().since(left);
@@ -395,11 +396,11 @@ async fn a_worker_that_is_asked_to_stop_hands_over_and_nobody_waits_for_the_leas
     }
 }
 
-/// A worker's machine is this instance.
-struct Upon(InstanceId);
+/// Makes a worker run on this instance.
+struct RunsOn(InstanceId);
 
 #[async_trait]
-impl Tap for Upon {
+impl Tap for RunsOn {
     async fn before(&self, _: Kind, _: &str) -> usize {
         0
     }
@@ -410,24 +411,27 @@ impl Tap for Upon {
 }
 
 impl Fleet {
-    fn spawn_upon(&self, name: &str, incarnation: u128, instance: &InstanceId) -> Working {
-        let rigs = self.rigs.iter().map(|rig| tapped(rig, Arc::new(Upon(instance.clone())))).collect();
+    fn spawn_on(&self, name: &str, incarnation: u128, instance: &InstanceId) -> RunningWorker {
+        let rigs = self.rigs.iter().map(|rig| tapped(rig, Arc::new(RunsOn(instance.clone())))).collect();
         Fleet { rigs }.spawn(name, incarnation, MANY)
     }
 }
 
-/// What the update was parked for, each time.
+/// Returns the code of each `UpdateParked` event.
 fn parked(history: &[Recorded]) -> Vec<String> {
     let events = history.iter().filter_map(|r| if let Body::Event(event) = &r.body { Some(&**event) } else { None });
     events.filter_map(|e| if let Event::UpdateParked(p) = e { Some(p.code.clone()) } else { None }).collect()
 }
 
-/// Whoever planned refused its own machine; whoever takes the update over may run on another one.
+/// Preflight checks only the instance of the worker that plans. A worker that takes over may run on a cluster member.
 #[tokio::test(start_paused = true)]
-async fn nobody_stops_the_instance_it_runs_on_and_another_worker_goes_on() {
+async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
     use AssignedBecause::{Admitted, HandedOver};
-    // How many workers run on the machine that comes next, and what the first worker had done when it left.
-    for (seed, upon, fact, times) in [(3, 1, "NodeUpdated", 1), (4, 1, "TagRequested", 3), (5, 2, "NodeUpdated", 1)] {
+    // Each row gives the number of workers on the next node's instance, and the event after which the first worker
+    // stops.
+    for (seed, colocated, fact, times) in
+        [(3, 1, "NodeUpdated", 1), (4, 1, "TagRequested", 3), (5, 2, "NodeUpdated", 1)]
+    {
         for another in [true, false] {
             let fleet = Fleet::new(seed, 1, vec![]);
             let rig = &fleet.rigs[0];
@@ -438,9 +442,10 @@ async fn nobody_stops_the_instance_it_runs_on_and_another_worker_goes_on() {
             rig.until(fact, times).await;
             let plan = fold(&rig.history().await).plan.unwrap();
             let next = plan.members.iter().find(|m| m.node == plan.order[1]).unwrap().instance.clone();
-            let _upon: Vec<Working> = (0..upon).map(|n| fleet.spawn_upon(&format!("w1{n}"), 10 + n, &next)).collect();
+            let _colocated: Vec<RunningWorker> =
+                (0..colocated).map(|n| fleet.spawn_on(&format!("w1{n}"), 10 + n, &next)).collect();
             let elsewhere = another.then(|| fleet.spawn("w2", 2, MANY));
-            first.leaves().await;
+            first.shut_down().await;
             if !another {
                 rig.until("UpdateParked", 1).await;
                 tokio::time::sleep(Duration::from_secs(60)).await;
@@ -448,15 +453,18 @@ async fn nobody_stops_the_instance_it_runs_on_and_another_worker_goes_on() {
                 let history = rig.history().await;
                 assert_eq!(truth.stops()[index], 0, "{}", lines(&history));
                 assert_eq!(parked(&history), ["ownMachine"], "{}", lines(&history));
-                assert!(assigned(&history).len() <= 1 + upon as usize, "{}", lines(&history));
+                assert!(assigned(&history).len() <= 1 + colocated as usize, "{}", lines(&history));
             }
             let _elsewhere = elsewhere.unwrap_or_else(|| fleet.spawn("w2", 2, MANY));
             let (history, end) = fleet.ended(0).await;
-            let shown = format!("seed {seed}, {upon} on it, another: {another}\n{}", lines(&history));
+            let shown = format!("seed {seed}, {colocated} on it, another: {another}\n{}", lines(&history));
             assert!(matches!(end, End::Completed(_)), "{shown}");
             let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
             assert_eq!(reasons[0], Admitted, "{shown}");
-            assert!(reasons.len() <= 2 + upon as usize && reasons[1..].iter().all(|r| *r == HandedOver), "{shown}");
+            assert!(
+                reasons.len() <= 2 + colocated as usize && reasons[1..].iter().all(|r| *r == HandedOver),
+                "{shown}"
+            );
             assert_eq!(assigned(&history).last().unwrap().worker, "w2".into(), "{shown}");
             assert_eq!(parked(&history).is_empty(), another, "{shown}");
             assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");

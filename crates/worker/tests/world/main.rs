@@ -1,4 +1,5 @@
-//! Whole updates by the worker's own loop, in the simulated world and in virtual time: no sockets, no processes.
+//! Complete updates, run by the real worker loop in the simulated world. The tests use virtual time, and start no
+//! servers or processes.
 
 mod capacity;
 mod crash;
@@ -28,6 +29,6 @@ mod volume;
 mod ways_out;
 mod word;
 
-/// Much of the time of an update in virtual time goes into small allocations.
+/// Small allocations account for much of the run time of an update in virtual time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

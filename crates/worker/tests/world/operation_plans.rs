@@ -1,4 +1,4 @@
-//! The plan of each operation: its own checks, estimates and digest, and the validation that the worker shares with `plan`.
+//! The plan of each operation: its checks, estimates and digest, and the validation that the worker shares with `plan`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,8 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(4 * 3600);
 
-/// Three commands, named after what they declare to restart. Each takes ten seconds, and finds that no restart is needed.
+/// Three commands, each named after the restart that it declares. Each takes ten seconds and reports no pending
+/// restart.
 struct Declared;
 
 #[async_trait]
@@ -110,8 +111,8 @@ async fn run(rig: &Rig, n: u128, operation: &Operation, fields: Value) -> State 
     submit(rig, n, &Spec::new(operation.clone()), fields).await.ended(LIMIT).await.1
 }
 
-/// Makes the replica's instance unfit for a stop in several ways, and takes the permissions to stop, start and reboot away.
-fn spoil(w: &mut World) {
+/// Makes the replica's instance unsafe to stop in several ways, and denies the permissions to stop, start and reboot.
+fn break_instance(w: &mut World) {
     let facts = w.facts_mut();
     facts.denied.extend(["StopInstances", "StartInstances", "RebootInstances"].map(String::from));
     facts.not_offered.insert(("m6i.large".into(), "eu-west-1b".into()));
@@ -121,9 +122,9 @@ fn spoil(w: &mut World) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_operation_is_refused_only_for_what_endangers_it() {
+async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     let rig = Rig::new(quick_world(461));
-    rig.world.with(spoil);
+    rig.world.with(break_instance);
     let codes = |found: Assessment| {
         let codes: BTreeSet<String> = found.reasons.into_iter().map(|reason| reason.code).collect();
         Vec::from_iter(codes).join(" ")
@@ -140,7 +141,7 @@ async fn each_operation_is_refused_only_for_what_endangers_it() {
     ] {
         assert_eq!(codes(plan(&rig, &operation).await), refused, "{operation:?}");
     }
-    // A command that cannot be looked up counts as the worst, and has the digest that the worker will find.
+    // A command that cannot be looked up gets the strictest checks, and the same digest that the worker will compute.
     let unchecked = assess(&rig, &Spec::new(command("nothing")).into(), json!({})).await;
     assert!(unchecked.warnings().any(|check| check.code == "commandNotChecked"));
     assert_eq!(unchecked.plan.as_ref().unwrap().digest, digest(&rig, &command("nothing")).await);
@@ -148,9 +149,9 @@ async fn each_operation_is_refused_only_for_what_endangers_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_worker_makes_and_repeats_only_the_checks_of_the_operation() {
+async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
     let rig = Rig::new(quick_world(462));
-    rig.world.with(spoil);
+    rig.world.with(break_instance);
     let update = submit(&rig, 1, &Spec::new(scavenge()), json!({})).await;
     let waiver = json!({ "answers": 0, "check": "stopProtection", "why": "an earlier release needed it" });
     update.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 9).await;
@@ -172,7 +173,7 @@ async fn the_worker_makes_and_repeats_only_the_checks_of_the_operation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_task_recovers_a_silent_node_by_a_stop_only_if_that_is_safe() {
+async fn a_cancelled_task_stops_an_unresponsive_node_only_if_that_is_safe() {
     for (is_spot, stops) in [(false, 1), (true, 0)] {
         let rig = Rig::new(quick_world(463));
         rig.world.with(|w| w.facts_mut().instances[3].lifecycle = is_spot.then(|| "spot".into()));
@@ -183,7 +184,7 @@ async fn a_cancelled_task_recovers_a_silent_node_by_a_stop_only_if_that_is_safe(
         update.until("UpdateParked", 1).await;
         let checks = fold(&update.history().await).plan.unwrap().checks;
         assert_eq!(checks.iter().any(|check| check.code == "recoveryStopUnsafe" && check.node.is_some()), is_spot);
-        // The task counts as the node's one reboot until somebody retries.
+        // The task counts as the node's one reboot until an operator retries.
         let retry = json!({ "answers": fold(&update.history().await).parked_at });
         update.append(Event::RetryRequested(serde_json::from_value(retry).unwrap()), 8).await;
         update.append(CancelRequested::default().into(), 9).await;
@@ -252,7 +253,7 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
 #[tokio::test(start_paused = true)]
 async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_cluster_has_changed() {
     let rig = Rig::new(quick_world(466));
-    // A finding that only a restart has is part of that digest.
+    // The digest includes findings that apply only to a restart.
     rig.world.with(|w| w.facts_mut().instances[3].details.placement_group = Some("near".into()));
     let fields = |digest: Value| json!({ "nodes": ["esdb-4"], "planDigest": digest });
     let old = assess(&rig, &Spec::new(Operation::Restart).into(), fields(Value::Null)).await.plan.unwrap().digest;
@@ -263,14 +264,14 @@ async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_clu
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_worker_refuses_to_hold_capacity_where_ec2_reserves_none() {
-    let spoils: [fn(&mut World); 2] = [
+async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
+    let faults: [fn(&mut World); 2] = [
         |w| w.facts_mut().instances[0].details.placement_group = Some("near".into()),
         |w| w.facts_mut().instances[0].details.tenancy = Some("host".into()),
     ];
-    for spoil in spoils {
+    for fault in faults {
         let rig = Rig::new(quick_world(467));
-        rig.world.with(spoil);
+        rig.world.with(fault);
         assert_eq!(plan(&rig, &Operation::Restart).await.reasons, []);
         let mut spec = Spec::new(Operation::Restart);
         spec.hold_capacity = true;
@@ -281,7 +282,7 @@ async fn the_worker_refuses_to_hold_capacity_where_ec2_reserves_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_command_is_refused_at_once_and_ends_no_other_update() {
+async fn an_unknown_command_is_rejected_immediately_and_supersedes_nothing() {
     let rig = Rig::new(quick_world(468));
     let _stop = worker(&rig);
     let later = json!({ "notBefore": "2026-02-01T00:00:00Z" });

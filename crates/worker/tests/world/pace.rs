@@ -1,6 +1,6 @@
-//! How long an update takes against the sum of what cannot be avoided, and against the machine of the article, in virtual time.
+//! Compares the duration of an update with its theoretical minimum and with the article's state machine.
 //!
-//! The waits are computed from the world's configured durations; nothing is taken from the run.
+//! The minimum is computed from the world's configured durations, independently of the run.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use esdb_rollout_sim::model::WorldConfig;
 
 use esdb_rollout_rig::{Rig, lines, request, world};
 
-/// From the POST to a new leader (recorded: 0.06–1.8 s, median 0.9 s).
+/// The time from the resignation request to a new leader (recorded: 0.06–1.8 s, median 0.9 s).
 const ELECTION: Duration = Duration::from_millis(900);
 
-/// Stop, start, boot, and fetching what was written meanwhile; for every node; and one election.
+/// The minimum duration: stop, start, boot and catch-up for every node, plus one leader election.
 fn unavoidable(config: &WorldConfig) -> Duration {
     let down = config.ec2_stop + config.ec2_start + config.boot;
     let missed = down.as_secs_f64() * config.load_bytes_per_second as f64;
@@ -23,7 +23,8 @@ fn unavoidable(config: &WorldConfig) -> Duration {
     each * (config.voters + config.replicas) as u32 + ELECTION
 }
 
-/// The article's machine: one iteration every five seconds, each doing at most one thing, `/health/live` for caught up.
+/// Runs the article's state machine. It performs at most one action every five seconds, and treats `/health/live` as
+/// caught up.
 async fn article(rig: &Rig, target: &InstanceType) -> Duration {
     let tick = Duration::from_secs(5);
     let began = rig.clock.now();
@@ -68,10 +69,10 @@ async fn article(rig: &Rig, target: &InstanceType) -> Duration {
     rig.clock.now().since(began)
 }
 
-/// With EC2's own pace, and with nodes that are away for 22 s each, where our own gates weigh more.
+/// Runs with realistic EC2 durations, and with 22 s of downtime per node, where the worker's own checks weigh more.
 #[tokio::test(start_paused = true)]
-async fn an_update_takes_little_more_than_what_cannot_be_avoided() {
-    println!("seed  away s  ours s  unavoidable s  ours/unavoidable  article s  article/ours");
+async fn an_update_takes_little_longer_than_the_theoretical_minimum() {
+    println!("seed  down s  ours s  unavoidable s  ours/unavoidable  article s  article/ours");
     for seed in [1, 2, 3] {
         let real = world(seed);
         let quick = WorldConfig {
@@ -82,7 +83,7 @@ async fn an_update_takes_little_more_than_what_cannot_be_avoided() {
         };
         for (config, most) in [(real, 1.08), (quick, 1.28)] {
             let unavoidable = unavoidable(&config).as_secs_f64();
-            let away = (config.ec2_stop + config.ec2_start + config.boot).as_secs_f64();
+            let downtime = (config.ec2_stop + config.ec2_start + config.boot).as_secs_f64();
             let rig = Rig::new(config.clone());
             let (history, state) = rig.run(request("m6i.xlarge"), Duration::from_secs(3600)).await;
             assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
@@ -90,7 +91,7 @@ async fn an_update_takes_little_more_than_what_cannot_be_avoided() {
             let theirs = article(&Rig::new(config), &InstanceType::from("m6i.xlarge")).await.as_secs_f64();
             let ratio = ours / unavoidable;
             println!(
-                "{seed:>4} {away:>7.1} {ours:>7.1} {unavoidable:>14.1} {ratio:>17.3} {theirs:>10.1} {:>13.2}",
+                "{seed:>4} {downtime:>7.1} {ours:>7.1} {unavoidable:>14.1} {ratio:>17.3} {theirs:>10.1} {:>13.2}",
                 theirs / ours
             );
             assert!(ratio <= most, "{ratio:.3}\n{}", lines(&history));

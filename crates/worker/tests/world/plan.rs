@@ -1,4 +1,4 @@
-//! The preflight: a sound scene, and each way to spoil it. One row, one check.
+//! The preflight checks. Each table row injects one fault into a healthy scenario and names the check that finds it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +30,8 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
 use CheckOutcome::{Failed, Unknown};
 use Severity::{Refuse, Warn};
 
-/// A cluster to which nothing can be objected: r6i.large has the memory of m6i.xlarge, and half its processors.
-fn sound() -> WorldConfig {
+/// A cluster that passes every check. r6i.large has the memory of m6i.xlarge and half its vCPUs.
+fn healthy() -> WorldConfig {
     let x86 = [
         "m6i.xlarge",
         "r6i.large",
@@ -49,7 +49,7 @@ fn sound() -> WorldConfig {
     WorldConfig { instance_type: "m6i.xlarge".into(), offered_types, ..quick_world(1) }
 }
 
-struct Scene {
+struct Scenario {
     config: WorldConfig,
     request: UpdateRequested,
     waivers: Vec<Waiver>,
@@ -59,31 +59,39 @@ struct Scene {
     scavenge: Option<NodeError>,
 }
 
-impl Scene {
-    fn sound() -> Self {
+impl Scenario {
+    fn healthy() -> Self {
         let request = request("r6i.large");
-        Scene { config: sound(), request, waivers: vec![], world: |_| {}, handle: |_| {}, view: |v| v, scavenge: None }
+        Scenario {
+            config: healthy(),
+            request,
+            waivers: vec![],
+            world: |_| {},
+            handle: |_| {},
+            view: |v| v,
+            scavenge: None,
+        }
     }
 
-    async fn look(self) -> Assessment {
+    async fn assess(self) -> Assessment {
         let rig = Rig::new(self.config);
         rig.world.with(self.world);
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-        handle.admin = Arc::new(Odd { inner: handle.admin.clone(), view: self.view, scavenge: self.scavenge });
+        handle.admin = Arc::new(AlteredNodes { inner: handle.admin.clone(), view: self.view, scavenge: self.scavenge });
         (self.handle)(&mut handle);
         preview(&handle, &*rig.log, &rig.clock, &self.request, &self.waivers).await.assessment
     }
 }
 
-/// Nodes that show something else than they are.
-struct Odd {
+/// Nodes whose responses are altered.
+struct AlteredNodes {
     inner: Arc<dyn ClusterAdmin>,
     view: fn(View) -> View,
     scavenge: Option<NodeError>,
 }
 
 #[async_trait]
-impl ClusterAdmin for Odd {
+impl ClusterAdmin for AlteredNodes {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
         self.inner.gossip(n).await.map(self.view)
     }
@@ -106,21 +114,21 @@ impl ClusterAdmin for Odd {
         self.inner.disk(n).await
     }
     async fn set_priority(&self, n: &Address, _: i32) -> Result<(), NodeError> {
-        panic!("{n} is told something")
+        panic!("preflight changed the priority of {n}")
     }
     async fn resign(&self, n: &Address) -> Result<(), NodeError> {
-        panic!("{n} is told something")
+        panic!("preflight asked {n} to resign")
     }
     async fn resolve(&self, h: &str) -> Result<Vec<std::net::IpAddr>, NodeError> {
-        self.inner.resolve(if h == ANOTHER_NAME { "10.0.1.4" } else { h }).await
+        self.inner.resolve(if h == ALIAS { "10.0.1.4" } else { h }).await
     }
 }
 
-/// A name of the replica's address, by which no node is called.
-const ANOTHER_NAME: &str = "replica.example";
+/// A DNS alias of the replica's address that no node advertises.
+const ALIAS: &str = "replica.example";
 
-/// Checks that have not passed, those for the record aside.
-fn objections(found: &Assessment) -> Vec<&PlannedCheck> {
+/// Returns the checks that did not pass, except informational ones.
+fn findings(found: &Assessment) -> Vec<&PlannedCheck> {
     let objects = |c: &&PlannedCheck| c.outcome != Some(CheckOutcome::Passed) && c.severity != Some(Severity::Info);
     found.checks.iter().filter(objects).collect()
 }
@@ -138,21 +146,21 @@ fn tag(w: &mut World, key: &str, value: &str) {
     of_instance(w).tags.insert(key.into(), value.into());
 }
 
-fn of_type(w: &mut World, name: &str, spoil: fn(&mut TypeDetails)) {
+fn of_type(w: &mut World, name: &str, mutate: fn(&mut TypeDetails)) {
     let mut details = w.facts().type_details(name, "x86_64");
-    spoil(&mut details);
+    mutate(&mut details);
     w.facts_mut().types.insert(name.into(), details);
 }
 
-fn of_target(w: &mut World, spoil: fn(&mut TypeDetails)) {
-    of_type(w, "r6i.large", spoil);
+fn of_target(w: &mut World, mutate: fn(&mut TypeDetails)) {
+    of_type(w, "r6i.large", mutate);
 }
 
 fn deny(w: &mut World, action: &str) {
     w.facts_mut().denied.insert(action.into());
 }
 
-fn no_way_back(w: &mut World) {
+fn withdraw_current_type(w: &mut World) {
     w.facts_mut().not_offered.insert(("m6i.xlarge".into(), "eu-west-1b".into()));
 }
 
@@ -173,17 +181,17 @@ fn event(at: &str, description: &str) -> ScheduledEvent {
     }
 }
 
-/// A request with these fields beside, while AWS will retire an instance in a week.
-fn in_a_week(s: &mut Scene, beside: serde_json::Value) {
+/// Adds `extra` to the request, and schedules the retirement of an instance in a week.
+fn in_a_week(s: &mut Scenario, extra: serde_json::Value) {
     let mut asked = serde_json::to_value(&s.request).unwrap();
-    asked.as_object_mut().unwrap().extend(beside.as_object().unwrap().clone());
+    asked.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     s.request = serde_json::from_value(asked).unwrap();
     s.world = |w| instance(w).events = vec![event("2026-01-08T12:00:00Z", "")];
 }
 
-fn the_replica(view: &mut View, spoil: impl Fn(&mut esdb_rollout_core::domain::cluster::MemberEntry)) {
+fn the_replica(view: &mut View, mutate: impl Fn(&mut esdb_rollout_core::domain::cluster::MemberEntry)) {
     if view.server.host == "10.0.1.4" {
-        view.members.iter_mut().filter(|m| m.address.host == "10.0.1.4").for_each(spoil);
+        view.members.iter_mut().filter(|m| m.address.host == "10.0.1.4").for_each(mutate);
     }
 }
 
@@ -192,7 +200,7 @@ fn without_data_of(ahead: i64, mut view: View) -> View {
     view
 }
 
-/// Each voter says that it leads.
+/// Makes every voter claim to be the leader.
 fn two_leaders(mut view: View) -> View {
     let server = view.server.clone();
     let own = view.members.iter_mut().find(|m| m.address == server && !m.is_read_only_replica);
@@ -207,11 +215,11 @@ fn voters_behind(mut view: View) -> View {
     view
 }
 
-/// A member that joins after the members were found: the first views do not show it.
+/// Adds a member that joins after discovery, so the first gossip responses do not list it.
 fn a_newcomer(mut view: View) -> View {
-    let looks = NEWCOMER.with(|n| n.replace(n.get() + 1));
-    // The first look at each of the four finds the members.
-    if looks >= 4 {
+    let responses = NEWCOMER.with(|n| n.replace(n.get() + 1));
+    // Discovery uses the first response of each of the four nodes.
+    if responses >= 4 {
         let mut newcomer = view.members[0].clone();
         newcomer.address = Address::new("10.0.1.9", 2113);
         newcomer.process = ProcessId(Uuid::from_u128(9));
@@ -221,7 +229,7 @@ fn a_newcomer(mut view: View) -> View {
     view
 }
 
-/// Names an instance in the configuration, as that of the node `spare`.
+/// Configures an instance as the node `spare`.
 fn name(h: &mut ClusterHandle, address: Option<Address>, instance: &str) {
     let node = NodeMapping { instance: instance.into(), address, address_translated: false };
     h.nodes.insert("spare".into(), node);
@@ -231,11 +239,11 @@ thread_local! {
     static NEWCOMER: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
 }
 
-type Spoil = fn(&mut Scene);
+type Mutation = fn(&mut Scenario);
 
-type Row = (&'static str, CheckOutcome, Severity, Spoil);
+type Row = (&'static str, CheckOutcome, Severity, Mutation);
 
-/// Each check, and a way to spoil the sound scene that it alone objects to.
+/// Each row has a check, and a fault that only this check reports.
 const TABLE: &[Row] = &[
     ("unknownNode", Failed, Refuse, |s| s.request.nodes = Some(vec!["esdb-1".into(), "esdb-9".into()])),
     ("priorityLeftLowered", Failed, Refuse, |s| {
@@ -274,7 +282,7 @@ const TABLE: &[Row] = &[
         s.request.nodes = Some(vec!["esdb-4".into()]);
         s.handle = |h| {
             let (inner, asked) = (h.fleet.clone(), Arc::default());
-            h.fleet = Arc::new(Spoken { from_some_instance: true, ..Spoken::new(inner, asked) });
+            h.fleet = Arc::new(ScriptedEc2 { from_some_instance: true, ..ScriptedEc2::new(inner, asked) });
         };
     }),
     ("publicAddress", Failed, Refuse, |s| s.world = |w| of_instance(w).public_ip = Some([10, 0, 1, 4].into())),
@@ -284,9 +292,9 @@ const TABLE: &[Row] = &[
             of_instance(w).public_dns = Some("10.0.1.4".into());
         }
     }),
-    // Gossip does not use it; whoever does will not find the node.
+    // Gossip does not use the address, but clients that do will lose the node.
     ("publicAddress", Failed, Warn, |s| s.world = |w| of_instance(w).public_ip = Some([54, 1, 2, 3].into())),
-    // Its name is that of its instance, and resolves to nothing here.
+    // The node advertises its instance's name, which does not resolve here.
     ("publicAddress", Unknown, Warn, |s| {
         s.config.names[3] = "replica.internal".into();
         s.config.addresses[3].host = "replica.internal".into();
@@ -308,7 +316,7 @@ const TABLE: &[Row] = &[
     ("clusterManager", Failed, Refuse, |s| s.world = |w| tag(w, "karpenter.sh/nodepool", "default")),
     ("scheduledEvent", Failed, Refuse, |s| s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]),
     ("scheduledEvent", Failed, Warn, |s| s.world = |w| instance(w).events = vec![event("2026-01-09T00:00:00Z", "")]),
-    // An update of that node alone moves it to another host before.
+    // An update of only that node moves it to another host before the event.
     ("scheduledEvent", Failed, Warn, |s| {
         s.request.nodes = Some(vec!["esdb-4".into()]);
         s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")];
@@ -317,7 +325,8 @@ const TABLE: &[Row] = &[
         s.request.nodes = Some(vec!["esdb-4".into()]);
         s.world = |w| instance(w).events = vec![event("2026-01-01T00:50:00Z", "")];
     }),
-    // On another voter than the one in hand it costs the quorum: on one that is not asked for, and on one that is done already.
+    // An event on a voter other than the current node would cost the quorum, whether that voter is excluded from the
+    // request or already updated.
     ("scheduledEvent", Failed, Refuse, |s| {
         s.request.nodes = Some(vec!["esdb-1".into()]);
         s.world = |w| w.facts_mut().instances[1].events = vec![event("2026-01-01T20:00:00Z", "")];
@@ -329,7 +338,7 @@ const TABLE: &[Row] = &[
         s.request = serde_json::from_value(done).unwrap();
         s.world = |w| w.facts_mut().instances[1].events = vec![event("2026-01-01T20:00:00Z", "")];
     }),
-    // An update that may last for days meets what begins in days.
+    // An update that can last for days conflicts with an event that is days away.
     ("scheduledEvent", Failed, Refuse, |s| in_a_week(s, serde_json::json!({ "gates": ["afterFirst"] }))),
     ("scheduledEvent", Failed, Refuse, |s| {
         in_a_week(s, serde_json::json!({ "window": { "cron": "0 2 * * SAT", "minutes": 60, "timeZone": "UTC" } }))
@@ -355,9 +364,9 @@ const TABLE: &[Row] = &[
     ("typeNotOffered", Failed, Refuse, |s| {
         s.world = |w| _ = w.facts_mut().not_offered.insert(("r6i.large".into(), "eu-west-1b".into()))
     }),
-    // The way back, and all that a restart has.
-    ("presentTypeNotOffered", Failed, Refuse, |s| s.world = no_way_back),
-    ("presentTypeNotOffered", Failed, Refuse, |s| (s.request, s.world) = (restart(), no_way_back)),
+    // The current type is needed for a rollback, and is the only type that a restart uses.
+    ("presentTypeNotOffered", Failed, Refuse, |s| s.world = withdraw_current_type),
+    ("presentTypeNotOffered", Failed, Refuse, |s| (s.request, s.world) = (restart(), withdraw_current_type)),
     ("virtualizationDiffers", Failed, Refuse, |s| {
         s.world = |w| of_instance(w).virtualization = Some("paravirtual".into())
     }),
@@ -438,38 +447,38 @@ const TABLE: &[Row] = &[
     }),
 ];
 
-/// Several checks must object, each for its own reason.
-const TOGETHER: &[(&[&str], Spoil)] = &[
+/// Faults that several checks must report, each for its own reason.
+const TOGETHER: &[(&[&str], Mutation)] = &[
     // Two voters that lag leave no margin.
     (&["notCaughtUp", "quorumMargin"], |s| s.view = voters_behind),
-    // From Xen to Nitro several disks get other names, and names that may swap at each start from then on.
+    // A move from Xen to Nitro renames the disks, and the new names can swap at every later start.
     (&["hypervisorChanges", "diskNamesMaySwap"], |s| {
         s.world = |w| {
             of_instance(w).volumes.push("vol-2".into());
             of_type(w, "m6i.xlarge", |t| t.hypervisor = Some("xen".into()));
         }
     }),
-    // What EC2 may not be asked is unknown, of each.
+    // If an EC2 call is denied, every check that depends on it is unknown.
     (&["encryptedVolumes", "ebsIopsShrink"], |s| s.world = |w| deny(w, "DescribeVolumes")),
     (&["stopProtection", "terminateOnShutdown"], |s| s.world = |w| deny(w, "DescribeInstanceAttribute")),
     // A policy that allows some instances only.
     (&["stopDenied", "startDenied", "modifyDenied", "tagDenied"], |s| s.world = deny_the_replica),
-    // Disks of the type's own are lost, and those that stay are counted without them.
+    // Instance store volumes are lost, and the remaining disks are renumbered.
     (&["instanceStoreData", "hypervisorChanges"], |s| {
         s.world = |w| of_type(w, "m6i.xlarge", |t| t.instance_storage = Some(true))
     }),
-    // Of a type that is gone nothing else is known.
+    // Nothing else is known about a type that EC2 no longer offers.
     (&["presentTypeNotOffered", "instanceStoreData"], |s| {
         s.request = restart();
         s.handle = |h| {
             let (inner, asked) = (h.fleet.clone(), Arc::default());
-            h.fleet = Arc::new(Spoken { of_present: |_| Some(Ok(None)), ..Spoken::new(inner, asked) });
+            h.fleet = Arc::new(ScriptedEc2 { of_present: |_| Some(Ok(None)), ..ScriptedEc2::new(inner, asked) });
         };
     }),
 ];
 
-/// Checks that the survey makes: where no member has been found nothing is said of them.
-const SURVEYED: [&str; 10] = [
+/// The checks of node discovery (the survey). They are omitted if no member was found.
+const DISCOVERY_CHECKS: [&str; 10] = [
     "gossipOff",
     "nodeNotTrusted",
     "nodeUserDenied",
@@ -482,15 +491,19 @@ const SURVEYED: [&str; 10] = [
     "ec2Denied",
 ];
 
-/// What is wrong is told once, a check either passes or does not, all in the catalogue's order, and whoever must mend something is told what
-/// is wanted and how.
-fn in_order(found: &Assessment, what: &str) {
-    let told: Vec<(&str, Option<&str>, &str)> =
+/// Asserts that findings are unique and in catalogue order, and that every check that did not pass states its
+/// requirement and a remedy.
+fn assert_well_formed(found: &Assessment, what: &str) {
+    let reported: Vec<(&str, Option<&str>, &str)> =
         found.checks.iter().map(|c| (c.code.as_str(), c.node.as_ref().map(|n| n.as_str()), c.found.as_str())).collect();
-    assert_eq!(told.iter().collect::<BTreeSet<_>>().len(), told.len(), "{what}: told twice: {told:?}");
+    assert_eq!(
+        reported.iter().collect::<BTreeSet<_>>().len(),
+        reported.len(),
+        "{what}: duplicate findings: {reported:?}"
+    );
     let place = |code: &str| CATALOGUE.iter().position(|known| known.code == code);
-    let places = told.iter().map(|t| t.0).filter(|code| *code != "planDigestDiffers").map(place);
-    assert!(places.is_sorted(), "{what}: not in the catalogue's order: {told:?}");
+    let places = reported.iter().map(|t| t.0).filter(|code| *code != "planDigestDiffers").map(place);
+    assert!(places.is_sorted(), "{what}: not in the catalogue's order: {reported:?}");
     let failed: Vec<_> = found.checks.iter().filter(|c| c.outcome != Some(CheckOutcome::Passed)).collect();
     for check in failed {
         let says = |text: &Option<String>| text.as_ref().is_some_and(|t| !t.is_empty());
@@ -502,7 +515,7 @@ fn in_order(found: &Assessment, what: &str) {
     }
 }
 
-/// Checks that other tests show to fail, and where.
+/// Checks whose failure is tested in another file.
 const ELSEWHERE: &[(&str, &str)] = &[
     ("typeNotAllowed", "crates/worker/tests/world/survey.rs"),
     ("clusterNotObservable", "crates/worker/tests/world/survey.rs"),
@@ -521,11 +534,11 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("ec2Denied", "crates/worker/tests/world/survey.rs"),
 ];
 
-/// The tables of `docs/checks.md`, from the catalogue. Checks that say the same share a line.
+/// Generates the tables of `docs/checks.md` from the catalogue. Checks with identical text share a row.
 fn document() -> String {
     let mut text = String::new();
     for theme in CATALOGUE.chunk_by(|a, b| a.theme == b.theme) {
-        text += &format!("\n## {}\n\n| code | wanted | to do |\n| --- | --- | --- |\n", theme[0].theme);
+        text += &format!("\n## {}\n\n| code | required | fix |\n| --- | --- | --- |\n", theme[0].theme);
         for alike in theme.chunk_by(|a, b| (a.wanted, a.remedy, a.severity) == (b.wanted, b.remedy, b.severity)) {
             let codes: Vec<String> = alike.iter().map(|c| format!("`{}`", c.code)).collect();
             let severity = match alike[0].severity {
@@ -543,7 +556,7 @@ fn document() -> String {
 const MARK: &str = "<!-- from the catalogue: ESDB_ROLLOUT_BLESS=1 cargo test -p esdb-rollout-worker plan -->\n";
 
 #[test]
-fn the_document_of_the_checks_is_the_catalogue_and_each_is_shown_where_it_says() {
+fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
     let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let path = root.join("docs/checks.md");
     let written = std::fs::read_to_string(&path).unwrap();
@@ -555,81 +568,81 @@ fn the_document_of_the_checks_is_the_catalogue_and_each_is_shown_where_it_says()
     }
     for (code, file) in ELSEWHERE {
         let source = std::fs::read_to_string(root.join(file)).unwrap();
-        assert!(source.contains(&format!("\"{code}\"")), "{file} shows {code}");
+        assert!(source.contains(&format!("\"{code}\"")), "{file} tests {code}");
     }
     let codes: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.code).collect();
-    assert_eq!(codes.len(), CATALOGUE.len(), "a code is one check's");
+    assert_eq!(codes.len(), CATALOGUE.len(), "codes are unique");
     let held: BTreeSet<&str> = CATALOGUE.iter().map(|c| c.holds).collect();
-    assert_eq!(held.len(), CATALOGUE.len(), "and so is what it says when it passes");
-    assert!(CATALOGUE.iter().all(|c| !c.again || c.severity == Refuse), "what refuses nothing holds nothing");
+    assert_eq!(held.len(), CATALOGUE.len(), "pass messages are unique");
+    assert!(CATALOGUE.iter().all(|c| !c.again || c.severity == Refuse), "only rejecting checks are repeated");
 }
 
-/// An address of the machine that the tests run on: the one it would send from.
+/// Returns the source address that this machine would use for outgoing traffic.
 fn own_address() -> Address {
     let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
-    // Nothing is sent; a machine without a way out has loopback, which proves nothing.
+    // No packet is sent. A machine without a route falls back to loopback, and the test skips that row.
     let out = socket.connect("192.0.2.1:9").and_then(|()| socket.local_addr());
     Address::new(out.map_or_else(|_| "127.0.0.1".to_owned(), |a| a.ip().to_string()), 2113)
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_objected_to_a_sound_scene_and_each_check_objects_to_its_own_spoil_alone() {
-    let found = Scene::sound().look().await;
-    assert_eq!(objections(&found), Vec::<&PlannedCheck>::new());
+async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
+    let found = Scenario::healthy().assess().await;
+    assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
     assert_eq!((found.missing.as_slice(), found.reasons.as_slice()), (&[][..], &[][..]));
     let passed: BTreeSet<&str> =
         found.checks.iter().filter(|c| c.outcome == Some(CheckOutcome::Passed)).map(|c| c.code.as_str()).collect();
-    in_order(&found, "the sound scene");
+    assert_well_formed(&found, "the healthy scenario");
     let protection = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
     assert!(protection.found.starts_with("esdb-1, esdb-2, esdb-3, esdb-4: "), "{protection:?}");
     assert!(found.checks.iter().any(|c| c.code == "terminateOnShutdown" && c.found.ends_with("esdb-4: stop")));
-    for code in SURVEYED {
-        assert!(passed.contains(code), "{code} passes in the sound scene");
+    for code in DISCOVERY_CHECKS {
+        assert!(passed.contains(code), "{code} passes in the healthy scenario");
     }
-    let told: Vec<&str> =
+    let reported: Vec<&str> =
         found.checks.iter().filter(|c| c.severity == Some(Severity::Info)).map(|c| &*c.code).collect();
-    assert_eq!(told, ["diskUnknown", "restartPolicy", "exposure"]);
-    let silent = Scene { world: |w| w.hide_disk(3), ..Scene::sound() }.look().await;
-    let untold = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
-    let untold = untold.map(|c| (c.severity, c.found.as_str()));
-    assert_eq!(untold, Some((Some(Severity::Info), "esdb-4 does not say on which disk its database lies")));
-    assert!(silent.warnings().next().is_none() && silent.reasons.is_empty(), "it is told, and no more");
+    assert_eq!(reported, ["diskUnknown", "restartPolicy", "exposure"]);
+    let silent = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
+    let unreported = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
+    let unreported = unreported.map(|c| (c.severity, c.found.as_str()));
+    assert_eq!(unreported, Some((Some(Severity::Info), "esdb-4 does not report its database disk")));
+    assert!(silent.warnings().next().is_none() && silent.reasons.is_empty(), "the finding is only informational");
     let elections: Vec<u32> = found.steps.iter().map(|s| s.elections).collect();
     assert_eq!(elections, [0, 0, 0, 1]);
 
-    for (n, (code, outcome, severity, spoil)) in TABLE.iter().enumerate() {
-        let mut scene = Scene::sound();
-        spoil(&mut scene);
-        if *code == "ownMachine" && scene.config.addresses[3].host == "127.0.0.1" {
+    for (n, (code, outcome, severity, mutate)) in TABLE.iter().enumerate() {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        if *code == "ownMachine" && scenario.config.addresses[3].host == "127.0.0.1" {
             continue;
         }
-        let found = scene.look().await;
-        let objections = objections(&found);
-        let codes: BTreeSet<&str> = objections.iter().map(|c| c.code.as_str()).collect();
+        let found = scenario.assess().await;
+        let findings = findings(&found);
+        let codes: BTreeSet<&str> = findings.iter().map(|c| c.code.as_str()).collect();
         let allowed: BTreeSet<&str> = match *code {
             // A node whose instance is stopped is down.
             "instanceState" => ["instanceState", "memberDown", "scavengeRunning"].into(),
-            // Who leads is no follower that has caught up.
+            // A node that claims to be the leader does not count as a caught-up follower.
             "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
-            // A frozen node says nothing of scavenges.
+            // A frozen node does not report its scavenges.
             "memberDown" => ["memberDown", "scavengeRunning"].into(),
             code => [code].into(),
         };
-        assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {objections:#?}");
-        let of_it = objections.iter().find(|c| c.code == *code).unwrap();
+        assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {findings:#?}");
+        let of_it = findings.iter().find(|c| c.code == *code).unwrap();
         assert_eq!((of_it.outcome, of_it.severity), (Some(*outcome), Some(*severity)), "{code}, row {n}: {of_it:?}");
-        in_order(&found, code);
+        assert_well_formed(&found, code);
         assert_eq!(found.reasons.iter().any(|r| r.code == *code), *severity == Refuse, "{code}: {:?}", found.reasons);
         assert_eq!(found.warnings().any(|c| c.code == *code), *severity == Warn, "{code}");
     }
-    for (wanted, spoil) in TOGETHER {
-        let mut scene = Scene::sound();
-        spoil(&mut scene);
-        let found = scene.look().await;
-        let codes: BTreeSet<&str> = objections(&found).iter().map(|c| c.code.as_str()).collect();
-        assert_eq!(codes, wanted.iter().copied().collect(), "{:#?}", objections(&found));
+    for (wanted, mutate) in TOGETHER {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        let found = scenario.assess().await;
+        let codes: BTreeSet<&str> = findings(&found).iter().map(|c| c.code.as_str()).collect();
+        assert_eq!(codes, wanted.iter().copied().collect(), "{:#?}", findings(&found));
     }
-    // Every check of the catalogue is shown to fail somewhere, and every one that looks by itself to pass.
+    // Every check in the catalogue fails in some test, and every unconditional check passes in the healthy scenario.
     let info = ["diskUnknown", "restartPolicy", "exposure"];
     for check in CATALOGUE {
         let rows = TABLE.iter().map(|r| r.0).chain(TOGETHER.iter().flat_map(|r| r.0.iter().copied()));
@@ -637,18 +650,18 @@ async fn nothing_is_objected_to_a_sound_scene_and_each_check_objects_to_its_own_
         assert!(rows.clone().any(|c| c == check.code) || elsewhere || info.contains(&check.code), "{}", check.code);
         let request = ["unknownNode", "priorityLeftLowered", "planDigestDiffers", "rebootDenied"];
         let asked = elsewhere || request.contains(&check.code) || info.contains(&check.code);
-        assert!(passed.contains(check.code) || asked, "{} passes in the sound scene", check.code);
+        assert!(passed.contains(check.code) || asked, "{} passes in the healthy scenario", check.code);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn variants_that_are_no_fault() {
-    let table: &[Spoil] = &[
-        // A seed that is a member's other name, and does not answer by it.
-        |s| s.handle = |h| h.seeds.push(Address::new(ANOTHER_NAME, 2113)),
-        // An Elastic IP outlives a stop.
+async fn harmless_variants_pass_every_check() {
+    let table: &[Mutation] = &[
+        // A seed is an alias of a member, and does not respond under that name.
+        |s| s.handle = |h| h.seeds.push(Address::new(ALIAS, 2113)),
+        // An Elastic IP survives a stop.
         |s| s.world = |w| (of_instance(w).public_ip, of_instance(w).elastic_ip) = (Some([10, 0, 1, 4].into()), true),
-        // On Xen disks keep the names by which they were attached.
+        // On Xen, disks keep the device names under which they were attached.
         |s| {
             s.world = |w| {
                 of_instance(w).volumes.push("vol-2".into());
@@ -656,15 +669,15 @@ async fn variants_that_are_no_fault() {
                 of_target(w, |t| t.hypervisor = Some("xen".into()));
             }
         },
-        // On Nitro they may swap at any start, with the next type as with this one: nothing new.
+        // On Nitro, disk names can swap at any start, so the new type adds no risk.
         |s| s.world = |w| of_instance(w).volumes.push("vol-2".into()),
         |s| {
             s.request = restart();
             s.world = |w| of_instance(w).volumes.push("vol-2".into());
         },
-        // AWS tells for a week what is over.
+        // AWS keeps listing completed events for a week.
         |s| s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "[Completed] retired")],
-        // What is wrong with an instance that nothing is done to.
+        // Faults of an instance that the update does not touch.
         |s| {
             s.request.nodes = Some(vec!["esdb-1".into()]);
             s.world = |w| instance(w).stop_protected = true;
@@ -676,20 +689,20 @@ async fn variants_that_are_no_fault() {
                 serde_json::from_value(serde_json::json!([{ "node": "esdb-4", "done": true }])).unwrap();
             s.world = deny_the_replica;
         },
-        // Of the type that is the way back EC2 is asked again.
+        // A throttled lookup of the current type is retried.
         |s| {
             s.handle = |h| {
                 let (inner, asked) = (h.fleet.clone(), Arc::default());
                 let of_present = |n| (n < 3).then(|| Err(failed("DescribeInstanceTypes", "RequestLimitExceeded")));
-                h.fleet = Arc::new(Spoken { of_present, ..Spoken::new(inner, asked) });
+                h.fleet = Arc::new(ScriptedEc2 { of_present, ..ScriptedEc2::new(inner, asked) });
             };
         },
-        // Nothing is to be done, and no right is needed.
+        // An update with nothing to do needs no permission.
         |s| {
             s.request.target_instance_type = Some("m6i.xlarge".into());
             s.world = |w| deny(w, "StopInstances");
         },
-        // A restart keeps the type: hibernation and a reservation are no hindrance, nor is a right that is not needed.
+        // A restart keeps the type, so hibernation, a reservation and the permission to modify do not matter.
         |s| {
             s.request = restart();
             s.world = |w| {
@@ -698,7 +711,7 @@ async fn variants_that_are_no_fault() {
                 deny(w, "ModifyInstanceAttribute");
             }
         },
-        // The primary interface has a place of its own, and on Xen all have.
+        // The primary interface does not count towards the attachment limit. On Xen, no interface does.
         |s| s.world = |w| of_target(w, |t| t.max_volumes = Some(1)),
         |s| {
             s.world = |w| {
@@ -709,16 +722,16 @@ async fn variants_that_are_no_fault() {
         },
         // Bare metal names its disks as Nitro does.
         |s| s.world = |w| of_target(w, |t| (t.hypervisor, t.bare_metal) = (None, Some(true))),
-        // Volumes that are provisioned with more than the present type sustains.
+        // The volumes are provisioned beyond what the current type sustains.
         |s| {
             s.world = |w| {
                 (instance(w).volumes[0].iops, instance(w).volumes[0].throughput) = (Some(16_000), Some(1000));
                 of_target(w, |t| (t.baseline_iops, t.baseline_throughput) = (Some(6000), Some(160)));
             }
         },
-        // The tag of the update itself, which is nobody's as long as it is not asked for.
+        // The update's own tag. A preview uses the nil id, because the update has not been requested yet.
         |s| s.world = |w| _ = of_instance(w).tags.insert(FENCE_TAG.into(), format!("{}@7", UpdateId(Uuid::nil()))),
-        // What says nothing of how it boots does so as x86 always did, and what only prefers UEFI does either way.
+        // An x86 instance without a boot mode uses legacy BIOS, and `uefi-preferred` supports both modes.
         |s| {
             s.world = |w| {
                 of_instance(w).boot_mode = None;
@@ -731,21 +744,21 @@ async fn variants_that_are_no_fault() {
                 of_target(w, |t| t.boot_modes = vec!["legacy-bios".into()]);
             }
         },
-        // Of a type whose limits EC2 does not tell nothing is missed where nothing is provisioned.
+        // Unknown EBS limits do not matter if no volume is provisioned.
         |s| {
             s.world = |w| {
                 w.facts_mut().instances.iter_mut().for_each(|i| i.volumes.clear());
                 of_target(w, |t| (t.baseline_iops, t.baseline_throughput) = (None, None));
             }
         },
-        // A type that is always optimized for EBS.
+        // A type that is always EBS-optimized.
         |s| {
             s.world = |w| {
                 of_instance(w).ebs_optimized = Some(true);
                 of_target(w, |t| t.ebs_optimized = Some("default".into()));
             }
         },
-        // A volume of somebody else's instance.
+        // A volume of an unrelated instance.
         |s| {
             s.world = |w| {
                 let id = "i-0000000000000beef".into();
@@ -759,56 +772,57 @@ async fn variants_that_are_no_fault() {
             }
         },
     ];
-    for (n, spoil) in table.iter().enumerate() {
-        let mut scene = Scene::sound();
-        spoil(&mut scene);
-        let found = scene.look().await;
-        assert_eq!(objections(&found), Vec::<&PlannedCheck>::new(), "variant {n}");
+    for (n, mutate) in table.iter().enumerate() {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        let found = scenario.assess().await;
+        assert_eq!(findings(&found), Vec::<&PlannedCheck>::new(), "variant {n}");
     }
 }
 
-/// What is wrong with the plan is part of it; what will have passed by the time it is carried out is not.
+/// The digest includes lasting findings, but not transient ones that will be gone when the plan runs.
 #[tokio::test(start_paused = true)]
-async fn what_is_wrong_makes_another_digest_where_it_is_of_the_plan() {
-    let digest = |spoil: Spoil| async move {
-        let mut scene = Scene::sound();
-        spoil(&mut scene);
-        scene.look().await.plan.expect("a plan").digest
+async fn only_lasting_findings_change_the_digest() {
+    let digest = |mutate: Mutation| async move {
+        let mut scenario = Scenario::healthy();
+        mutate(&mut scenario);
+        scenario.assess().await.plan.expect("a plan").digest
     };
-    let sound = digest(|_| {}).await;
-    assert_eq!(sound, digest(|s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())).await);
+    let healthy = digest(|_| {}).await;
+    assert_eq!(healthy, digest(|s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())).await);
     let one = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("one".into())).await;
     let other = digest(|s| s.world = |w| instance(w).auto_scaling_group = Some("other".into())).await;
-    assert_eq!(BTreeSet::from([sound, one, other]).len(), 3, "what is found is part of it");
+    assert_eq!(BTreeSet::from([healthy, one, other]).len(), 3, "the digest includes the finding's text");
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_nobody_answers_nothing_is_said_of_the_members() {
-    let mut scene = Scene::sound();
-    scene.world = |w| (0..4).for_each(|n| w.freeze(n));
-    let found = scene.look().await;
-    let of_survey: Vec<&str> = found.checks.iter().map(|c| c.code.as_str()).filter(|c| SURVEYED.contains(c)).collect();
+async fn member_checks_are_omitted_if_no_node_responds() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| (0..4).for_each(|n| w.freeze(n));
+    let found = scenario.assess().await;
+    let of_survey: Vec<&str> =
+        found.checks.iter().map(|c| c.code.as_str()).filter(|c| DISCOVERY_CHECKS.contains(c)).collect();
     assert_eq!(of_survey, Vec::<&str>::new());
-    assert_eq!(objections(&found), Vec::<&PlannedCheck>::new());
+    assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
     assert!(found.checks.iter().all(|c| c.code != "leaderNotAgreed"), "{:?}", found.checks);
     assert!(found.plan.is_none() && !found.missing.is_empty(), "{found:?}");
 }
 
-/// What the survey refuses is told once, and all the rest is looked at.
+/// A discovery failure is reported once.
 #[tokio::test(start_paused = true)]
-async fn beside_what_the_survey_refuses_the_rest_is_looked_at() {
-    let mut scene = Scene::sound();
-    scene.handle = |h| {
+async fn other_checks_still_run_after_a_discovery_failure() {
+    let mut scenario = Scenario::healthy();
+    scenario.handle = |h| {
         let seeds = h.seeds.clone();
-        // Each is the other's.
+        // Swap the instances of two nodes.
         for (n, of) in [(0, 1), (1, 0)] {
             let instance = InstanceId(format!("i-{:017x}", 10 + of));
             let mapping = NodeMapping { instance, address: Some(seeds[n].clone()), address_translated: false };
             h.nodes.insert(format!("n{n}").as_str().into(), mapping);
         }
     };
-    let found = scene.look().await;
-    in_order(&found, "two that are swapped");
+    let found = scenario.assess().await;
+    assert_well_formed(&found, "two swapped instances");
     let refused: BTreeSet<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
     assert_eq!(refused, ["instanceAddressDiffers"].into());
     let passed: Vec<&str> =
@@ -817,33 +831,34 @@ async fn beside_what_the_survey_refuses_the_rest_is_looked_at() {
     assert!(!passed.contains(&"instanceAddressDiffers"));
 }
 
-/// Of a sole voter that is down nobody else can say who leads; of every other node that is down the others do.
+/// If the only voter is down, no node can report the leader. If any other node is down, the rest can.
 #[tokio::test(start_paused = true)]
-async fn who_leads_is_judged_wherever_somebody_can_say() {
-    let look = |voters: usize, down: usize| async move {
-        let mut scene = Scene::sound();
-        (scene.config.voters, scene.config.replicas, scene.request.accept_downtime) = (voters, 4 - voters, Some(true));
-        scene.world = match down {
+async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
+    let assess = |voters: usize, down: usize| async move {
+        let mut scenario = Scenario::healthy();
+        (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
+            (voters, 4 - voters, Some(true));
+        scenario.world = match down {
             0 => |w| w.freeze(0),
             _ => |w| w.freeze(3),
         };
-        let found = scene.look().await;
+        let found = scenario.assess().await;
         found.checks.into_iter().find(|c| c.code == "leaderNotAgreed").map(|c| c.found)
     };
-    assert_eq!(look(1, 0).await, None);
-    assert_eq!(look(1, 3).await.as_deref(), Some("every node names esdb-1"));
-    let found = Scene::sound().look().await;
+    assert_eq!(assess(1, 0).await, None);
+    assert_eq!(assess(1, 3).await.as_deref(), Some("all nodes agree on esdb-1"));
+    let found = Scenario::healthy().assess().await;
     let leader = found.plan.iter().flat_map(|p| &p.members).find(|m| m.role == Role::Leader).unwrap().node.clone();
-    let names = format!("every node names {leader}");
+    let names = format!("all nodes agree on {leader}");
     assert!(found.checks.iter().any(|c| c.code == "leaderNotAgreed" && c.found == names), "{:?}", found.checks);
-    assert_eq!(look(3, 3).await, Some(names));
+    assert_eq!(assess(3, 3).await, Some(names));
 }
 
-/// Whom all name is no member: that is no agreement, however long one waits.
+/// All nodes report a leader that is not a known member. Waiting cannot resolve that, so the check fails.
 #[tokio::test(start_paused = true)]
-async fn a_stranger_that_leads_is_not_agreed_on() {
-    let mut scene = Scene::sound();
-    scene.view = |view| {
+async fn an_unknown_leader_fails_the_leader_agreement_check() {
+    let mut scenario = Scenario::healthy();
+    scenario.view = |view| {
         let members = view.members.len();
         let mut view = a_newcomer(view);
         for m in view.members.iter_mut().filter(|m| m.state == NodeState::Leader).take(members) {
@@ -852,41 +867,41 @@ async fn a_stranger_that_leads_is_not_agreed_on() {
         view.members[members..].iter_mut().for_each(|m| (m.state, m.is_alive) = (NodeState::Leader, true));
         view
     };
-    let found = scene.look().await;
+    let found = scenario.assess().await;
     let refused: Vec<&str> = found.reasons.iter().map(|r| r.code.as_str()).collect();
     assert!(refused.contains(&"leaderNotAgreed"), "{refused:?} {:?}", found.missing);
 }
 
-/// The only voter is stopped as leader, and nobody is elected.
+/// The only voter is stopped while it is the leader.
 #[tokio::test(start_paused = true)]
-async fn the_leader_of_one_voter_costs_no_election() {
-    let mut scene = Scene::sound();
-    (scene.config.voters, scene.config.replicas, scene.request.accept_downtime) = (1, 3, Some(true));
-    let found = scene.look().await;
+async fn a_single_voter_cluster_needs_no_election() {
+    let mut scenario = Scenario::healthy();
+    (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) = (1, 3, Some(true));
+    let found = scenario.assess().await;
     assert_eq!(found.steps.iter().map(|s| s.elections).collect::<Vec<_>>(), [0; 4]);
 }
 
-/// A person takes another's tag for left behind on one instance, and on no other.
+/// An operator waives another update's tag on one of two tagged instances.
 #[tokio::test(start_paused = true)]
-async fn a_tag_is_left_behind_where_a_person_says_so() {
-    let mut scene = Scene::sound();
-    scene.world = |w| {
+async fn a_tag_is_stale_only_on_the_node_for_which_it_is_waived() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| {
         for n in [0, 3] {
             w.facts_mut().instances[n].details.tags.insert(FENCE_TAG.into(), "another@7".into());
         }
         w.facts_mut().instances[0].stop_protected = true;
     };
-    scene.waivers = vec![waiver("fence", Some("esdb-4"), None), waiver("stopProtection", None, None)];
-    let plan = scene.look().await.plan.expect("a plan");
+    scenario.waivers = vec![waiver("fence", Some("esdb-4"), None), waiver("stopProtection", None, None)];
+    let plan = scenario.assess().await.plan.expect("a plan");
     let left: Vec<(&str, Option<&str>)> =
         plan.members.iter().map(|m| (m.node.as_str(), m.stale_fence.as_deref())).collect();
     assert_eq!(left, [("esdb-1", None), ("esdb-2", None), ("esdb-3", None), ("esdb-4", Some("another@7"))]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_key_of_a_nodes_volumes_is_named() {
-    let mut scene = Scene::sound();
-    scene.world = |w| {
+async fn every_kms_key_of_a_nodes_volumes_is_listed() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| {
         let first = instance(w).volumes[0].clone();
         let volume =
             |id: &str, key: Option<&str>| Volume { id: id.into(), kms_key: key.map(Into::into), ..first.clone() };
@@ -894,8 +909,8 @@ async fn every_key_of_a_nodes_volumes_is_named() {
         instance(w).volumes = keys.map(|(id, key)| volume(id, key)).to_vec();
         instance(w).volumes.iter_mut().for_each(|v| (v.iops, v.throughput) = (Some(100), None));
     };
-    let found = scene.look().await;
-    let [check] = objections(&found)[..] else { panic!("{:?}", objections(&found)) };
+    let found = scenario.assess().await;
+    let [check] = findings(&found)[..] else { panic!("{:?}", findings(&found)) };
     assert_eq!(check.found, "volumes of esdb-4 are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
     let (remedy, page) = (check.remedy.as_deref().unwrap(), include_str!("../../../../docs/install.md"));
     assert!(remedy.contains("docs/install.md"), "{remedy}");
@@ -905,33 +920,33 @@ async fn every_key_of_a_nodes_volumes_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_voter_that_lags_is_taken_first_and_is_no_hindrance_unless_it_is_not_to_be_done() {
-    let spoil = |nodes: Option<Vec<&str>>| {
-        let mut scene = Scene::sound();
-        scene.request.nodes = nodes.map(|n| n.into_iter().map(Into::into).collect());
-        scene.world = |w| {
+async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_it() {
+    let mutate = |nodes: Option<Vec<&str>>| {
+        let mut scenario = Scenario::healthy();
+        scenario.request.nodes = nodes.map(|n| n.into_iter().map(Into::into).collect());
+        scenario.world = |w| {
             let follower = (0..3).find(|n| w.leader() != Some(*n)).unwrap();
             w.freeze(follower);
         };
-        scene
+        scenario
     };
-    let found = spoil(None).look().await;
+    let found = mutate(None).assess().await;
     assert_eq!(found.reasons, vec![]);
-    let down = found.warnings().find(|c| c.code == "memberDown").and_then(|c| c.node.clone()).expect("one is down");
+    let down = found.warnings().find(|c| c.code == "memberDown").and_then(|c| c.node.clone()).expect("a node is down");
     let others: Vec<&str> = ["esdb-1", "esdb-2", "esdb-3"].into_iter().filter(|n| *n != down.as_str()).collect();
-    let found = spoil(Some(others)).look().await;
+    let found = mutate(Some(others)).assess().await;
     assert_eq!(found.reasons.iter().map(|r| r.code.as_str()).collect::<Vec<_>>(), ["quorumMargin"]);
 }
 
-/// Most voters are down, and the wanted type is what cures them: nothing is left to protect, and the calls are told.
+/// Most voters are down, and the target type is the fix. There is no quorum left to protect.
 #[tokio::test(start_paused = true)]
-async fn without_a_quorum_a_person_is_told_the_calls_to_do_by_hand() {
+async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
     for (down, by_hand) in [(1..3, true), (1..2, false)] {
-        let mut scene = Scene::sound();
-        scene.request.nodes = Some(["esdb-1", "esdb-3"].map(Into::into).to_vec());
-        scene.world = if by_hand { |w| (1..3).for_each(|n| w.freeze(n)) } else { |w| w.freeze(1) };
-        let found = scene.look().await;
-        let refused = found.reasons.iter().find(|r| r.code == "quorumMargin").expect("it is refused");
+        let mut scenario = Scenario::healthy();
+        scenario.request.nodes = Some(["esdb-1", "esdb-3"].map(Into::into).to_vec());
+        scenario.world = if by_hand { |w| (1..3).for_each(|n| w.freeze(n)) } else { |w| w.freeze(1) };
+        let found = scenario.assess().await;
+        let refused = found.reasons.iter().find(|r| r.code == "quorumMargin").expect("the check fails");
         let ids = |nodes: std::ops::Range<usize>| -> Vec<String> {
             let members =
                 |n: &usize| found.plan.iter().flat_map(|p| &p.members).nth(*n).map(|m| m.instance.to_string());
@@ -946,58 +961,62 @@ async fn without_a_quorum_a_person_is_told_the_calls_to_do_by_hand() {
     }
 }
 
-/// A voter that nobody configured may be a stranger: nobody is led to adopt it, or to restart a node, before they know.
+/// An unexpected voter may not belong to the cluster. The remedy must not lead an operator to accept it, or to restart
+/// a node, before it is identified.
 #[tokio::test(start_paused = true)]
-async fn a_voter_too_many_is_named_and_not_adopted() {
-    let mut scene = Scene::sound();
-    (scene.config.voters, scene.config.replicas) = (4, 0);
-    scene.handle = |h| h.voters = Some(Voters(3));
-    let found = scene.look().await;
-    let refused = found.reasons.iter().find(|r| r.code == "votersDiffer").expect("it is refused");
-    assert!(refused.remedy.contains("10.0.1.4:2113") && refused.remedy.contains("restart no node"), "{refused}");
+async fn an_extra_voter_is_reported_and_not_accepted() {
+    let mut scenario = Scenario::healthy();
+    (scenario.config.voters, scenario.config.replicas) = (4, 0);
+    scenario.handle = |h| h.voters = Some(Voters(3));
+    let found = scenario.assess().await;
+    let refused = found.reasons.iter().find(|r| r.code == "votersDiffer").expect("the check fails");
+    assert!(
+        refused.remedy.contains("10.0.1.4:2113") && refused.remedy.contains("before you restart any node"),
+        "{refused}"
+    );
 }
 
-/// Every member that is not in hand must answer before a stop: one that is down for good would hold the update up for ever.
+/// All other members must respond before a stop, so a member that stays down would block the update forever.
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_is_down_is_taken_first_or_refuses() {
-    let look = |nodes: &'static [&'static str], replicas: usize| async move {
-        let mut scene = Scene::sound();
-        (scene.config.voters, scene.config.replicas, scene.request.accept_downtime) =
+async fn a_replica_that_is_down_is_updated_first_or_fails_preflight() {
+    let assess = |nodes: &'static [&'static str], replicas: usize| async move {
+        let mut scenario = Scenario::healthy();
+        (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
             (4 - replicas, replicas, Some(true));
-        scene.request.nodes = Some(nodes.iter().copied().map(Into::into).collect());
-        scene.world = if replicas == 1 { |w| w.freeze(3) } else { |w| (2..4).for_each(|n| w.freeze(n)) };
-        let found = scene.look().await;
+        scenario.request.nodes = Some(nodes.iter().copied().map(Into::into).collect());
+        scenario.world = if replicas == 1 { |w| w.freeze(3) } else { |w| (2..4).for_each(|n| w.freeze(n)) };
+        let found = scenario.assess().await;
         found.reasons.iter().map(|r| r.code.clone()).collect::<Vec<_>>()
     };
-    assert_eq!(look(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
-    assert_eq!(look(&["esdb-1", "esdb-2"], 1).await, ["leaderNotAgreed"]);
-    assert_eq!(look(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["leaderNotAgreed"], "each waits for the other");
+    assert_eq!(assess(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
+    assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, ["leaderNotAgreed"]);
+    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["leaderNotAgreed"], "each waits for the other");
 }
 
-/// An EC2 that says something else of what bears on a stop, each time that it is asked.
-struct Spoken {
+/// An EC2 whose inspection results are scripted per call.
+struct ScriptedEc2 {
     inner: Arc<dyn Fleet>,
     asked: Arc<AtomicU32>,
-    /// Whether this worker runs on an instance, of which nothing tells which it is.
+    /// Whether the worker runs on an EC2 instance that it cannot identify.
     from_some_instance: bool,
-    /// For how long it thinks about each inspection.
-    takes: Duration,
-    looked: AtomicU32,
-    /// What it says of the type that the instances have, each time that it is asked.
+    /// The latency of each inspection.
+    latency: Duration,
+    type_lookups: AtomicU32,
+    /// Overrides the nth lookup of the instances' current type.
     of_present: fn(u32) -> Option<Result<Option<TypeInfo>, FleetError>>,
-    say: fn(u32, &mut Inspection),
+    script: fn(u32, &mut Inspection),
 }
 
-impl Spoken {
+impl ScriptedEc2 {
     fn new(inner: Arc<dyn Fleet>, asked: Arc<AtomicU32>) -> Self {
-        let looked = AtomicU32::new(0);
-        let (from_some_instance, takes) = (false, Duration::ZERO);
-        Spoken { inner, asked, from_some_instance, takes, looked, of_present: |_| None, say: |_, _| {} }
+        let type_lookups = AtomicU32::new(0);
+        let (from_some_instance, latency) = (false, Duration::ZERO);
+        ScriptedEc2 { inner, asked, from_some_instance, latency, type_lookups, of_present: |_| None, script: |_, _| {} }
     }
 }
 
 #[async_trait]
-impl Fleet for Spoken {
+impl Fleet for ScriptedEc2 {
     fn runs_on_some_instance(&self) -> bool {
         self.from_some_instance
     }
@@ -1008,17 +1027,18 @@ impl Fleet for Spoken {
         self.inner.find(w).await
     }
     async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
-        let said = if t.as_str() == "m6i.xlarge" { (self.of_present)(self.looked.fetch_add(1, SeqCst)) } else { None };
-        match said {
-            Some(said) => said,
+        let response =
+            if t.as_str() == "m6i.xlarge" { (self.of_present)(self.type_lookups.fetch_add(1, SeqCst)) } else { None };
+        match response {
+            Some(response) => response,
             None => self.inner.type_info(t).await,
         }
     }
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        tokio::time::sleep(self.takes).await;
-        let mut said = self.inner.inspect(instances).await;
-        (self.say)(self.asked.fetch_add(1, SeqCst), &mut said);
-        said
+        tokio::time::sleep(self.latency).await;
+        let mut response = self.inner.inspect(instances).await;
+        (self.script)(self.asked.fetch_add(1, SeqCst), &mut response);
+        response
     }
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
         self.inner.stop(id).await
@@ -1040,19 +1060,19 @@ impl Fleet for Spoken {
     }
 }
 
-/// A call that EC2 failed with this code.
+/// Returns the error of an EC2 call that failed with this code.
 fn failed(call: &str, code: &str) -> FleetError {
     let (call, code, message) = (call.to_owned(), code.to_owned(), String::new());
     FleetError { call, class: classify(&code), code, message, request_id: None }
 }
 
-/// What such a call answers.
+/// Returns the inspection result of such a call.
 fn error(call: &str, code: &str) -> Unanswered {
     failed(call, code).into()
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_ec2_leaves_unanswered_is_asked_again_and_then_unknown_and_whatever_denies_refuses() {
+async fn a_throttled_inspection_is_retried_then_unknown_and_a_denied_one_rejects() {
     fn throttled(i: &mut Inspection) {
         let error = |call: &str| error(call, "RequestLimitExceeded");
         for attributes in i.attributes.values_mut() {
@@ -1062,8 +1082,8 @@ async fn what_ec2_leaves_unanswered_is_asked_again_and_then_unknown_and_whatever
         i.volumes = Some(Err(error("DescribeVolumes")));
         i.rights.insert(IamAction::Stop, error("StopInstances").into());
     }
-    type Say = fn(u32, &mut Inspection);
-    let table: [(Say, &[&str], &str); 4] = [
+    type Script = fn(u32, &mut Inspection);
+    let table: [(Script, &[&str], &str); 4] = [
         (
             |n, i| {
                 if n == 0 {
@@ -1089,11 +1109,11 @@ async fn what_ec2_leaves_unanswered_is_asked_again_and_then_unknown_and_whatever
             "rejected",
         ),
     ];
-    for (say, objects, end) in table {
-        let rig = Rig::new(sound());
+    for (script, objects, end) in table {
+        let rig = Rig::new(healthy());
         let asked = Arc::new(AtomicU32::new(0));
-        let spoken = Arc::new(Spoken { say, ..Spoken::new(rig.fleet.clone(), asked.clone()) });
-        let rig = Rig { fleet: spoken, ..rig.share() };
+        let scripted = Arc::new(ScriptedEc2 { script, ..ScriptedEc2::new(rig.fleet.clone(), asked.clone()) });
+        let rig = Rig { fleet: scripted, ..rig.share() };
         let (history, state) = rig.run(request("r6i.large"), Duration::from_secs(3600)).await;
         let codes = |codes: Vec<&str>| codes.into_iter().map(str::to_owned).collect::<BTreeSet<_>>();
         let found = match state.end {
@@ -1112,7 +1132,7 @@ async fn what_ec2_leaves_unanswered_is_asked_again_and_then_unknown_and_whatever
         assert_eq!(found, codes(objects.to_vec()));
         let again = asked.load(SeqCst);
         assert!(
-            // Once more for the plan, and once for each node but the first.
+            // One retry for the plan, and one inspection for each node but the first.
             if objects.len() > 1 { again > 10 } else { again == if end == "completed" { 5 } else { 1 } },
             "{again}"
         );
@@ -1126,7 +1146,7 @@ fn waiver(check: &str, node: Option<&str>, until: Option<&str>) -> Waiver {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiver_holds_for_its_check_its_node_and_its_time() {
+async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
     let table = [
         (waiver("stopProtection", None, None), true),
         (waiver("stopProtection", Some("esdb-4"), None), true),
@@ -1137,22 +1157,22 @@ async fn a_waiver_holds_for_its_check_its_node_and_its_time() {
     ];
     let mut digests = BTreeSet::new();
     for (waiver, holds) in table {
-        let mut scene = Scene::sound();
-        scene.world = |w| instance(w).stop_protected = true;
-        scene.waivers = vec![waiver.clone()];
-        let found = scene.look().await;
+        let mut scenario = Scenario::healthy();
+        scenario.world = |w| instance(w).stop_protected = true;
+        scenario.waivers = vec![waiver.clone()];
+        let found = scenario.assess().await;
         assert_eq!(found.reasons.is_empty(), holds, "{waiver:?}");
         let check = found.checks.iter().find(|c| c.code == "stopProtection").unwrap();
         assert_eq!(check.waived_by.as_deref(), holds.then_some("ada"), "{waiver:?}");
         assert_eq!(check.until, if holds { waiver.until } else { None });
         digests.insert(found.plan.unwrap().digest);
     }
-    assert_eq!(digests.len(), 1, "a waiver changes nothing of what was found");
-    // Whatever stands in a stream: what protects the cluster is not waived.
-    let mut scene = Scene::sound();
-    scene.handle = |h| h.voters = Some(Voters(5));
-    scene.waivers = vec![waiver("votersDiffer", None, None)];
-    assert_eq!(scene.look().await.reasons[0].code, "votersDiffer");
+    assert_eq!(digests.len(), 1, "a waiver does not change the digest");
+    // Checks that protect the quorum cannot be waived, whatever the stream contains.
+    let mut scenario = Scenario::healthy();
+    scenario.handle = |h| h.voters = Some(Voters(5));
+    scenario.waivers = vec![waiver("votersDiffer", None, None)];
+    assert_eq!(scenario.assess().await.reasons[0].code, "votersDiffer");
 }
 
 fn waived(check: &str, answers: u64, why: Option<&str>) -> Event {
@@ -1180,12 +1200,12 @@ fn refusals(history: &[Recorded]) -> Vec<(u64, String)> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_takes_the_waivers_that_come_before_its_plan_and_answers_the_others() {
-    let rig = Rig::new(sound());
+async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others() {
+    let rig = Rig::new(healthy());
     rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
     rig.append(request("r6i.large").into(), 1).await;
     let commands = [
-        waived("scheduledEvent", 0, Some("a stop is what it asks for")),
+        waived("scheduledEvent", 0, Some("the event requires a stop")),
         waived("votersDiffer", 0, Some("x")),
         waived("noSuchCheck", 0, Some("x")),
         waived("stopProtection", 7, Some("x")),
@@ -1208,11 +1228,11 @@ async fn a_worker_takes_the_waivers_that_come_before_its_plan_and_answers_the_ot
     assert!(state.unanswered.is_empty());
     let plan = state.plan.unwrap();
     let check = plan.checks.iter().find(|c| c.code == "scheduledEvent" && c.waived_by.is_some()).expect("waived");
-    assert_eq!((check.severity, check.why.as_deref()), (Some(Refuse), Some("a stop is what it asks for")));
+    assert_eq!((check.severity, check.why.as_deref()), (Some(Refuse), Some("the event requires a stop")));
     assert!(plan.checks.iter().any(|c| c.code == "ownMachine" && c.outcome == Some(CheckOutcome::Passed)));
     assert!(serde_json::to_string(&plan).unwrap().len() < 30_000, "a plan is a small event");
 
-    // The next update of the cluster knows how long a node is out of service.
+    // The next update of the cluster meets the same scheduled event.
     rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
     let next = Rig { update: UpdateId(Uuid::from_u128(77)), ..rig.share() };
     let (history, state) = next.run_as(1, request("m6i.xlarge"), Duration::from_secs(3600)).await;
@@ -1221,7 +1241,7 @@ async fn a_worker_takes_the_waivers_that_come_before_its_plan_and_answers_the_ot
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_work_is_another_plan() {
+async fn different_requests_have_different_digests() {
     let requests = [
         serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" }),
         serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" }),
@@ -1230,25 +1250,25 @@ async fn other_work_is_another_plan() {
     ];
     let mut digests = BTreeSet::new();
     for request in requests.clone() {
-        let scene = Scene { request: serde_json::from_value(request).unwrap(), ..Scene::sound() };
-        digests.insert(scene.look().await.plan.unwrap().digest);
+        let scenario = Scenario { request: serde_json::from_value(request).unwrap(), ..Scenario::healthy() };
+        digests.insert(scenario.assess().await.plan.unwrap().digest);
     }
     assert_eq!(digests.len(), requests.len());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_past_foretells_and_the_digest_holds_until_something_changes() {
-    let rig = Rig::new(sound());
+async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_changes() {
+    let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
-    let look = |request: UpdateRequested| {
+    let assess = |request: UpdateRequested| {
         let (handle, rig) = (handle.clone(), rig.share());
         async move { preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment }
     };
     let exposure = |checks: &[PlannedCheck]| checks.iter().find(|c| c.code == "exposure").unwrap().outcome;
-    assert_eq!(exposure(&look(request("m6i.xlarge")).await.checks), Some(CheckOutcome::Unknown), "nothing is past");
+    assert_eq!(exposure(&assess(request("m6i.xlarge")).await.checks), Some(CheckOutcome::Unknown), "no past updates");
     let (_, state) = rig.run(request("r6i.large"), Duration::from_secs(3600)).await;
     assert!(matches!(state.end, Some(End::Completed(_))));
-    let found = look(request("m6i.xlarge")).await;
+    let found = assess(request("m6i.xlarge")).await;
     assert_eq!(exposure(&found.checks), Some(CheckOutcome::Passed), "{:?}", found.checks);
     for step in &found.steps {
         let phases = &state.phases[&step.node];
@@ -1258,29 +1278,30 @@ async fn the_past_foretells_and_the_digest_holds_until_something_changes() {
     }
     let plan = found.plan.unwrap();
     let each = found.steps.iter().filter_map(|step| step.out_of_service).sum::<f64>() / found.steps.len() as f64;
-    assert!((foretold(&plan).unwrap() - each).abs() < 1.0, "it is recorded, and read again: {each}");
+    assert!((foretold(&plan).unwrap() - each).abs() < 1.0, "the plan records the estimate: {each}");
 
     let digest = plan.digest;
     tokio::time::sleep(Duration::from_secs(600)).await;
     let mut wanted = request("m6i.xlarge");
     wanted.plan_digest = Some(digest.clone());
-    assert_eq!(look(wanted.clone()).await.reasons, vec![], "lag and time are not in it");
+    assert_eq!(assess(wanted.clone()).await.reasons, vec![], "the digest excludes lag and time");
     rig.world.with(|w| of_instance(w).placement_group = Some("near".into()));
-    let found = look(wanted.clone()).await;
+    let found = assess(wanted.clone()).await;
     assert_eq!(found.reasons[0].code, "planDigestDiffers");
     assert!(found.reasons[0].found.contains(&digest));
 
-    // A worker refuses it as well.
+    // The worker also rejects the stale digest.
     let next = Rig { update: UpdateId(Uuid::from_u128(78)), ..rig.share() };
     let (_, state) = next.run_as(2, wanted, Duration::from_secs(600)).await;
     let Some(End::Rejected(end)) = state.end else { panic!("{:?}", state.end) };
     assert_eq!(end.reasons[0].code, "planDigestDiffers");
 }
 
-/// What goes wrong while the first node is changed is found while it catches up: it is finished, and the next one is not touched before that is mended.
+/// A fault that appears during the first node update is found while that node catches up. The node is finished, and the
+/// next one waits until the fault is fixed.
 #[tokio::test(start_paused = true)]
-async fn what_goes_wrong_between_two_nodes_keeps_the_next_one_from_being_touched() {
-    /// Spoils the world, or mends it again.
+async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
+    /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
     let retires: Change = |w, is_so| {
         let next = w.facts_mut().instances.iter_mut().take(3);
@@ -1290,10 +1311,10 @@ async fn what_goes_wrong_between_two_nodes_keeps_the_next_one_from_being_touched
         w.facts_mut().denied = if is_so { ["StartInstances".to_owned()].into() } else { BTreeSet::new() };
     };
     for (change, code) in [(retires, "scheduledEvent"), (denies, "startDenied")] {
-        let rig = Rig::new(sound());
+        let rig = Rig::new(healthy());
         rig.append(request("r6i.large").into(), 1).await;
         let (worker, stop) = rig.spawn(0);
-        // The right to start is taken away once the first node runs again.
+        // Inject the fault once the first node is running again.
         rig.until("InstanceStarted", 1).await;
         rig.world.with(|w| change(w, true));
         rig.until("UpdateParked", 1).await;
@@ -1302,7 +1323,7 @@ async fn what_goes_wrong_between_two_nodes_keeps_the_next_one_from_being_touched
         let so_far = outline(&history);
         let count = |fact: &str| so_far.lines().filter(|line| line.starts_with(fact)).count();
         assert_eq!((count("NodeUpdated"), count("NodeSelected"), count("UpdateParked")), (1, 1, 1), "{so_far}");
-        let parked = fold(&history).parked.expect("it waits for a person");
+        let parked = fold(&history).parked.expect("the update is parked");
         assert_eq!(parked.code, code, "{parked:?}");
         rig.world.with(|w| change(w, false));
         let (history, state) = rig.ended(Duration::from_secs(1800)).await;
@@ -1312,15 +1333,16 @@ async fn what_goes_wrong_between_two_nodes_keeps_the_next_one_from_being_touched
     }
 }
 
-/// The checks are made while the node before catches up: the next one is taken at once, although EC2 thinks about its answer for seconds.
+/// The checks run while the previous node catches up, so the next node is selected immediately even if EC2 takes
+/// seconds to respond.
 #[tokio::test(start_paused = true)]
 async fn a_healthy_update_does_not_wait_for_the_checks_before_each_node() {
     for config in [world(8), quick_world(8)] {
         let rig = Rig::new(config);
         let asked = Arc::new(AtomicU32::new(0));
-        let takes = Duration::from_secs(2);
-        let spoken = Arc::new(Spoken { takes, ..Spoken::new(rig.fleet.clone(), asked.clone()) });
-        let rig = Rig { fleet: spoken, ..rig.share() };
+        let latency = Duration::from_secs(2);
+        let scripted = Arc::new(ScriptedEc2 { latency, ..ScriptedEc2::new(rig.fleet.clone(), asked.clone()) });
+        let rig = Rig { fleet: scripted, ..rig.share() };
         let (history, _) = rig.run(request("m6i.xlarge"), Duration::from_secs(3600)).await;
         let at = |fact: &str| -> Vec<jiff::Timestamp> {
             let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == fact);
@@ -1347,7 +1369,7 @@ fn order_of(found: &Assessment) -> Vec<NodeName> {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
-    let rig = Rig::new(sound());
+    let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
     let healthy = preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment;
     let last_follower = order_of(&healthy)[2].clone();
@@ -1367,7 +1389,7 @@ async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
-    let rig = Rig::new(sound());
+    let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
     let planned = async || order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
     let by_role = planned().await;
@@ -1400,7 +1422,7 @@ async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() {
-    let rig = Rig::new(sound());
+    let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
     let by_role = order_of(&preview(&handle, &*rig.log, &rig.clock, &restart(), &[]).await.assessment);
     rig.run(with(restart(), serde_json::json!({ "nodes": [by_role[2]] })), Duration::from_secs(3600)).await;
@@ -1416,7 +1438,7 @@ async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() 
 
 #[tokio::test(start_paused = true)]
 async fn a_scheduled_update_that_is_cancelled_ends_as_cancelled_and_frees_the_cluster() {
-    let rig = Rig::new(sound());
+    let rig = Rig::new(healthy());
     rig.append(with(restart(), serde_json::json!({ "notBefore": "2026-02-01T00:00:00Z" })).into(), 1).await;
     rig.append(waived("stopProtection", 0, Some("lifted by then")), 2).await;
     let (_worker, _stop) = rig.spawn(0);

@@ -1,4 +1,4 @@
-//! Updates during which clients write to the cluster, and that heed what those see.
+//! Updates with a write probe, which measures write availability and can block the next node.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::tasks::ask;
+use crate::tasks::submit;
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
@@ -29,18 +29,18 @@ fn probed(history: &[Recorded]) -> Vec<&WritesProbed> {
     events.filter_map(|event| if let Event::WritesProbed(probed) = event { Some(probed) } else { None }).collect()
 }
 
-/// A person takes the next node in spite of what was seen.
+/// Retries the parked update as an operator would, which overrides the blocking gate.
 pub async fn retry(rig: &Rig, id: u128) {
-    let answers = fold(&rig.history().await).parked_at.expect("it is parked");
+    let answers = fold(&rig.history().await).parked_at.expect("the update is parked");
     let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
     rig.append(retry.into(), id).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_cluster_passes_and_each_node_says_what_it_cost() {
+async fn a_healthy_cluster_passes_and_each_node_update_records_its_writes() {
     let rig = Rig::new(quick_world(401));
     let truth = rig.watch_truth();
-    ask(&rig, &allowing(5)).await;
+    submit(&rig, &allowing(5)).await;
     let (worker, _stop) = rig.spawn(0);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
@@ -58,19 +58,19 @@ async fn a_healthy_cluster_passes_and_each_node_says_what_it_cost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_that_stop_while_every_node_is_healthy_hold_the_next_node_until_a_person_says_so() {
+async fn a_write_gap_on_a_healthy_cluster_blocks_the_next_node_until_a_retry() {
     let faults = vec![Fault::OthersVolumesHang { for_: Duration::from_secs(20) }];
     let rig = Rig::new(WorldConfig { faults, ..quick_world(402) });
     let truth = rig.watch_truth();
-    ask(&rig, &allowing(5)).await;
+    submit(&rig, &allowing(5)).await;
     let (worker, _stop) = rig.spawn(0);
     rig.until("UpdateParked", 1).await;
     sleep(Duration::from_secs(600)).await;
     let history = rig.history().await;
-    let (shown, parked) = (lines(&history), fold(&history).parked.expect("it is parked"));
+    let (shown, parked) = (lines(&history), fold(&history).parked.expect("the update is parked"));
     assert_eq!(parked.code, WRITE_GAP, "{shown}");
-    assert!(parked.found.contains("a write of probe worker-w1 waited"), "{shown}");
-    // The replica, and the voter at whose stop the volume hung: it was brought back first.
+    assert!(parked.found.contains("a write by probe worker-w1 took"), "{shown}");
+    // Two nodes are updated: the replica, and the voter during whose stop the volume hung. The update parks afterwards.
     let times = |fact: &str| outline(&history).matches(fact).count();
     assert_eq!((times("NodeSelected"), times("NodeUpdated"), times("UpdateParked")), (2, 2, 1), "{shown}");
     retry(&rig, 2).await;
@@ -81,7 +81,7 @@ async fn writes_that_stop_while_every_node_is_healthy_hold_the_next_node_until_a
     worker.abort();
 }
 
-/// What a probe elsewhere says.
+/// Appends a report from an external probe.
 async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
     let mut writes = ProbedWrites::default();
     (writes.acknowledged, writes.longest_gap_seconds) = (50, gap);
@@ -98,23 +98,23 @@ async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_probe_elsewhere_is_heard_and_one_that_falls_silent_is_missed() {
+async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporting() {
     let rig = Rig::new(quick_world(403));
-    ask(&rig, &allowing(5)).await;
+    submit(&rig, &allowing(5)).await;
     let (worker, _stop) = rig.spawn(0);
     rig.until("NodeSelected", 1).await;
     report(&rig, 0, 7.0, false).await;
     rig.until("UpdateParked", 1).await;
     let found = fold(&rig.history().await).parked.unwrap().found;
-    assert!(found.contains("a write of probe web-1 waited 7.0 s, and 5 s are allowed"), "{found}");
-    // It is heard again, and then no more.
+    assert!(found.contains("a write by probe web-1 took 7.0 s; the limit is 5 s"), "{found}");
+    // The probe reports once more, and then stops reporting.
     report(&rig, 1, 0.2, false).await;
     sleep(Duration::from_secs(10)).await;
     retry(&rig, 2).await;
     rig.until("UpdateParked", 2).await;
     let found = fold(&rig.history().await).parked.unwrap().found;
     assert!(found.contains("probe web-1 has reported nothing for"), "{found}");
-    // Nobody needs to come once it says that it ends.
+    // The update continues automatically once the probe sends its final report.
     report(&rig, 2, 0.2, true).await;
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));

@@ -1,4 +1,4 @@
-//! Two workers race to append each kind of fact at one revision: exactly one wins, and each may repeat itself safely.
+//! Two workers race to append each kind of fact at the same revision. Exactly one wins, and retries are idempotent.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 const WON: Result<Appended, AppendError> = Ok(Appended { last: Revision(1) });
 
-/// Every kind of fact, by its frozen example.
+/// Returns one fact of each type, from the fixtures.
 fn facts() -> Vec<Event> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/events");
     let of_facts = Event::TYPES.iter().filter(|t| Event::kind_of(t) == Some(Kind::Fact));
@@ -34,7 +34,7 @@ fn writer(name: &str, incarnation: u128) -> Writer {
     Writer { worker: WorkerName::from(name), incarnation: Incarnation(Uuid::from_u128(incarnation)) }
 }
 
-/// A store, and the ways of two workers to it: each with latencies of its own.
+/// One event store, with a connection for each of two workers. The connections have independent latencies.
 struct Store {
     one: Arc<dyn EventLog>,
     other: Arc<dyn EventLog>,
@@ -49,7 +49,7 @@ impl Store {
         }
     }
 
-    /// A stream of an update that somebody asked for; says what stands in it.
+    /// Creates an update stream with its request, and returns the request's revision and id.
     async fn requested(&self, update: UpdateId) -> (Revision, Uuid) {
         let id = Uuid::from_u128(update.0.as_u128() << 64);
         let data = json!({ "cluster": "prod" });
@@ -64,7 +64,7 @@ impl Store {
         }
     }
 
-    /// Both append at once where the stream ends with `last`.
+    /// Appends both events concurrently, each expecting the revision `last`.
     async fn race(
         &self,
         stream: &StreamName,
@@ -99,7 +99,7 @@ fn encoded(update: UpdateId, fact: &Event, last: (Revision, Uuid), writer: &Writ
     events.remove(0)
 }
 
-/// Exactly one of the two has won; says which. The other was told of a conflict.
+/// Asserts that one append succeeded and the other got a conflict, and returns the index of the winner.
 fn winner(what: &str, stream: &StreamName, outcomes: &[Result<Appended, AppendError>; 2], won: &Appended) -> usize {
     let conflict = Err(AppendError::Conflict { stream: stream.clone() });
     let winner = outcomes.iter().position(|o| o.as_ref() == Ok(won)).unwrap_or_else(|| panic!("{what}: {outcomes:?}"));
@@ -108,13 +108,13 @@ fn winner(what: &str, stream: &StreamName, outcomes: &[Result<Appended, AppendEr
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_workers_exactly_one_appends_each_kind_of_fact() {
+async fn exactly_one_of_two_workers_appends_each_kind_of_fact() {
     let store = Store::new(1);
     let mut wins = [0, 0];
     for (number, fact) in facts().iter().enumerate() {
         let (update, what) = (update(number), fact.type_name());
         let last = store.requested(update).await;
-        // The same fact of the same worker name: only the incarnations differ, as after a restart.
+        // The fact and the worker name are the same. Only the incarnations differ, as after a restart.
         let events = [encoded(update, fact, last, &writer("w1", 1)), encoded(update, fact, last, &writer("w1", 2))];
         assert_eq!(events[0].data, events[1].data);
         assert_ne!(events[0].id, events[1].id, "{what}");
@@ -125,19 +125,19 @@ async fn of_two_workers_exactly_one_appends_each_kind_of_fact() {
         wins[won] += 1;
         let stored = store.stored(&stream).await;
         let ids: Vec<Uuid> = stored.iter().map(|e| e.id).collect();
-        assert_eq!(ids, [last.1, events[won].id], "{what}: what is stored is the winner's");
+        assert_eq!(ids, [last.1, events[won].id], "{what}: the winner's event is stored");
         assert_eq!((&stored[1].data, &stored[1].metadata), (&events[won].data, &events[won].metadata), "{what}");
 
-        // Said again, the outcome is the same, also to who lost.
+        // A retry has the same outcome, for the loser too.
         let again = store.race(&stream, Some(last.0), &events[0], &events[1]).await;
-        assert_eq!(again, outcomes, "{what}, said again");
+        assert_eq!(again, outcomes, "{what}, retried");
         assert_eq!(store.stored(&stream).await.len(), 2, "{what}: once");
     }
-    assert!(wins.iter().all(|n| *n > 0), "a race that one side always wins is none: {wins:?}");
+    assert!(wins.iter().all(|n| *n > 0), "each side must win some races: {wins:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_repeats_its_append_is_told_the_same_also_after_others_went_on() {
+async fn a_retried_append_returns_the_same_result_even_after_later_appends() {
     let store = Store::new(2);
     let (mine, others) = (writer("w1", 1), writer("w2", 2));
     for (number, fact) in facts().iter().enumerate() {
@@ -145,21 +145,21 @@ async fn a_worker_that_repeats_its_append_is_told_the_same_also_after_others_wen
         let stream = update.stream();
         let last = store.requested(update).await;
         let event = encoded(update, fact, last, &mine);
-        // Encoded again, as after a lost answer: the same id.
+        // Encoding the fact again, as after a lost response, gives the same id.
         assert_eq!(encoded(update, fact, last, &mine).id, event.id, "{what}");
-        assert_eq!(store.race(&stream, Some(last.0), &event, &event).await, [WON, WON], "{what}: both ways at once");
+        assert_eq!(store.race(&stream, Some(last.0), &event, &event).await, [WON, WON], "{what}: on both connections");
 
         let next = encoded(update, fact, (Revision(1), event.id), &others);
         let appended = store.other.append(&stream, Expected::Exact(Revision(1)), vec![next]).await;
         assert_eq!(appended, Ok(Appended { last: Revision(2) }), "{what}");
         let again = store.one.append(&stream, Expected::Exact(last.0), vec![event]).await;
-        assert_eq!(again, WON, "{what}: its own revision, not the end's");
+        assert_eq!(again, WON, "{what}: the retry returns the original revision");
         assert_eq!(store.stored(&stream).await.len(), 3, "{what}: each once");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_the_incarnation_in_the_id_both_would_be_told_that_they_won() {
+async fn without_the_incarnation_in_the_id_both_appends_would_appear_to_succeed() {
     let store = Store::new(3);
     for (number, fact) in facts().iter().enumerate() {
         let (update, what) = (update(number), fact.type_name());
@@ -173,12 +173,12 @@ async fn without_the_incarnation_in_the_id_both_would_be_told_that_they_won() {
         let (one, other) = (without(&writer("w1", 1)), without(&writer("w2", 2)));
         assert_ne!(one.metadata, other.metadata);
         assert_eq!(store.race(&stream, Some(last.0), &one, &other).await, [WON, WON], "{what}");
-        assert_eq!(store.stored(&stream).await.len(), 2, "{what}: and only one of them is stored");
+        assert_eq!(store.stored(&stream).await.len(), 2, "{what}: only one event is stored");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_workers_exactly_one_admits_and_one_releases() {
+async fn exactly_one_of_two_workers_admits_and_releases_an_update() {
     let store = Store::new(4);
     store.requested(update(0)).await;
     let cluster = ClusterName::from("prod");

@@ -1,4 +1,5 @@
-//! The store does not hold what a worker has followed: it was restored from a backup, or set up anew, or a stream was deleted.
+//! The event store loses events that a worker has already read, because it was restored from a backup or recreated, or
+//! because a stream was deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use uuid::Uuid;
 
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
-/// One store until it is restored, and another, with a shorter log, from then on.
+/// Delegates to one event store until the restore, and to another afterwards.
 struct Restored {
     before: Arc<dyn EventLog>,
     after: Arc<dyn EventLog>,
@@ -31,8 +32,8 @@ impl Restored {
     }
 }
 
-/// Passes on what comes, and keeps where to resume.
-async fn pass_on(mut feed: mpsc::Receiver<Feed>, from: &mut StartFrom, out: &mpsc::Sender<Feed>) {
+/// Forwards a subscription, and tracks the position from which to resume.
+async fn forward(mut feed: mpsc::Receiver<Feed>, from: &mut StartFrom, out: &mpsc::Sender<Feed>) {
     while let Some(item) = feed.recv().await {
         match &item {
             Feed::Event(event) => *from = event.position.map_or(*from, StartFrom::After),
@@ -72,14 +73,14 @@ impl EventLog for Restored {
             if !*restored.borrow() {
                 let feed = before.subscribe(from, &prefixes).await;
                 tokio::select! {
-                    () = pass_on(feed, &mut from, &out) => return,
+                    () = forward(feed, &mut from, &out) => return,
                     Ok(_) = restored.wait_for(|restored| *restored) => {}
                 }
                 if out.send(Feed::Reconnecting("the store was restored".into())).await.is_err() {
                     return;
                 }
             }
-            pass_on(after.subscribe(from, &prefixes).await, &mut from, &out).await;
+            forward(after.subscribe(from, &prefixes).await, &mut from, &out).await;
         });
         feed
     }
@@ -97,7 +98,7 @@ impl EventLog for Restored {
     }
 }
 
-/// A rig whose store is that of `after` from when it is said.
+/// Returns a rig that switches to the event store of `after` when `true` is sent.
 fn replaced_by(rig: &Rig, after: &Rig) -> (Rig, watch::Sender<bool>) {
     let (replace, is_restored) = watch::channel(false);
     let log = Arc::new(Restored { before: rig.log.clone(), after: after.log.clone(), is_restored });
@@ -105,15 +106,15 @@ fn replaced_by(rig: &Rig, after: &Rig) -> (Rig, watch::Sender<bool>) {
 }
 
 async fn ends(worker: JoinHandle<Result<(), WorkerError>>, within: u64) -> String {
-    let ended = tokio::time::timeout(Duration::from_secs(within), worker).await.expect("it ends").unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(within), worker).await.expect("the worker exits").unwrap();
     let Err(WorkerError::Store(why)) = ended else { panic!("{ended:?}") };
     why
 }
 
-/// A request that is made before the log is as long again would never be seen, and the checkpoint be moved past it. One that waited in the old store
-/// would keep its cluster.
+/// If the worker kept running, it would miss requests made before the log regained its length, and move the checkpoint
+/// past them. An update that was waiting in the old event store would also keep its cluster locked.
 #[tokio::test(start_paused = true)]
-async fn a_worker_whose_store_was_replaced_ends_within_a_minute_and_its_successor_sees_the_next_request() {
+async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_new_requests() {
     for (n, length, waits) in [(0, 1_000_000, false), (1, 1_000_000, true), (2, 300_000_000, true)] {
         let rig = Rig::new(quick_world(61 + 2 * n));
         let other = Rig::new(WorldConfig { initial_log_bytes: length, ..quick_world(62 + 2 * n) });
@@ -140,7 +141,7 @@ async fn a_worker_whose_store_was_replaced_ends_within_a_minute_and_its_successo
     }
 }
 
-/// Copies the first events of a stream, as a backup holds them.
+/// Copies the first events of a stream, as a backup would.
 async fn back_up(from: &Rig, to: &Rig, stream: &StreamName, events: usize) {
     for (n, e) in from.log.read(stream, Revision(0), events).await.unwrap().into_iter().enumerate() {
         let event = NewEvent { id: e.id, event_type: e.event_type, data: e.data, metadata: e.metadata };
@@ -151,9 +152,9 @@ async fn back_up(from: &Rig, to: &Rig, stream: &StreamName, events: usize) {
     }
 }
 
-/// Nobody else knows that it is down: neither a store that is empty, nor one whose backup is older than the stop.
+/// Only this worker knows that the node is down, because the event store is empty or its backup predates the stop.
 #[tokio::test(start_paused = true)]
-async fn the_node_that_is_down_is_brought_back_before_a_worker_leaves_a_store_that_was_replaced() {
+async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
     for (n, is_backup) in [(0, false), (1, true)] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(30), ..quick_world(71 + 2 * n) });
         let other = Rig::new(quick_world(72 + 2 * n));
@@ -161,7 +162,7 @@ async fn the_node_that_is_down_is_brought_back_before_a_worker_leaves_a_store_th
         let (both, replace) = replaced_by(&rig, &other);
         both.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = both.spawn(0);
-        // The replica is done, and a voter is being stopped.
+        // The replica is updated, and a voter is stopping.
         both.until("InstanceStopRequested", 2).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
         if is_backup {
@@ -180,15 +181,15 @@ async fn the_node_that_is_down_is_brought_back_before_a_worker_leaves_a_store_th
             let (history, state) = both.ended(Duration::from_secs(3600)).await;
             assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
         } else {
-            assert!(both.history().await.is_empty(), "nothing is written about it there");
+            assert!(both.history().await.is_empty(), "nothing is written to the new event store");
         }
         truth.check();
     }
 }
 
-/// The store is the same, and somebody deleted what a worker follows.
+/// The event store is intact, but the stream of an active update is deleted.
 #[tokio::test(start_paused = true)]
-async fn an_update_whose_stream_was_deleted_while_it_waited_is_let_go_once_a_person_has_released_its_cluster() {
+async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_releases_the_cluster() {
     let rig = Rig::new(quick_world(81));
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = rig.spawn(0);
@@ -197,7 +198,7 @@ async fn an_update_whose_stream_was_deleted_while_it_waited_is_let_go_once_a_per
     rig.until("UpdatePaused", 1).await;
     rig.delete(rig.update.stream().as_str(), Write::Delete).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert!(rig.history().await.is_empty(), "it is not begun anew");
+    assert!(rig.history().await.is_empty(), "the update is not restarted");
 
     let (cluster, writer) = (ClusterName::from("prod"), rig.worker(9).writer);
     let released = AdmissionEvent::UpdateReleased(Admission { update: rig.update });
@@ -209,5 +210,9 @@ async fn an_update_whose_stream_was_deleted_while_it_waited_is_let_go_once_a_per
     let (history, state) = next.ended(Duration::from_secs(3600)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     stop.send(Stop::AtSafePoint).unwrap();
-    tokio::time::timeout(Duration::from_secs(120), worker).await.expect("nothing is left in hand").unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(120), worker)
+        .await
+        .expect("the worker has no update left")
+        .unwrap()
+        .unwrap();
 }

@@ -1,4 +1,5 @@
-//! The store is the cluster being updated, and loses its leader while our node is down: bringing that node back is the cure.
+//! The recovery start (`return_ticket` in events). The cluster being updated is also the event store, and it becomes
+//! unavailable while the current node is down. The worker starts that node without recording an intent first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,93 +21,97 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
 #[tokio::test(start_paused = true)]
 async fn the_node_is_brought_back_when_another_voter_is_lost() {
-    another_voter_is_lost(Who::Holder, Loss::Frozen, Duration::from_secs(60)).await;
+    another_voter_is_lost(Recoverer::Holder, Loss::Frozen, Duration::from_secs(60)).await;
 }
 
-/// Its sockets live, so that the store has a leader as ever, which answers reads, and can commit nothing.
+/// The voter's connections stay open, so the event store keeps a leader that serves reads but cannot commit.
 #[tokio::test(start_paused = true)]
 async fn the_node_is_brought_back_when_another_voters_volume_hangs() {
-    another_voter_is_lost(Who::Holder, Loss::VolumeHangs { leaders_last: true }, Duration::from_secs(120)).await;
+    another_voter_is_lost(Recoverer::Holder, Loss::VolumeHangs { stable_leader: true }, Duration::from_secs(120)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_when_another_voters_volume_hangs_and_the_worker_is_lost_as_well() {
+async fn the_node_is_brought_back_when_another_voters_volume_hangs_and_the_worker_crashes() {
     another_voter_is_lost(
-        Who::Successor { clusters: 1 },
-        Loss::VolumeHangs { leaders_last: true },
+        Recoverer::Successor { clusters: 1 },
+        Loss::VolumeHangs { stable_leader: true },
         Duration::from_secs(180),
     )
     .await;
 }
 
-/// It takes each append, but too late for the call that is to follow: the client has given up by then, and sends it again.
+/// The event store commits each append, but too late for the call that should follow. The client has timed out by then,
+/// and retries.
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_when_another_voters_volume_crawls() {
-    another_voter_is_lost(Who::Holder, Loss::VolumeCrawls { leaders_last: true }, Duration::from_secs(150)).await;
+async fn the_node_is_brought_back_when_another_voters_volume_is_slow() {
+    another_voter_is_lost(Recoverer::Holder, Loss::VolumeIsSlow { stable_leader: true }, Duration::from_secs(150))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_when_another_voters_volume_crawls_and_the_worker_is_lost_as_well() {
+async fn the_node_is_brought_back_when_another_voters_volume_is_slow_and_the_worker_crashes() {
     another_voter_is_lost(
-        Who::Successor { clusters: 1 },
-        Loss::VolumeCrawls { leaders_last: true },
+        Recoverer::Successor { clusters: 1 },
+        Loss::VolumeIsSlow { stable_leader: true },
         Duration::from_secs(180),
     )
     .await;
 }
 
-/// And loses its leader again and again, for too short a time to be without one.
+/// The event store also loses its leader repeatedly, but each time too briefly to count as leaderless.
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_when_another_voters_volume_crawls_and_leaders_come_and_go() {
-    another_voter_is_lost(Who::Holder, Loss::VolumeCrawls { leaders_last: false }, Duration::from_secs(150)).await;
+async fn the_node_is_brought_back_when_another_voters_volume_is_slow_and_leadership_flaps() {
+    another_voter_is_lost(Recoverer::Holder, Loss::VolumeIsSlow { stable_leader: false }, Duration::from_secs(150))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_when_leaders_come_and_go_over_a_volume_that_hangs_and_the_worker_is_lost_as_well() {
-    let loss = Loss::VolumeHangs { leaders_last: false };
-    another_voter_is_lost(Who::Successor { clusters: 1 }, loss, Duration::from_secs(180)).await;
+async fn the_node_is_brought_back_when_a_volume_hangs_leadership_flaps_and_the_worker_crashes() {
+    let loss = Loss::VolumeHangs { stable_leader: false };
+    another_voter_is_lost(Recoverer::Successor { clusters: 1 }, loss, Duration::from_secs(180)).await;
 }
 
-/// It is the ticket of its own stop: nobody else's patience is asked of it.
+/// The worker stopped the node itself, so the longer delay for another worker's stop does not apply.
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_as_soon_by_a_worker_that_took_the_update_over_before() {
-    another_voter_is_lost(Who::TookOver, Loss::Frozen, Duration::from_secs(60)).await;
+async fn the_node_is_brought_back_equally_fast_after_an_earlier_takeover() {
+    another_voter_is_lost(Recoverer::TookOver, Loss::Frozen, Duration::from_secs(60)).await;
 }
 
-/// The worst case: the worker is killed then too, and its successor finds a store that does not serve.
+/// The worst case: the worker is killed too, and the next worker finds the event store unavailable.
 #[tokio::test(start_paused = true)]
-async fn the_node_is_brought_back_when_the_worker_is_lost_as_well() {
-    another_voter_is_lost(Who::Successor { clusters: 1 }, Loss::Frozen, Duration::from_secs(180)).await;
+async fn the_node_is_brought_back_when_the_worker_crashes_too() {
+    another_voter_is_lost(Recoverer::Successor { clusters: 1 }, Loss::Frozen, Duration::from_secs(180)).await;
 }
 
-/// The stranded one is the last of a hundred clusters.
+/// The stopped node belongs to the last of a hundred clusters.
 #[tokio::test(start_paused = true)]
-async fn a_node_of_many_clusters_is_brought_back_in_time_as_well() {
-    another_voter_is_lost(Who::Successor { clusters: 100 }, Loss::Frozen, Duration::from_secs(180)).await;
+async fn the_node_is_brought_back_in_time_by_a_worker_with_many_clusters() {
+    another_voter_is_lost(Recoverer::Successor { clusters: 100 }, Loss::Frozen, Duration::from_secs(180)).await;
 }
 
-/// Who brings the node back.
+/// The worker that brings the node back.
 #[derive(Clone, Copy, PartialEq)]
-enum Who {
-    /// Who has held the update from its beginning.
+enum Recoverer {
+    /// The worker that has held the lease from the start.
     Holder,
-    /// Who took it over before the node was stopped.
+    /// A worker that took over before the node was stopped.
     TookOver,
-    /// Who finds it, and the store without a leader.
+    /// A new worker that finds the node stopped and the event store unavailable.
     Successor { clusters: usize },
 }
 
-/// What becomes of the other voter.
+/// How the other voter fails.
 #[derive(Clone, Copy, PartialEq)]
 enum Loss {
     Frozen,
-    VolumeHangs { leaders_last: bool },
-    VolumeCrawls { leaders_last: bool },
+    VolumeHangs { stable_leader: bool },
+    VolumeIsSlow { stable_leader: bool },
 }
 
-/// A voter is down by our doing, and another one is lost: one of three is left, and nothing can be appended. Says which they are.
+/// Fails a second voter while the update has one stopped, so that nothing can be appended. Returns the stopped voter
+/// and the failed one.
 async fn loses_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
-    // The replica goes first; the voter after it is the one.
+    // The replica is updated first, so the second stop is a voter's.
     rig.until("InstanceStopRequested", 2).await;
     let outline = outline(&rig.history().await);
     let node = outline.lines().rfind(|l| l.starts_with("InstanceStopRequested")).and_then(|l| l.split("esdb-").nth(1));
@@ -119,7 +124,7 @@ async fn loses_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
     rig.world.with(|w| match loss {
         Loss::Frozen => w.freeze(other),
         Loss::VolumeHangs { .. } => w.hang_volume(other),
-        Loss::VolumeCrawls { .. } => w.crawl_volume(other, Duration::from_secs(12)),
+        Loss::VolumeIsSlow { .. } => w.crawl_volume(other, Duration::from_secs(12)),
     });
     (ours, other)
 }
@@ -131,28 +136,29 @@ fn slow_to_stop(seed: u64) -> Rig {
     Rig::new(config)
 }
 
-fn started_by_ticket(history: &[Recorded]) -> usize {
-    let by_ticket = |r: &&Recorded| match &r.body {
+fn recovery_starts(history: &[Recorded]) -> usize {
+    let is_recovery_start = |r: &&Recorded| match &r.body {
         Body::Event(event) => matches!(&**event, Event::InstanceStarted(s) if s.return_ticket),
         Body::Unreadable { .. } | Body::Newer { .. } => false,
     };
-    history.iter().filter(by_ticket).count()
+    history.iter().filter(is_recovery_start).count()
 }
 
-async fn another_voter_is_lost(who: Who, loss: Loss, back_within: Duration) {
-    // Where leaders come and go, half of the worlds let appends through between two of them, so that no ticket is needed. This one does not.
-    let comes_and_goes = matches!(loss, Loss::VolumeCrawls { leaders_last: false });
-    let rig = slow_to_stop(if comes_and_goes { 24 } else { 21 });
+async fn another_voter_is_lost(recoverer: Recoverer, loss: Loss, back_within: Duration) {
+    // When leadership flaps, half of all seeds let appends through between two leaders, so that no recovery start is
+    // needed. Seed 24 does not.
+    let flaps = matches!(loss, Loss::VolumeIsSlow { stable_leader: false });
+    let rig = slow_to_stop(if flaps { 24 } else { 21 });
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (mut worker, mut stop) = rig.spawn(0);
-    if who == Who::TookOver {
+    if recoverer == Recoverer::TookOver {
         rig.until("NodeUpdated", 1).await;
         stop.send_replace(Stop::AtSafePoint);
         worker.await.unwrap().unwrap();
         (worker, stop) = rig.spawn(1);
     }
     let (ours, other) = loses_a_voter(&rig, loss).await;
-    if let Who::Successor { clusters } = who {
+    if let Recoverer::Successor { clusters } = recoverer {
         worker.abort();
         let mut successor = rig.worker(1);
         let (name, handle) = successor.clusters.first_key_value().map(|(n, h)| (n.clone(), h.clone())).unwrap();
@@ -165,14 +171,14 @@ async fn another_voter_is_lost(who: Who, loss: Loss, back_within: Duration) {
     let lost_at = rig.clock.now();
     let mut killed_at = lost_at;
     while rig.world.with(|w| w.instance_state(ours)) != InstanceState::Running {
-        if matches!(loss, Loss::VolumeHangs { leaders_last: false } | Loss::VolumeCrawls { leaders_last: false })
+        if matches!(loss, Loss::VolumeHangs { stable_leader: false } | Loss::VolumeIsSlow { stable_leader: false })
             && rig.clock.now().since(killed_at) > Duration::from_secs(30)
         {
             killed_at = rig.clock.now();
             rig.world.with(|w| w.leader().into_iter().for_each(|leader| w.kill(leader)));
         }
-        // The stop takes 20 s; the ticket opens after 10 s without a leader, for a successor, or with a leader that takes nothing, after 60 s;
-        // the start takes 10 s.
+        // The stop takes 20 s and the start 10 s. A recovery start is allowed after 10 s without a leader, or after 60
+        // s for a new worker or with a leader that commits nothing.
         if rig.clock.now().since(lost_at) >= back_within {
             panic!("the node is not brought back\n{}", lines(&rig.history().await));
         }
@@ -180,9 +186,9 @@ async fn another_voter_is_lost(who: Who, loss: Loss, back_within: Duration) {
     }
     match loss {
         Loss::Frozen => rig.until("StepDelayed", 1).await,
-        // Whether such a store takes anything at all before its volume is free is a matter of luck.
-        Loss::VolumeCrawls { leaders_last: false } => {}
-        Loss::VolumeHangs { .. } | Loss::VolumeCrawls { .. } => rig.until("InstanceStarted", 2).await,
+        // Whether this event store commits anything before the volume recovers depends on timing.
+        Loss::VolumeIsSlow { stable_leader: false } => {}
+        Loss::VolumeHangs { .. } | Loss::VolumeIsSlow { .. } => rig.until("InstanceStarted", 2).await,
     };
     rig.world.with(|w| {
         w.unfreeze(other);
@@ -190,27 +196,28 @@ async fn another_voter_is_lost(who: Who, loss: Loss, back_within: Duration) {
     });
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     let shown = lines(&history);
-    assert_eq!(started_by_ticket(&history), 1, "{shown}");
-    assert!(!shown.contains("describingInstances"), "whoever took it over had not looked before\n{shown}");
+    assert_eq!(recovery_starts(&history), 1, "{shown}");
+    assert!(!shown.contains("describingInstances"), "the new worker had not observed the instances yet\n{shown}");
     let Some(End::Failed(end)) = state.end else { panic!("{:?}\n{shown}", state.end) };
     assert_eq!((end.code.as_str(), end.not_running.len()), ("storeLost", 0), "{shown}");
     drop(stop);
 }
 
-/// The store, which may be out of reach for one worker, or deny updates' streams, or take appends that it acknowledges too late for any call, or never.
+/// Event store faults for one worker: the store is unreachable, denies update streams, or acknowledges appends too late
+/// for a call to follow, or never.
 #[derive(Default)]
-struct Door {
-    shut: AtomicBool,
+struct StoreFaults {
+    unreachable: AtomicBool,
     denies: AtomicBool,
     acknowledges_late: AtomicBool,
     acknowledges_nothing: AtomicBool,
 }
 
 #[async_trait]
-impl Tap for Door {
+impl Tap for StoreFaults {
     async fn before(&self, kind: Kind, _: &str) -> usize {
         if kind == Kind::Ec2Change {
-            // Time enough for something to happen before it is made.
+            // Leave time for the test to intervene before the call is made.
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         usize::from(kind == Kind::Append && self.acknowledges_late.load(Ordering::Relaxed))
@@ -224,19 +231,20 @@ impl Tap for Door {
         self.acknowledges_nothing.load(Ordering::Relaxed)
     }
     fn is_away(&self, _: &str) -> bool {
-        self.shut.load(Ordering::Relaxed)
+        self.unreachable.load(Ordering::Relaxed)
     }
     fn denies(&self, _: Kind, stream: &str) -> bool {
         self.denies.load(Ordering::Relaxed) && stream.starts_with("clusterUpdate-")
     }
 }
 
-/// Between one worker and the store's leader: it hears the followers and EC2, as with a rule of a security group that is missing.
+/// Cuts one worker off from the event store's leader only, as a missing security group rule would. The followers and
+/// EC2 stay reachable.
 #[derive(Default)]
-struct NoWay(AtomicBool);
+struct LeaderUnreachable(AtomicBool);
 
 #[async_trait]
-impl Tap for NoWay {
+impl Tap for LeaderUnreachable {
     async fn before(&self, _: Kind, _: &str) -> usize {
         0
     }
@@ -246,38 +254,38 @@ impl Tap for NoWay {
     }
 }
 
-/// Nothing is wrong with the store, and nobody else is left to look after the node.
+/// The event store is healthy, but no other worker is left to start the node.
 #[tokio::test(start_paused = true)]
 async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader() {
     for begins_late in [true, false] {
         let rig = slow_to_stop(21);
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (worker, _stop) = rig.spawn(0);
-        let way = Arc::new(NoWay::default());
-        let others = tapped(&rig, way.clone());
+        let partition = Arc::new(LeaderUnreachable::default());
+        let others = tapped(&rig, partition.clone());
         let mut successor = (!begins_late).then(|| others.spawn(1));
         rig.until("InstanceStopRequested", 1).await;
         while rig.world.with(|w| w.instance_state(3)) == InstanceState::Running {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         worker.abort();
-        way.0.store(true, Ordering::Relaxed);
+        partition.0.store(true, Ordering::Relaxed);
         successor.get_or_insert_with(|| others.spawn(1));
         let lost_at = rig.clock.now();
         until_state(&rig, 3, InstanceState::Running).await;
         // The stop takes 20 s, the start 10 s.
         let took = rig.clock.now().since(lost_at).as_secs();
         assert!((80..150).contains(&took), "{took} s");
-        way.0.store(false, Ordering::Relaxed);
+        partition.0.store(false, Ordering::Relaxed);
         let (history, state) = rig.ended(Duration::from_secs(3600)).await;
         let shown = lines(&history);
         assert!(matches!(state.end, Some(End::Failed(end)) if end.not_running.is_empty()), "{shown}");
     }
 }
 
-/// It reads no history: the tag says whose the instance is.
+/// The guard reads no history. It identifies the instance's cluster by the fencing tag.
 #[tokio::test(start_paused = true)]
-async fn the_guard_starts_what_an_update_of_its_cluster_left_stopped_and_nothing_else() {
+async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stopped() {
     const TAG: &str = "11111111-2222-4333-8444-555555555555@8";
     type Changed = fn(&mut ClusterHandle, &mut BTreeMap<String, String>, InstanceId);
     fn tag(tags: &mut BTreeMap<String, String>, of: &str) {
@@ -300,19 +308,19 @@ async fn the_guard_starts_what_an_update_of_its_cluster_left_stopped_and_nothing
         }),
         ("an older version's, on any other", false, |_, tags, _| tag(tags, "")),
         ("none", false, |handle, _, instance| know(handle, instance)),
-        ("a person keeps it stopped", false, |_, tags, _| {
+        ("with the hold tag", false, |_, tags, _| {
             tag(tags, " of prod");
             tags.insert(HOLD_TAG.into(), "1".into());
         }),
-        ("the cluster does without tags", false, |handle, tags, _| {
+        ("fencing is disabled", false, |handle, tags, _| {
             tag(tags, " of prod");
             handle.policy.fence = false;
         }),
     ];
     for (what, is_started, change) in table {
-        for is_shut in [true, false] {
+        for is_unreachable in [true, false] {
             let rig = Rig::new(quick_world(28));
-            let mut worker = tapped(&rig, Arc::new(NoWay(AtomicBool::new(is_shut)))).worker(0);
+            let mut worker = tapped(&rig, Arc::new(LeaderUnreachable(AtomicBool::new(is_unreachable)))).worker(0);
             let mut clusters = (*worker.clusters).clone();
             rig.world.with(|w| {
                 let id = w.instance_of(0).clone();
@@ -325,21 +333,21 @@ async fn the_guard_starts_what_an_update_of_its_cluster_left_stopped_and_nothing
             let running = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
             tokio::time::sleep(Duration::from_secs(120)).await;
             let runs = rig.world.with(|w| w.instance_state(0)) == InstanceState::Running;
-            assert_eq!(runs, is_started && is_shut, "{what}; the store is out of reach: {is_shut}");
+            assert_eq!(runs, is_started && is_unreachable, "{what}; event store unreachable: {is_unreachable}");
             running.abort();
         }
     }
 }
 
-/// A stop is asked for, and the store is out of reach for whoever asked.
-async fn stops_behind_a_door() -> (Rig, Arc<Door>, watch::Sender<Stop>) {
+/// Runs an update up to its first stop, then makes the event store unreachable for the worker.
+async fn isolated_at_first_stop() -> (Rig, Arc<StoreFaults>, watch::Sender<Stop>) {
     let rig = slow_to_stop(21);
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let door = Arc::new(Door::default());
-    let (_worker, stop) = tapped(&rig, door.clone()).spawn(0);
+    let faults = Arc::new(StoreFaults::default());
+    let (_worker, stop) = tapped(&rig, faults.clone()).spawn(0);
     rig.until("InstanceStopRequested", 1).await;
-    door.shut.store(true, Ordering::Relaxed);
-    (rig, door, stop)
+    faults.unreachable.store(true, Ordering::Relaxed);
+    (rig, faults, stop)
 }
 
 async fn until_state(rig: &Rig, n: usize, state: InstanceState) {
@@ -352,91 +360,91 @@ async fn until_state(rig: &Rig, n: usize, state: InstanceState) {
     panic!("never {state}");
 }
 
-/// It goes on believing that it holds the update, for as long as it lives.
+/// The isolated worker assumes that it holds the lease for as long as it runs.
 #[tokio::test(start_paused = true)]
-async fn whoever_is_cut_off_brings_its_node_back_once_and_no_stop_of_anybody_after_it() {
-    let (rig, _door, _stop_of_the_cut_off) = stops_behind_a_door().await;
+async fn an_isolated_worker_starts_its_node_once_and_does_not_undo_later_stops() {
+    let (rig, _faults, _stop_of_the_cut_off) = isolated_at_first_stop().await;
     until_state(&rig, 3, InstanceState::Stopped).await;
     until_state(&rig, 3, InstanceState::Running).await;
-    // Another takes the update over and ends it.
+    // Another worker takes over and ends the update.
     let (_successor, _stop) = rig.spawn(1);
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     assert!(state.end.is_some(), "{}", lines(&history));
-    // Then somebody stops the instance for reasons of their own.
+    // Later, an operator stops the instance for an unrelated reason.
     rig.world.with(|w| {
         let id = w.instance_of(3).clone();
         w.stop_instances(&[id]).unwrap();
     });
     until_state(&rig, 3, InstanceState::Stopped).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "their stop is undone");
+    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "the operator's stop was undone");
 }
 
-/// What a door does to a worker.
-type Does = fn(&Door) -> &AtomicBool;
+/// Selects one of the faults.
+type FaultFlag = fn(&StoreFaults) -> &AtomicBool;
 
-/// Either way each append is written, and no intent can be acted upon.
-const SLOW: [Does; 2] = [|door| &door.acknowledges_late, |door| &door.acknowledges_nothing];
+/// With either fault every append is written, but the worker cannot act on any intent.
+const SLOW: [FaultFlag; 2] = [|faults| &faults.acknowledges_late, |faults| &faults.acknowledges_nothing];
 
-/// As with a volume whose burst credits are spent: everything is written, and no intent can be acted upon.
+/// This happens, for example, when a volume has used up its burst credits.
 #[tokio::test(start_paused = true)]
-async fn whoever_is_acknowledged_too_late_for_a_minute_starts_its_node_as_it_is() {
+async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged() {
     for slow in SLOW {
-        let (rig, door, _stop) = stops_behind_a_door().await;
-        slow(&door).store(true, Ordering::Relaxed);
-        door.shut.store(false, Ordering::Relaxed);
+        let (rig, faults, _stop) = isolated_at_first_stop().await;
+        slow(&faults).store(true, Ordering::Relaxed);
+        faults.unreachable.store(false, Ordering::Relaxed);
         until_state(&rig, 3, InstanceState::Stopped).await;
         let stopped_at = rig.clock.now();
         until_state(&rig, 3, InstanceState::Running).await;
-        // The minute begins with the stop, which takes twenty seconds; the start takes ten.
+        // The minute begins with the stop, which takes 20 s. The start takes 10 s.
         let down = rig.clock.now().since(stopped_at).as_secs();
         assert!((45..75).contains(&down), "{down} s");
-        slow(&door).store(false, Ordering::Relaxed);
+        slow(&faults).store(false, Ordering::Relaxed);
         let (history, _) = rig.ended(Duration::from_secs(3600)).await;
-        assert_eq!(started_by_ticket(&history), 1, "{}", lines(&history));
+        assert_eq!(recovery_starts(&history), 1, "{}", lines(&history));
     }
 }
 
-/// What was never tried has not failed: neither is the type given up, nor is anything waited for but the act window.
+/// A start that was never attempted has not failed. The worker keeps the type, and waits only for `ACT_WINDOW`.
 #[tokio::test(start_paused = true)]
-async fn a_start_whose_intent_is_acknowledged_too_late_is_asked_for_anew() {
+async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
     for slow in SLOW {
-        let (rig, door, _stop) = stops_behind_a_door().await;
-        door.shut.store(false, Ordering::Relaxed);
+        let (rig, faults, _stop) = isolated_at_first_stop().await;
+        faults.unreachable.store(false, Ordering::Relaxed);
         rig.until("TypeModificationRequested", 1).await;
-        slow(&door).store(true, Ordering::Relaxed);
+        slow(&faults).store(true, Ordering::Relaxed);
         let from = rig.clock.now();
         rig.until("InstanceStartRequested", 3).await;
         let waited = rig.clock.now().since(from).as_secs();
         assert!((10..30).contains(&waited), "{waited} s");
-        slow(&door).store(false, Ordering::Relaxed);
+        slow(&faults).store(false, Ordering::Relaxed);
         let (history, state) = rig.ended(Duration::from_secs(3600)).await;
         let shown = lines(&history);
         assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-        assert_eq!(started_by_ticket(&history), 0, "{shown}");
+        assert_eq!(recovery_starts(&history), 0, "{shown}");
         assert!(!shown.contains("InstanceStartFailed"), "{shown}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_denies_is_there_and_opens_no_ticket() {
-    let (rig, door, _stop) = stops_behind_a_door().await;
+async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
+    let (rig, faults, _stop) = isolated_at_first_stop().await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    door.denies.store(true, Ordering::Relaxed);
-    door.shut.store(false, Ordering::Relaxed);
+    faults.denies.store(true, Ordering::Relaxed);
+    faults.unreachable.store(false, Ordering::Relaxed);
     until_state(&rig, 3, InstanceState::Stopped).await;
     tokio::time::sleep(Duration::from_secs(40)).await;
-    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "started on a ticket");
-    door.denies.store(false, Ordering::Relaxed);
+    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Stopped, "unexpected recovery start");
+    faults.denies.store(false, Ordering::Relaxed);
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
-    assert_eq!(started_by_ticket(&history), 0, "{shown}");
+    assert_eq!(recovery_starts(&history), 0, "{shown}");
 }
 
-/// Its holder had only to read what was new.
+/// The first worker read only new events, but the next worker has to read the whole stream.
 #[tokio::test(start_paused = true)]
-async fn a_stream_longer_than_anybody_holds_keeps_no_successor_from_bringing_its_node_back() {
+async fn an_oversized_stream_does_not_keep_the_next_worker_from_starting_the_node() {
     let rig = slow_to_stop(21);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
@@ -461,5 +469,5 @@ async fn a_stream_longer_than_anybody_holds_keeps_no_successor_from_bringing_its
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("the update does not go on");
+    panic!("the update did not continue");
 }

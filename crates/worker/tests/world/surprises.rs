@@ -1,5 +1,5 @@
-//! The cluster is not what it looks like: a voter that keeps restarting, a node that comes back otherwise than it was, a plan that is weeks old, and
-//! what others stopped meanwhile.
+//! Changes that the update did not make: a voter that restarts, a node that rejoins with another version or without its
+//! runtime settings, a plan that is weeks old, and an instance that an operator stops.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -26,46 +26,46 @@ fn seconds(s: u64) -> Duration {
     Duration::from_secs(s)
 }
 
-fn asks(more: serde_json::Value) -> UpdateRequested {
+fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request(TARGET)).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     serde_json::from_value(request).unwrap()
 }
 
-/// What the status of the update shows now.
+/// Returns the update's current status text.
 async fn shown(rig: &Rig) -> String {
     let history = rig.history().await;
     let last = history.last().unwrap().at;
     Progress::of(rig.update, &fold(&history), &history, last).to_string()
 }
 
-async fn until(rig: &Rig, what: &str, is_so: impl Fn(&State) -> bool) -> State {
+async fn until(rig: &Rig, what: &str, condition: impl Fn(&State) -> bool) -> State {
     for _ in 0..20_000 {
         let state = fold(&rig.history().await);
-        if is_so(&state) {
+        if condition(&state) {
             return state;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    panic!("{what} does not come\n{}", lines(&rig.history().await));
+    panic!("timed out waiting for {what}\n{}", lines(&rig.history().await));
 }
 
 async fn parked(rig: &Rig) -> UpdateParked {
-    until(rig, "a person's call", |state| state.parked.is_some()).await.parked.unwrap()
+    until(rig, "the update to park", |state| state.parked.is_some()).await.parked.unwrap()
 }
 
 fn name(n: usize) -> String {
     format!("esdb-{}", n + 1)
 }
 
-/// The leader and the two that follow.
+/// Returns the leader and the two followers.
 fn voters(rig: &Rig) -> (usize, [usize; 2]) {
     let leader = rig.world.with(|w| w.leader()).unwrap();
     let mut followers = (0..3).filter(|n| *n != leader);
     (leader, [followers.next().unwrap(), followers.next().unwrap()])
 }
 
-/// When a fact was written for the first time.
+/// Returns the time of the first fact of this type.
 fn at(history: &[Recorded], fact: &str) -> jiff::Timestamp {
     let is = |r: &&Recorded| matches!(&r.body, Body::Event(e) if e.type_name() == fact);
     history.iter().find(is).unwrap_or_else(|| panic!("no {fact}\n{}", lines(history))).at
@@ -76,10 +76,10 @@ async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     let rig = Rig::new(quick_world(90));
     let truth = rig.watch_truth();
     let (_, [to_do, restarts]) = voters(&rig);
-    rig.append(asks(json!({ "nodes": [name(to_do)] })).into(), 1).await;
+    rig.append(request_with(json!({ "nodes": [name(to_do)] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("UpdatePlanned", 1).await;
-    // Whatever holds an update up for an hour calls a person.
+    // An update that is blocked for an hour parks, whatever the cause.
     for _ in 0..20 {
         assert!(fold(&rig.history().await).parked.is_none(), "{}", lines(&rig.history().await));
         rig.world.with(|w| w.kill(restarts));
@@ -89,7 +89,7 @@ async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     assert!(parked.found.contains("1 h") && parked.found.contains(&name(restarts)), "{parked:?}");
     let so_far = lines(&rig.history().await);
     assert!(so_far.contains("voterRestarted") && !so_far.contains("InstanceStopRequested"), "{so_far}");
-    // It runs on, and nobody has to say so.
+    // The voter now stays up, and the update continues automatically.
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     stop.send(Stop::AtSafePoint).unwrap();
@@ -97,7 +97,7 @@ async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     truth.check();
 }
 
-/// Nodes that say nothing of their processes, as behind a proxy that lets `/stats` through to nobody.
+/// Nodes that report no process information, as behind a proxy that blocks `/stats`.
 struct Hidden;
 
 #[async_trait]
@@ -111,12 +111,12 @@ impl Tap for Hidden {
     }
 }
 
-/// The worker has not seen the restart itself: the node tells it.
+/// The new worker did not observe the restart. It learns of it from the node.
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
     let rig = Rig::new(quick_world(91));
     let (_, [to_do, restarts]) = voters(&rig);
-    rig.append(asks(json!({ "nodes": [name(to_do)] })).into(), 1).await;
+    rig.append(request_with(json!({ "nodes": [name(to_do)] })).into(), 1).await;
     let (worker, _stop) = rig.spawn(0);
     rig.until("UpdatePlanned", 1).await;
     rig.world.with(|w| w.kill(restarts));
@@ -132,9 +132,9 @@ async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
     worker.await.unwrap().unwrap();
 }
 
-/// Nobody looked when it happened: the nodes tell when their processes began.
+/// No worker observed the restart, but nodes report the start time of their process.
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_restarted_before_the_update_began_is_waited_for_and_a_replica_is_not() {
+async fn a_restart_before_the_update_causes_a_wait_for_a_voter_but_not_for_a_replica() {
     for (seed, hidden, of_a_voter, wanted) in
         [(94, false, true, 300..310), (95, false, false, 60..80), (96, true, true, 60..80)]
     {
@@ -147,37 +147,38 @@ async fn a_voter_that_restarted_before_the_update_began_is_waited_for_and_a_repl
         rig.world.with(|w| w.kill(restarts));
         let killed = rig.clock.wall();
         tokio::time::sleep(seconds(60)).await;
-        let (history, state) = rig.run(asks(json!({ "nodes": [name(to_do)] })), LIMIT).await;
+        let (history, state) = rig.run(request_with(json!({ "nodes": [name(to_do)] })), LIMIT).await;
         let shown = lines(&history);
         let waited = at(&history, "InstanceStopRequested").duration_since(killed).as_secs();
         assert!(wanted.contains(&waited), "{waited} s\n{shown}");
-        let told = format!("voter {} restarted 6", name(restarts));
-        assert_eq!(shown.contains(&told), of_a_voter && !hidden, "{shown}");
-        assert!(matches!(state.end, Some(End::Completed(_))), "it goes on by itself\n{shown}");
+        let text = format!("voter {} restarted 6", name(restarts));
+        assert_eq!(shown.contains(&text), of_a_voter && !hidden, "{shown}");
+        assert!(matches!(state.end, Some(End::Completed(_))), "the update continues automatically\n{shown}");
         truth.check();
     }
 }
 
-/// Whoever does the nodes one by one, or rolls back what has just ended, is not kept waiting by what the update before did.
+/// An operator who updates nodes one at a time, or rolls back a finished update, does not wait because of the previous
+/// update's restarts.
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_an_earlier_update_restarted_holds_nobody_up() {
+async fn a_voter_that_an_earlier_update_restarted_causes_no_wait() {
     let rig = Rig::new(quick_world(97));
     let (_, [first, second]) = voters(&rig);
     tokio::time::sleep(seconds(600)).await;
-    rig.run(asks(json!({ "nodes": [name(first)] })), LIMIT).await;
+    rig.run(request_with(json!({ "nodes": [name(first)] })), LIMIT).await;
     let rig = Rig { update: UpdateId(Uuid::from_u128(0xabc1_0000)), ..rig };
-    let (history, state) = rig.run_as(1, asks(json!({ "nodes": [name(second)] })), LIMIT).await;
+    let (history, state) = rig.run_as(1, request_with(json!({ "nodes": [name(second)] })), LIMIT).await;
     let waited = at(&history, "InstanceStopRequested").duration_since(at(&history, "UpdateRequested")).as_secs();
     assert!(waited < 30 && matches!(state.end, Some(End::Completed(_))), "{waited} s\n{}", lines(&history));
 }
 
-/// The rollback restarted them, and not they themselves.
+/// The restarts were caused by the rollback, so they do not change the order.
 #[tokio::test(start_paused = true)]
-async fn after_a_rollback_nodes_are_taken_as_planned() {
+async fn after_a_rollback_nodes_are_updated_in_the_planned_order() {
     let rig = Rig::new(quick_world(98));
     let (leader, [_, second]) = voters(&rig);
     tokio::time::sleep(seconds(600)).await;
-    rig.append(asks(json!({ "nodes": [name(second), name(leader)] })).into(), 1).await;
+    rig.append(request_with(json!({ "nodes": [name(second), name(leader)] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("NodeUpdated", 1).await;
     rig.append(RollbackRequested::default().into(), 2).await;
@@ -192,26 +193,26 @@ async fn after_a_rollback_nodes_are_taken_as_planned() {
     worker.await.unwrap().unwrap();
 }
 
-/// It may need the very change that is asked for: more memory.
+/// The voter may need the requested change, such as more memory.
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_restarted_and_is_to_be_done_goes_first() {
+async fn a_pending_voter_that_restarted_is_updated_first() {
     let rig = Rig::new(quick_world(92));
     let truth = rig.watch_truth();
     let (_, [_, restarts]) = voters(&rig);
-    rig.append(asks(json!({ "nodes": ["esdb-1", "esdb-2", "esdb-3"] })).into(), 1).await;
+    rig.append(request_with(json!({ "nodes": ["esdb-1", "esdb-2", "esdb-3"] })).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("UpdatePlanned", 1).await;
     rig.world.with(|w| w.kill(restarts));
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     assert_eq!(state.order[0].as_str(), name(restarts), "{shown}");
-    assert!(!shown.contains("voterRestarted"), "the change restarted it, whatever was before\n{shown}");
+    assert!(!shown.contains("voterRestarted"), "the update's own restart supersedes the earlier one\n{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     truth.check();
 }
 
-fn whats(history: &[Recorded]) -> Vec<String> {
+fn external_changes(history: &[Recorded]) -> Vec<String> {
     let changes = history.iter().filter_map(|r| match &r.body {
         Body::Event(event) => match &**event {
             Event::ForeignChangeSeen(e) => Some(e.what.clone()),
@@ -223,20 +224,20 @@ fn whats(history: &[Recorded]) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_server_version_is_held_before_the_next_node_unless_it_is_wanted() {
+async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
     let (restart, newer, older) = (json!({ "strategy": "Ec2InstanceRestart" }), "24.10.14", "23.10.1.0");
     let all: &[usize] = &[0, 1, 2, 3];
-    // Where which version was installed, and how often a person is asked.
+    // Each row gives the request, the nodes on which a version is installed, that version, and the number of pauses.
     let rows = [
         ("an upgrade that waits for the next start of each node", json!({}), all, newer, 1),
         ("a patch on a single node", json!({}), &all[3..], "23.10.5.1", 0),
-        ("a restart that takes an upgrade into use", restart.clone(), all, newer, 0),
-        ("a restart that takes an older one into use", restart, &all[3..], older, 1),
+        ("a restart that activates an upgrade", restart.clone(), all, newer, 0),
+        ("a restart that activates an older version", restart, &all[3..], older, 1),
     ];
     for (what, request, nodes, version, asked) in rows {
         let rig = Rig::new(quick_world(93));
         rig.world.with(|w| nodes.iter().for_each(|n| w.install(*n, version)));
-        let mut request = asks(request);
+        let mut request = request_with(request);
         if request.strategy != esdb_rollout_core::update::strategy::Strategy::default() {
             request.target_instance_type = None;
         }
@@ -244,25 +245,29 @@ async fn another_server_version_is_held_before_the_next_node_unless_it_is_wanted
         let (worker, stop) = rig.spawn(0);
         for n in 0..asked {
             rig.until("UpdatePaused", n + 1).await;
-            let told = shown(&rig).await;
-            assert!(told.contains("esdb-4 came back with server version") && told.contains(version), "{what}\n{told}");
-            assert!(told.contains(&format!("esdb-rollout resume {}", rig.update)), "{what}\n{told}");
+            let text = shown(&rig).await;
+            assert!(text.contains("esdb-4 rejoined with server version") && text.contains(version), "{what}\n{text}");
+            assert!(text.contains(&format!("esdb-rollout resume {}", rig.update)), "{what}\n{text}");
             rig.append(ResumeRequested::default().into(), 2 + n as u128).await;
         }
         let (history, state) = rig.ended(LIMIT).await;
         let log = lines(&history);
         assert!(matches!(state.end, Some(End::Completed(_))), "{what}\n{log}");
         assert_eq!(outline(&history).matches("UpdatePaused").count(), asked, "{what}\n{log}");
-        let is_told = nodes.len() > 1 || asked > 0;
-        assert_eq!(whats(&history).len(), if is_told { nodes.len() } else { 0 }, "{what}\n{log}");
-        assert_eq!(shown(&rig).await.contains(&format!("server {version}, was 23.10.5.0")), is_told, "{what}\n{log}");
+        let is_reported = nodes.len() > 1 || asked > 0;
+        assert_eq!(external_changes(&history).len(), if is_reported { nodes.len() } else { 0 }, "{what}\n{log}");
+        assert_eq!(
+            shown(&rig).await.contains(&format!("server {version}, was 23.10.5.0")),
+            is_reported,
+            "{what}\n{log}"
+        );
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_had_in_memory_alone_is_told_of_once_it_is_gone() {
+async fn runtime_settings_that_a_restart_lost_are_reported() {
     let rig = Rig::new(quick_world(94));
     let (leader, [follower, _]) = voters(&rig);
     rig.world.with(|w| {
@@ -271,7 +276,7 @@ async fn what_a_node_had_in_memory_alone_is_told_of_once_it_is_gone() {
         w.run_projection("orders", true);
         w.run_projection("by-day", false);
     });
-    let (history, state) = rig.run(asks(json!({})), LIMIT).await;
+    let (history, state) = rig.run(request_with(json!({})), LIMIT).await;
     let shown = format!("{}\n{}", shown(&rig).await, lines(&history));
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
     let left_in = |n: usize| state.left_in(&name(n).as_str().into()).unwrap_or_default();
@@ -279,16 +284,16 @@ async fn what_a_node_had_in_memory_alone_is_told_of_once_it_is_gone() {
     let of_the_leader = "priority 0, was 5 (POST /admin/node/priority/5 sets it), projections stopped: orders";
     assert_eq!(left_in(leader), of_the_leader, "{shown}");
     assert!(shown.contains(of_the_leader), "{shown}");
-    assert_eq!(whats(&history).len(), 3, "{shown}");
+    assert_eq!(external_changes(&history).len(), 3, "{shown}");
 }
 
-/// A calendar that somebody turns on by weeks: nobody waits for as long here.
-struct Calendar {
+/// A clock whose wall time the test can advance by weeks, which would take too long even in virtual time.
+struct AdjustableClock {
     inner: Arc<dyn Clock>,
     ahead: Mutex<Duration>,
 }
 
-impl Clock for Calendar {
+impl Clock for AdjustableClock {
     fn now(&self) -> Moment {
         self.inner.now()
     }
@@ -299,9 +304,9 @@ impl Clock for Calendar {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_resumes_after_weeks_has_the_plan_checked_again() {
+async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     const HOUR: u64 = 3600;
-    /// Spoils the world, or mends it again.
+    /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
     let event: Change = |w, is_there| {
         let begins = Some("2026-01-16T00:00:00Z".parse().unwrap());
@@ -320,16 +325,16 @@ async fn whoever_resumes_after_weeks_has_the_plan_checked_again() {
     ];
     for (later, change, code) in rows {
         let mut rig = Rig::new(quick_world(95));
-        let calendar = Arc::new(Calendar { inner: rig.clock.clone(), ahead: Mutex::default() });
-        rig.clock = calendar.clone();
-        rig.append(asks(json!({})).into(), 1).await;
+        let wall_clock = Arc::new(AdjustableClock { inner: rig.clock.clone(), ahead: Mutex::default() });
+        rig.clock = wall_clock.clone();
+        rig.append(request_with(json!({})).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
         rig.until("NodeUpdated", 1).await;
         rig.append(PauseRequested::default().into(), 2).await;
         rig.until("UpdatePaused", 1).await;
-        // Whoever is in hand is done before.
+        // Let the current node finish first.
         tokio::time::sleep(seconds(120)).await;
-        *calendar.ahead.lock().unwrap() = seconds(later);
+        *wall_clock.ahead.lock().unwrap() = seconds(later);
         rig.world.with(|w| change(w, true));
         let stops = outline(&rig.history().await).matches("InstanceStopRequested").count();
         rig.append(ResumeRequested::default().into(), 3).await;
@@ -350,11 +355,11 @@ async fn whoever_resumes_after_weeks_has_the_plan_checked_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_done_and_that_somebody_stopped_is_named_until_it_runs() {
-    // Whoever reads on starts it before they resume, and another does so after.
+async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again() {
+    // The operator starts the instance either before or after resuming.
     for starts_it_first in [true, false] {
         let rig = Rig::new(quick_world(96));
-        rig.append(asks(json!({ "dwellSeconds": 60 })).into(), 1).await;
+        rig.append(request_with(json!({ "dwellSeconds": 60 })).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
         let state = until(&rig, "the first voter", |s| s.results.len() == 2 && s.in_hand.is_none()).await;
         let done = state.order[1].clone();
@@ -362,22 +367,23 @@ async fn a_node_that_was_done_and_that_somebody_stopped_is_named_until_it_runs()
         let id = rig.world.with(|w| w.instance_of(n).clone());
         rig.world.with(|w| w.stop_instances(std::slice::from_ref(&id)).unwrap());
         rig.until("UpdatePaused", 1).await;
-        until(&rig, "the node's name", |s| s.delayed.as_ref().is_some_and(|d| d.node.as_ref() == Some(&done))).await;
-        let told = shown(&rig).await;
-        assert!(told.contains(&format!("NOT RUNNING: {done}")), "{told}");
-        assert!(told.contains(&format!("aws ec2 start-instances --instance-ids {id}")), "{told}");
+        until(&rig, "a delay for the node", |s| s.delayed.as_ref().is_some_and(|d| d.node.as_ref() == Some(&done)))
+            .await;
+        let text = shown(&rig).await;
+        assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
+        assert!(text.contains(&format!("aws ec2 start-instances --instance-ids {id}")), "{text}");
         let start = || rig.world.with(|w| w.start_instances(std::slice::from_ref(&id)).unwrap());
         if starts_it_first {
             start();
-            until(&rig, "the end of that", |s| s.delayed.as_ref().is_some_and(|d| d.node.is_none())).await;
+            until(&rig, "the delay to clear", |s| s.delayed.as_ref().is_some_and(|d| d.node.is_none())).await;
             assert!(!shown(&rig).await.contains("NOT RUNNING"), "{}", shown(&rig).await);
         }
         rig.append(ResumeRequested::default().into(), 2).await;
         if !starts_it_first {
             let parked = parked(&rig).await;
             assert!(parked.code == "otherInstanceOff" && parked.remedy.contains(id.as_str()), "{parked:?}");
-            let told = shown(&rig).await;
-            assert!(told.contains(&format!("NOT RUNNING: {done}")), "{told}");
+            let text = shown(&rig).await;
+            assert!(text.contains(&format!("NOT RUNNING: {done}")), "{text}");
             start();
         }
         let (history, state) = rig.ended(LIMIT).await;

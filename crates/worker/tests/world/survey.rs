@@ -1,4 +1,5 @@
-//! What refuses an update before anything is touched: instances that cannot be told apart, and an EC2 that says no.
+//! Node discovery (the survey), which maps each cluster member to one EC2 instance. An ambiguous mapping or an EC2
+//! error rejects the update before any change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,14 +17,14 @@ use esdb_rollout_worker::{ClusterHandle, NodeMapping, StartPoint, Stop, neighbou
 
 use esdb_rollout_rig::{Rig, lines, quick_world, request};
 
-/// An EC2 that differs from the world's in what it finds.
-struct Odd {
+/// An EC2 with altered search results. Any mutating call panics.
+struct AlteredEc2 {
     inner: Arc<dyn Fleet>,
     find: fn(Vec<Instance>) -> Result<Vec<Instance>, FleetError>,
 }
 
 #[async_trait]
-impl Fleet for Odd {
+impl Fleet for AlteredEc2 {
     fn region(&self) -> Option<&str> {
         Some("eu-west-1")
     }
@@ -59,12 +60,12 @@ impl Fleet for Odd {
     }
 }
 
-fn a_twin(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
+fn a_duplicate(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     found.extend(found.first().cloned().map(|i| Instance { id: InstanceId::from("i-0000000000000f00d"), ..i }));
     Ok(found)
 }
 
-/// An instance of another network, which has the address of the first as a secondary one.
+/// Adds an instance in another network, whose secondary address is the first node's address.
 fn an_overlap(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     found.extend(found.first().cloned().map(|mut i| {
         i.id = InstanceId::from("i-0000000000000f00d");
@@ -74,8 +75,8 @@ fn an_overlap(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     Ok(found)
 }
 
-/// Other machines than the nodes', called as the nodes are.
-fn namesakes(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
+/// Returns unrelated instances that have the nodes' names.
+fn same_names(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     for i in &mut found {
         i.name_tag = i.private_ip.map(|ip| ip.to_string());
         elsewhere(i);
@@ -84,7 +85,7 @@ fn namesakes(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     Ok(found)
 }
 
-/// Gives an instance another primary address; the one it had stays, as a secondary one.
+/// Gives an instance a new primary address, and keeps the old one as a secondary address.
 fn elsewhere(i: &mut Instance) {
     i.details.addresses = i.private_ip.into_iter().collect();
     i.private_ip = Some([172, 16, 0, u8::try_from(i.id.as_str().len()).unwrap()].into());
@@ -116,7 +117,7 @@ fn no_credentials(_: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     })
 }
 
-fn no_answer(_: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
+fn no_response(_: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
     let call = "DescribeInstances".to_owned();
     Err(FleetError {
         call,
@@ -130,23 +131,23 @@ fn no_answer(_: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
 type Found = fn(Vec<Instance>) -> Result<Vec<Instance>, FleetError>;
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_exactly_one_sound_instance_a_node_refuses_the_update() {
+async fn an_update_is_rejected_unless_each_node_has_exactly_one_suitable_instance() {
     let table: [(Found, &str); 8] = [
-        (a_twin, "severalInstances"),
+        (a_duplicate, "severalInstances"),
         (an_overlap, "severalInstances"),
-        (namesakes, "noInstance"),
+        (same_names, "noInstance"),
         (a_missing_one, "noInstance"),
         (a_spot_instance, "spotInstance"),
         (another_architecture, "architectureDiffers"),
         (no_credentials, "ec2Denied"),
-        (no_answer, "clusterNotObservable"),
+        (no_response, "clusterNotObservable"),
     ];
     for (find, code) in table {
         let rig = Rig::new(quick_world(31));
-        let odd = Rig { fleet: Arc::new(Odd { inner: rig.fleet.clone(), find }), ..rig.share() };
-        odd.append(request("m6i.xlarge").into(), 1).await;
-        let (worker, _stop) = odd.spawn(0);
-        let (history, state) = odd.ended(Duration::from_secs(600)).await;
+        let altered = Rig { fleet: Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find }), ..rig.share() };
+        altered.append(request("m6i.xlarge").into(), 1).await;
+        let (worker, _stop) = altered.spawn(0);
+        let (history, state) = altered.ended(Duration::from_secs(600)).await;
         let Some(End::Rejected(end)) = state.end else { panic!("{code}: {}", lines(&history)) };
         assert!(end.reasons.iter().any(|r| r.code == code && !r.remedy.is_empty()), "{code}: {:?}", end.reasons);
         worker.abort();
@@ -154,7 +155,7 @@ async fn what_is_not_exactly_one_sound_instance_a_node_refuses_the_update() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn any_private_address_tells_the_instance_and_a_name_does_where_no_address_can() {
+async fn an_instance_is_identified_by_any_private_address_or_else_by_name() {
     fn by_secondary(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
         found.iter_mut().for_each(elsewhere);
         Ok(found)
@@ -170,7 +171,7 @@ async fn any_private_address_tells_the_instance_and_a_name_does_where_no_address
     for find in [by_secondary as Found, by_public_name] {
         let rig = Rig::new(quick_world(33));
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-        handle.fleet = Arc::new(Odd { inner: rig.fleet.clone(), find });
+        handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find });
         let found = preview(&handle, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
         assert_eq!(found.survey.reasons, vec![]);
         for member in found.survey.members.values() {
@@ -181,11 +182,11 @@ async fn any_private_address_tells_the_instance_and_a_name_does_where_no_address
     }
 }
 
-/// Only the one cluster is asked whether it can spare a node.
+/// The pre-stop checks cover only the cluster being updated, so a stop could cost the other cluster its quorum.
 #[tokio::test(start_paused = true)]
-async fn two_clusters_on_the_same_machines_refuse_the_update_of_either() {
+async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
     let machine = |ip: &str, port: u16| Address::new(ip, port);
-    // By another port of a member's address; not by another machine, nor by the member itself.
+    // Only another port on a member's address counts as shared. Another machine, or the member itself, does not.
     let table =
         [(machine("10.0.1.2", 2114), true), (machine("10.0.1.9", 2113), false), (machine("10.0.1.2", 2113), false)];
     for (address, shared) in table {
@@ -194,9 +195,9 @@ async fn two_clusters_on_the_same_machines_refuse_the_update_of_either() {
         let prod = worker.clusters.values().next().unwrap().clone();
         let other = ClusterHandle { seeds: vec![address.clone()], ..prod.clone() };
         worker.clusters = Arc::new([("prod".into(), prod.clone()), ("other".into(), other)].into());
-        let beside = neighbours(&worker.clusters, &"prod".into());
+        let other_clusters = neighbours(&worker.clusters, &"prod".into());
         let asked = request("m6i.xlarge");
-        let found = preview_among(&prod, &beside, &*rig.log, &rig.clock, &asked, &[]).await.assessment.reasons;
+        let found = preview_among(&prod, &other_clusters, &*rig.log, &rig.clock, &asked, &[]).await.assessment.reasons;
         let codes: Vec<&str> = found.iter().map(|r| r.code.as_str()).collect();
         assert_eq!(codes, if shared { vec!["sharedMachine"] } else { vec![] }, "{address}: {found:?}");
         if shared {
@@ -204,14 +205,17 @@ async fn two_clusters_on_the_same_machines_refuse_the_update_of_either() {
             let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
             let worker = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
             let (_, state) = rig.ended(Duration::from_secs(600)).await;
-            assert!(matches!(state.end, Some(End::Rejected(end)) if end.reasons == found), "a worker says the same");
+            assert!(
+                matches!(state.end, Some(End::Rejected(end)) if end.reasons == found),
+                "the worker reports the same"
+            );
             worker.abort();
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tag_is_a_name_only_where_nobody_else_has_it() {
+async fn a_name_tag_names_a_node_only_if_it_is_unique() {
     fn all_alike(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
         found.iter_mut().for_each(|i| i.name_tag = Some("prod-eventstore".into()));
         Ok(found)
@@ -221,7 +225,7 @@ async fn a_tag_is_a_name_only_where_nobody_else_has_it() {
         second.for_each(|i| i.name_tag = Some("esdb-1".into()));
         Ok(found)
     }
-    // Another node is called so by the configuration.
+    // The configuration gives the same name to another node.
     let third = |h: &mut ClusterHandle| h.nodes = [("esdb-1".into(), mapping(h, 2, 2))].into();
     let by_address = |n: usize| format!("10.0.1.{n}:2113");
     let table: [(Found, Configured, [String; 4]); 3] = [
@@ -232,7 +236,7 @@ async fn a_tag_is_a_name_only_where_nobody_else_has_it() {
     for (find, configure, names) in table {
         let rig = Rig::new(quick_world(35));
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-        handle.fleet = Arc::new(Odd { inner: rig.fleet.clone(), find });
+        handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find });
         configure(&mut handle);
         let mut asked = request("m6i.xlarge");
         asked.nodes = Some(vec!["prod-eventstore".into()]);
@@ -245,20 +249,20 @@ async fn a_tag_is_a_name_only_where_nobody_else_has_it() {
 
 type Configured = fn(&mut ClusterHandle);
 
-/// Node `n` of the configuration, with the instance of node `of`.
+/// Maps the address of node `n` to the instance of node `of`.
 fn mapping(h: &ClusterHandle, n: usize, of: usize) -> NodeMapping {
     let instance = InstanceId(format!("i-{:017x}", 10 + of));
     NodeMapping { instance, address: Some(h.seeds[n].clone()), address_translated: false }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_configuration_says_refuses_too() {
+async fn an_inconsistent_configuration_rejects_the_update() {
     let one_for_two = |h: &mut ClusterHandle| {
         h.nodes = [("a".into(), mapping(h, 0, 0)), ("b".into(), mapping(h, 1, 0))].into();
     };
-    let nobody_says = |h: &mut ClusterHandle| {
+    let size_unknown = |h: &mut ClusterHandle| {
         h.voters = None;
-        h.admin = Arc::new(Mute(h.admin.clone(), |_| true));
+        h.admin = Arc::new(LimitedNodes(h.admin.clone(), |_| true));
     };
     let swapped = |h: &mut ClusterHandle| {
         h.nodes = [("a".into(), mapping(h, 0, 1)), ("b".into(), mapping(h, 1, 0))].into();
@@ -267,14 +271,14 @@ async fn what_the_configuration_says_refuses_too() {
     let table: [(Configured, &str); 4] = [
         (one_for_two, "oneInstanceTwoNodes"),
         (swapped, "instanceAddressDiffers"),
-        (nobody_says, "votersUnknown"),
+        (size_unknown, "votersUnknown"),
         (bounded, "typeNotAllowed"),
     ];
-    for (spoil, code) in table {
+    for (configure, code) in table {
         let rig = Rig::new(quick_world(32));
         let mut worker = rig.worker(0);
         let mut handle = worker.clusters.values().next().unwrap().clone();
-        spoil(&mut handle);
+        configure(&mut handle);
         worker.clusters = Arc::new([("prod".into(), handle)].into());
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
@@ -288,8 +292,8 @@ async fn what_the_configuration_says_refuses_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_configured_instance_is_believed_where_no_address_can_speak_against_it() {
-    // Addresses of the nodes, whether they are translated, and what speaks against each of two instances that are swapped.
+async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
+    // Each row gives the nodes' network, whether addresses are translated, and the findings for two swapped instances.
     let table: [(&str, bool, &[&str]); 3] = [
         ("10.0.1.", false, &["10.0.1.1:2113 is at 10.0.1.1", "10.0.1.2:2113 is at 10.0.1.2"]),
         ("10.0.1.", true, &[]),
@@ -314,10 +318,10 @@ async fn a_configured_instance_is_believed_where_no_address_can_speak_against_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ec2_that_has_none_of_the_nodes_is_one_fault_and_names_the_region() {
+async fn finding_no_instances_at_all_is_one_error_that_names_the_region() {
     let rig = Rig::new(quick_world(37));
     let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-    handle.fleet = Arc::new(Odd { inner: rig.fleet.clone(), find: |_| Ok(vec![]) });
+    handle.fleet = Arc::new(AlteredEc2 { inner: rig.fleet.clone(), find: |_| Ok(vec![]) });
     let found = survey(&handle, None).await;
     let [reason] = found.reasons.as_slice() else { panic!("{:?}", found.reasons) };
     assert_eq!(
@@ -328,27 +332,27 @@ async fn an_ec2_that_has_none_of_the_nodes_is_one_fault_and_names_the_region() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_by_names_that_cannot_be_looked_up_here_are_told_as_that() {
+async fn member_names_that_do_not_resolve_are_reported_as_such() {
     let addresses = (1..=4).map(|n| Address::new(format!("es{n}.example.test"), 2113)).collect();
     let rig = Rig::new(WorldConfig { addresses, ..quick_world(38) });
     let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-    // Another machine looks the first one up.
+    // The first name is resolved by another machine.
     handle.seeds.truncate(1);
-    handle.admin = Arc::new(Mute(rig.admin.clone(), |node| node.host.starts_with("es1.")));
+    handle.admin = Arc::new(LimitedNodes(rig.admin.clone(), |node| node.host.starts_with("es1.")));
     let found = preview(&handle, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await.assessment;
-    let told = format!("{:?} {:?}", found.reasons, found.missing);
+    let reported = format!("{:?} {:?}", found.reasons, found.missing);
     assert!(
-        told.contains("es2.example.test, es3.example.test, es4.example.test cannot be looked up from here"),
-        "{told}"
+        reported.contains("es2.example.test, es3.example.test, es4.example.test cannot be looked up from here"),
+        "{reported}"
     );
-    assert!(!told.contains("noInstance") && !told.contains("has not answered"), "{told}");
+    assert!(!reported.contains("noInstance") && !reported.contains("has not responded"), "{reported}");
 }
 
-/// Nodes that do not say how many they are, and of which only some are found.
-struct Mute(Arc<dyn ClusterAdmin>, fn(&Address) -> bool);
+/// Nodes that do not report the cluster size. Only those that match the predicate resolve.
+struct LimitedNodes(Arc<dyn ClusterAdmin>, fn(&Address) -> bool);
 
 #[async_trait]
-impl ClusterAdmin for Mute {
+impl ClusterAdmin for LimitedNodes {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
         if !self.1(n) {
             return Err(NodeError::Other { node: n.clone(), what: "GET /gossip".into(), found: "no such name".into() });
@@ -368,10 +372,10 @@ impl ClusterAdmin for Mute {
         self.0.scavenge(n).await
     }
     async fn set_priority(&self, n: &Address, _: i32) -> Result<(), NodeError> {
-        panic!("{n} is told something")
+        panic!("discovery changed the priority of {n}")
     }
     async fn resign(&self, n: &Address) -> Result<(), NodeError> {
-        panic!("{n} is told something")
+        panic!("discovery asked {n} to resign")
     }
     async fn resolve(&self, h: &str) -> Result<Vec<std::net::IpAddr>, NodeError> {
         self.0.resolve(h).await

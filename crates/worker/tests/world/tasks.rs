@@ -1,4 +1,4 @@
-//! Updates that do something else to each node than stop it: a reboot, a command, or a scavenge.
+//! Updates that run a task on each node instead of stopping it: a reboot, a command or a scavenge.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(4 * 3600);
 
-pub async fn ask(rig: &Rig, task: &Task) {
+pub async fn submit(rig: &Rig, task: &Task) {
     let request: UpdateRequested =
         serde_json::from_value(json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
     let mut data = event_data(&request.into()).unwrap();
@@ -34,16 +34,16 @@ pub async fn ask(rig: &Rig, task: &Task) {
     }
 }
 
-/// Commands that take a minute: `upgrade` restarts the node's process then, `patch` finds nothing to do, and `fails` fails.
-struct Played {
+/// Commands that each take a minute. `upgrade` then restarts the node, `patch` changes nothing, and `fails` fails.
+struct FakeCommands {
     world: SimWorld,
-    /// What goes before and after each node, if anything.
+    /// The `before_node` and `after_node` hooks, if any.
     around: [Option<&'static str>; 2],
     jobs: Arc<Mutex<Vec<Job>>>,
 }
 
 #[async_trait]
-impl Commands for Played {
+impl Commands for FakeCommands {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         let known = ["upgrade", "patch", "fails"];
         let is_known = known.contains(&run.command.as_str());
@@ -66,30 +66,30 @@ impl Commands for Played {
     }
 }
 
-struct Hand {
+struct RunningWorker {
     jobs: Arc<Mutex<Vec<Job>>>,
     worker: JoinHandle<Result<(), WorkerError>>,
     stop: watch::Sender<Stop>,
 }
 
-fn spawn(rig: &Rig, number: u128) -> Hand {
+fn spawn(rig: &Rig, number: u128) -> RunningWorker {
     spawn_with(rig, number, [None; 2])
 }
 
-fn spawn_with(rig: &Rig, number: u128, around: [Option<&'static str>; 2]) -> Hand {
+fn spawn_with(rig: &Rig, number: u128, around: [Option<&'static str>; 2]) -> RunningWorker {
     let jobs = Arc::new(Mutex::default());
-    let commands = Arc::new(Played { world: rig.world.clone(), around, jobs: Arc::clone(&jobs) });
+    let commands = Arc::new(FakeCommands { world: rig.world.clone(), around, jobs: Arc::clone(&jobs) });
     let (stop, stopped) = watch::channel(Stop::No);
     let worker = rig.worker(number).run_with(commands, StartPoint::CheckpointOrBeginning, stopped);
-    Hand { jobs, worker: tokio::spawn(worker), stop }
+    RunningWorker { jobs, worker: tokio::spawn(worker), stop }
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_instance_is_rebooted_and_none_is_stopped() {
     let rig = Rig::new(quick_world(301));
     let truth = rig.watch_truth();
-    ask(&rig, &Task::Reboot).await;
-    let hand = spawn(&rig, 0);
+    submit(&rig, &Task::Reboot).await;
+    let running = spawn(&rig, 0);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
@@ -100,9 +100,9 @@ async fn each_instance_is_rebooted_and_none_is_stopped() {
     {
         assert_eq!(outline.matches(fact).count(), times, "{fact}\n{shown}");
     }
-    // The leader hands over first, and is the last.
+    // The leader is updated last, after the leadership transfer.
     assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{shown}");
-    hand.worker.abort();
+    running.worker.abort();
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,37 +110,37 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
     for (n, command) in [(0, "upgrade"), (1, "patch")] {
         let rig = Rig::new(quick_world(302 + n));
         let truth = rig.watch_truth();
-        ask(&rig, &Task::Command(Run::of(command))).await;
-        let hand = spawn(&rig, 0);
+        submit(&rig, &Task::Command(Run::of(command))).await;
+        let running = spawn(&rig, 0);
         let (history, state) = rig.ended(LIMIT).await;
         let shown = lines(&history);
         assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
         assert_eq!(truth.check(), [0; 4], "{shown}");
-        let done: Vec<_> = hand.jobs.lock().unwrap().iter().map(|job| job.node.clone()).collect();
+        let done: Vec<_> = running.jobs.lock().unwrap().iter().map(|job| job.node.clone()).collect();
         assert_eq!(done, state.order, "{shown}");
-        hand.worker.abort();
+        running.worker.abort();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     let rig = Rig::new(quick_world(304));
-    ask(&rig, &Task::Command(Run::of("fails"))).await;
-    let hand = spawn(&rig, 0);
+    submit(&rig, &Task::Command(Run::of("fails"))).await;
+    let running = spawn(&rig, 0);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     let Some(End::Failed(failed)) = &state.end else { panic!("{shown}") };
     assert_eq!((failed.code.as_str(), failed.not_running.len()), ("taskFailed", 0), "{shown}");
     assert!(failed.remedy.contains("fails failed on esdb-4 (exit code 3: the disk is full)"), "{}", failed.remedy);
-    assert_eq!(hand.jobs.lock().unwrap().len(), 1, "no second node\n{shown}");
-    hand.worker.abort();
+    assert_eq!(running.jobs.lock().unwrap().len(), 1, "no second node\n{shown}");
+    running.worker.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_is_run_again_with_the_same_id_once_the_first_run_cannot_live_any_more() {
+async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     let rig = Rig::new(quick_world(305));
     let truth = rig.watch_truth();
-    ask(&rig, &Task::Command(Run::of("upgrade"))).await;
+    submit(&rig, &Task::Command(Run::of("upgrade"))).await;
     let first = spawn(&rig, 0);
     rig.until("TaskStarted", 1).await;
     let began = rig.clock.now();
@@ -164,42 +164,42 @@ async fn a_command_is_run_again_with_the_same_id_once_the_first_run_cannot_live_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_that_the_worker_does_not_know_is_refused() {
+async fn an_unknown_command_is_rejected() {
     let rig = Rig::new(quick_world(306));
-    ask(&rig, &Task::Command(Run::of("erase"))).await;
-    let hand = spawn(&rig, 0);
+    submit(&rig, &Task::Command(Run::of("erase"))).await;
+    let running = spawn(&rig, 0);
     let (history, state) = rig.ended(LIMIT).await;
     let Some(End::Rejected(rejected)) = &state.end else { panic!("{}", lines(&history)) };
     assert_eq!(rejected.reasons[0].code, "commandUnknown");
-    assert!(hand.jobs.lock().unwrap().is_empty());
-    hand.worker.abort();
+    assert!(running.jobs.lock().unwrap().is_empty());
+    running.worker.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_goes_before_and_after_each_node_and_one_that_fails_before_it_keeps_the_node_from_being_taken() {
+async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
     let rig = Rig::new(quick_world(307));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let hand = spawn_with(&rig, 0, [Some("patch"), Some("refill")]);
+    let running = spawn_with(&rig, 0, [Some("patch"), Some("refill")]);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
     assert_eq!(truth.check(), [1; 4], "{shown}");
-    let jobs = hand.jobs.lock().unwrap().clone();
+    let jobs = running.jobs.lock().unwrap().clone();
     let wanted: Vec<_> = state.order.iter().flat_map(|node| [("patch", node), ("refill", node)]).collect();
     assert_eq!(jobs.iter().map(|job| (&*job.run.command, &job.node)).collect::<Vec<_>>(), wanted, "{shown}");
-    hand.worker.abort();
+    running.worker.abort();
 
     let rig = Rig::new(quick_world(308));
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let hand = spawn_with(&rig, 0, [Some("fails"), None]);
+    let running = spawn_with(&rig, 0, [Some("fails"), None]);
     rig.until("UpdateParked", 1).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     let history = rig.history().await;
     let outline = outline(&history);
     assert!(!outline.contains("NodeSelected") && outline.matches("UpdateParked").count() == 1, "{}", lines(&history));
-    assert!((4..8).contains(&hand.jobs.lock().unwrap().len()), "again after each minute");
-    hand.worker.abort();
+    assert!((4..8).contains(&running.jobs.lock().unwrap().len()), "the hook is retried after a delay");
+    running.worker.abort();
 }
 
 /// A scavenge takes 10 s without a throttle.
@@ -209,7 +209,7 @@ fn scavenges(throttle_percent: u32) -> Task {
     Task::Scavenge(how)
 }
 
-/// The scavenge that runs, with its node.
+/// Returns the node and id of each running scavenge.
 fn runs(rig: &Rig) -> Vec<(usize, String)> {
     rig.world.with(|w| w.facts().scavenges.clone()).into_iter().collect()
 }
@@ -218,8 +218,8 @@ fn runs(rig: &Rig) -> Vec<(usize, String)> {
 async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     let rig = Rig::new(quick_world(309));
     let truth = rig.watch_truth();
-    ask(&rig, &scavenges(50)).await;
-    let hand = spawn(&rig, 0);
+    submit(&rig, &scavenges(50)).await;
+    let running = spawn(&rig, 0);
     let (history, state) = rig.ended(LIMIT).await;
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
@@ -230,16 +230,16 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     }
     assert!(outline.find("LeadershipTransferred") > outline.rfind("NodeSelected"), "{shown}");
     let data = history.iter().filter_map(|r| if let Body::Event(e) = &r.body { event_data(e).ok() } else { None });
-    let told = data.filter(|data| data.to_string().contains("no disk space to speak of was won")).count();
-    assert_eq!(told, 4, "{shown}");
-    hand.worker.abort();
+    let reported = data.filter(|data| data.to_string().contains("reclaimed 0.0 MB")).count();
+    assert_eq!(reported, 4, "{shown}");
+    running.worker.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scavenge_stops_while_the_update_is_paused_and_goes_on_afterwards() {
+async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
     let rig = Rig::new(quick_world(310));
-    ask(&rig, &scavenges(1)).await;
-    let hand = spawn(&rig, 0);
+    submit(&rig, &scavenges(1)).await;
+    let running = spawn(&rig, 0);
     rig.until("TaskStarted", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(runs(&rig).len(), 1);
@@ -252,24 +252,24 @@ async fn a_scavenge_stops_while_the_update_is_paused_and_goes_on_afterwards() {
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
     assert_eq!(outline(&history).matches("TaskStarted").count(), 5, "{shown}");
-    hand.worker.abort();
+    running.worker.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scavenge_goes_on_without_its_worker_and_the_next_one_awaits_its_end() {
-    for is_told in [false, true] {
+async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
+    for is_graceful in [false, true] {
         let rig = Rig::new(quick_world(311));
         let truth = rig.watch_truth();
-        ask(&rig, &scavenges(2)).await;
+        submit(&rig, &scavenges(2)).await;
         let first = spawn(&rig, 0);
         rig.until("TaskStarted", 1).await;
         tokio::time::sleep(Duration::from_secs(30)).await;
         let before = runs(&rig);
-        if is_told {
+        if is_graceful {
             first.stop.send(Stop::AtSafePoint).unwrap();
             tokio::time::timeout(Duration::from_secs(10), first.worker)
                 .await
-                .expect("it does not wait")
+                .expect("the worker exits without waiting for the scavenge")
                 .unwrap()
                 .unwrap();
         } else {
@@ -278,7 +278,7 @@ async fn a_scavenge_goes_on_without_its_worker_and_the_next_one_awaits_its_end()
         let second = spawn(&rig, 1);
         rig.until("WorkerAssigned", 2).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!((before.len(), runs(&rig)), (1, before.clone()), "told {is_told}");
+        assert_eq!((before.len(), runs(&rig)), (1, before.clone()), "graceful: {is_graceful}");
         let (history, state) = rig.ended(LIMIT).await;
         let shown = lines(&history);
         assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");

@@ -1,4 +1,4 @@
-//! Whole updates in the simulated world, in virtual time.
+//! Complete updates, from request to result: the normal path, steering commands, and invalid or concurrent requests.
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
 const LIMIT: Duration = Duration::from_secs(3600);
 
 #[tokio::test(start_paused = true)]
-async fn the_facts_of_a_whole_update_are_as_the_golden_history_says() {
+async fn a_complete_update_matches_the_golden_history() {
     let rig = Rig::new(world(1));
     let truth = rig.watch_truth();
     let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
@@ -34,7 +34,7 @@ async fn the_facts_of_a_whole_update_are_as_the_golden_history_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_wins_again_after_it_resigned_cost_two_elections() {
+async fn a_leader_that_is_reelected_after_resigning_costs_two_elections() {
     let mut config = quick_world(7);
     config.faults.extend(Fault::by_name("leader-reelected", &config, "m6i.xlarge"));
     let rig = Rig::new(config);
@@ -46,7 +46,7 @@ async fn a_leader_that_wins_again_after_it_resigned_cost_two_elections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pause_takes_hold_before_the_next_stop_and_cancel_ends_with_every_node_running() {
+async fn pause_takes_effect_before_the_next_stop_and_cancel_ends_with_every_node_running() {
     let rig = Rig::new(quick_world(3));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -84,14 +84,14 @@ async fn pause_takes_hold_before_the_next_stop_and_cancel_ends_with_every_node_r
     let shown = lines(&history);
     let Some(End::Cancelled(end)) = state.end else { panic!("{shown}") };
     assert_eq!((end.by.as_deref(), end.not_running.len()), (Some("ann"), 0), "{shown}");
-    assert!(outline(&history).contains("CommandRefused"), "a command that is not supported is answered\n{shown}");
+    assert!(outline(&history).contains("CommandRefused"), "an unsupported command is refused\n{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
     assert_eq!(truth.check().iter().sum::<u32>(), 2, "{shown}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_wanted_already_is_skipped_and_a_restart_stops_each_node_once() {
+async fn nodes_with_the_target_type_are_skipped_and_a_restart_stops_each_node_once() {
     let rig = Rig::new(quick_world(4));
     let truth = rig.watch_truth();
     let (history, state) = rig.run(request("m6i.large"), LIMIT).await;
@@ -109,13 +109,13 @@ async fn what_is_wanted_already_is_skipped_and_a_restart_stops_each_node_once() 
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 }
 
-/// A request made of a status document, as `start --from` makes it.
+/// Builds a request from a status document, as `start --from` does.
 fn resumed(document: &serde_json::Value) -> UpdateRequested {
     let input: article::Input = serde_json::from_value(document.clone()).unwrap();
     input.into_request("prod".into())
 }
 
-/// What is logged, by whoever writes in this thread.
+/// Captures the log output of the current thread.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -131,7 +131,7 @@ impl Write for Log {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_in_a_stream_whose_name_is_no_id_in_lower_case_is_told_of_once() {
+async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
     let (log, rig) = (Log::default(), Rig::new(quick_world(9)));
     let writer = log.clone();
     let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
@@ -146,13 +146,13 @@ async fn a_request_in_a_stream_whose_name_is_no_id_in_lower_case_is_told_of_once
     let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", esdb_rollout_rig::lines(&history));
     let logged = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    let told: Vec<&str> = logged.lines().filter(|l| l.contains("ERROR") && l.contains(stream.as_str())).collect();
-    assert_eq!(told.len(), 1, "{logged}");
-    assert!(told[0].contains("UUID in lower case"), "{told:?}");
+    let errors: Vec<&str> = logged.lines().filter(|l| l.contains("ERROR") && l.contains(stream.as_str())).collect();
+    assert_eq!(errors.len(), 1, "{logged}");
+    assert!(errors[0].contains("UUID in lower case"), "{errors:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_status_document_is_gone_on_from_and_what_it_says_is_verified() {
+async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     let rig = Rig::new(quick_world(8));
     let truth = rig.watch_truth();
     let restart = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "gates": ["afterFirst"] });
@@ -171,14 +171,14 @@ async fn a_status_document_is_gone_on_from_and_what_it_says_is_verified() {
     };
     assert_eq!(statuses(&document), ["Success", "Pending", "Pending", "Pending"]);
 
-    // A restart cannot be seen afterwards: the document is believed, once the node is seen to run and to have caught up.
+    // A past restart cannot be verified, so the document is trusted once the node is running and caught up.
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(77)), ..rig.share() };
     let (history, state) = next.run_as(1, resumed(&document), LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     assert!(outline(&history).contains("NodeSkipped esdb-4"), "{}", lines(&history));
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 
-    // A type can be seen: who is said to have it, and has not, is taken again. What is not listed is not touched.
+    // The type can be verified, so a node that wrongly claims it is updated again. Unlisted nodes are not touched.
     document["UpdateStrategy"] = "Ec2InstanceTypeUpdate".into();
     document["TargetInstanceType"] = "m6i.xlarge".into();
     document["EventStoreNodeUpdates"].as_array_mut().unwrap().truncate(1);
@@ -189,7 +189,7 @@ async fn a_status_document_is_gone_on_from_and_what_it_says_is_verified() {
     assert!(outline(&history).contains("NodeUpdated esdb-4"), "{}", lines(&history));
     drop(truth);
 
-    // Time already spent counts.
+    // Time already spent counts towards the node timeout.
     document["EventStoreNodeUpdates"][0]["NodeUpdateStatus"] = "InProgress".into();
     document["EventStoreNodeUpdates"][0]["UpdateIterations"] = 21.into();
     document["MaxNumberOfIterationsPerNodeUpdate"] = 20.into();
@@ -262,19 +262,19 @@ async fn a_second_update_of_a_busy_cluster_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_for_a_cluster_that_a_worker_does_not_know_is_left_to_one_that_does() {
+async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
     let rig = Rig::new(quick_world(9));
     let truth = rig.watch_truth();
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let mut stranger = rig.worker(5);
-    stranger.writer.worker = "w2".into();
-    let handle = stranger.clusters.values().next().unwrap().clone();
-    stranger.clusters = std::sync::Arc::new([("other".into(), handle)].into());
-    let (stop_stranger, stopped) = tokio::sync::watch::channel(Stop::No);
-    let stranger = tokio::spawn(stranger.run(StartPoint::CheckpointOrBeginning, stopped));
-    // The one that knows it is being restarted meanwhile, and begins at the checkpoint.
+    let mut other_worker = rig.worker(5);
+    other_worker.writer.worker = "w2".into();
+    let handle = other_worker.clusters.values().next().unwrap().clone();
+    other_worker.clusters = std::sync::Arc::new([("other".into(), handle)].into());
+    let (stop_other, stopped) = tokio::sync::watch::channel(Stop::No);
+    let other_worker = tokio::spawn(other_worker.run(StartPoint::CheckpointOrBeginning, stopped));
+    // Meanwhile the worker that knows the cluster is restarting. It then resumes from the checkpoint.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    assert_eq!(rig.history().await.len(), 1, "a stranger answers nothing");
+    assert_eq!(rig.history().await.len(), 1, "the other worker ignores the request");
     let (worker, stop) = rig.spawn(0);
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
@@ -282,7 +282,7 @@ async fn a_request_for_a_cluster_that_a_worker_does_not_know_is_left_to_one_that
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 
-    // Nobody who runs knows it. The request stays as it is, and the stranger goes on with what comes after it.
+    // No running worker knows the cluster. The request stays pending, and the other worker still handles later events.
     let next = Rig { update: UpdateId(uuid::Uuid::from_u128(99)), ..rig.share() };
     next.append(request("m6i.large").into(), 2).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
@@ -290,27 +290,27 @@ async fn a_request_for_a_cluster_that_a_worker_does_not_know_is_left_to_one_that
     next.append(CancelRequested::default().into(), 3).await;
     let (_, state) = next.ended(Duration::from_secs(30)).await;
     assert!(matches!(state.end, Some(End::Cancelled(_))));
-    stop_stranger.send(Stop::AtSafePoint).unwrap();
-    stranger.await.unwrap().unwrap();
+    stop_other.send(Stop::AtSafePoint).unwrap();
+    other_worker.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_living_namesake_makes_the_newcomer_leave_and_nothing_is_taken_from_it() {
+async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
     let rig = Rig::new(quick_world(9));
     rig.append(request("m6i.xlarge").into(), 1).await;
-    let (elder, stop) = rig.spawn(0);
+    let (first, stop) = rig.spawn(0);
     rig.until("NodeSelected", 1).await;
     let (newcomer, _stop) = rig.spawn(1);
-    let left = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it leaves within the lease");
+    let left = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it exits before lease expiry");
     assert!(matches!(left.unwrap(), Err(WorkerError::NamesakeAlive(_))));
     let (history, _) = rig.ended(LIMIT).await;
     assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1, "{}", lines(&history));
     stop.send(Stop::AtSafePoint).unwrap();
-    elder.await.unwrap().unwrap();
+    first.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_was_deleted_holds_up_no_other() {
+async fn a_deleted_stream_does_not_block_other_updates() {
     let rig = Rig::new(quick_world(10));
     let gone = Rig { update: UpdateId(uuid::Uuid::from_u128(78)), ..rig.share() };
     gone.append(request("m6i.xlarge").into(), 1).await;
@@ -320,7 +320,7 @@ async fn a_stream_that_was_deleted_holds_up_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_to_begin_later_is_planned_by_what_is_there_then() {
+async fn a_scheduled_update_is_planned_from_the_state_at_its_start_time() {
     let rig = Rig::new(quick_world(12));
     let truth = rig.watch_truth();
     let later = serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "notBefore": "2026-01-01T00:20:00Z" });
@@ -328,7 +328,7 @@ async fn what_is_to_begin_later_is_planned_by_what_is_there_then() {
     let (worker, stop) = rig.spawn(0);
     rig.until("WorkerAssigned", 1).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    // A person changes the replica's type meanwhile.
+    // Meanwhile an operator changes the replica's type.
     let replica = rig.world.with(|w| w.instance_of(3).clone());
     rig.world.with(|w| w.stop_instances(std::slice::from_ref(&replica))).unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -347,10 +347,10 @@ async fn what_is_to_begin_later_is_planned_by_what_is_there_then() {
     assert!(outline(&history).contains("NodeSkipped esdb-4"), "{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
-    assert_eq!(truth.check(), [1, 1, 1, 1], "the person stopped the replica, the update the others\n{shown}");
+    assert_eq!(truth.check(), [1, 1, 1, 1], "the operator stopped the replica, the update the others\n{shown}");
 }
 
-/// Shows nothing of the updates' streams the first times.
+/// A lagging node: the first reads of update streams return nothing.
 struct Behind(std::sync::atomic::AtomicUsize);
 
 #[async_trait::async_trait]
@@ -366,7 +366,7 @@ impl esdb_rollout_rig::tap::Tap for Behind {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_whoever_answers_does_not_show_yet_is_not_passed_over() {
+async fn a_request_that_a_lagging_read_misses_is_not_skipped() {
     let rig = Rig::new(quick_world(13));
     let behind = esdb_rollout_rig::tap::tapped(&rig, std::sync::Arc::new(Behind(20.into())));
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -377,7 +377,7 @@ async fn a_request_that_whoever_answers_does_not_show_yet_is_not_passed_over() {
     worker.await.unwrap().unwrap();
 }
 
-/// Denies some calls while it is told to, for so long, or for good.
+/// Denies the listed calls while `on` is set, until the time `until`.
 struct Denies {
     on: std::sync::atomic::AtomicBool,
     calls: &'static [(esdb_rollout_rig::tap::Kind, &'static str)],
@@ -398,7 +398,7 @@ impl esdb_rollout_rig::tap::Tap for Denies {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_is_denied_for_a_moment_is_not_passed_over_and_for_good_it_is_answered_where_it_can_be() {
+async fn a_briefly_denied_request_is_retried_and_a_permanently_denied_one_is_rejected_if_possible() {
     use esdb_rollout_rig::tap::Kind::{Append, Read};
     let denied: [&[(esdb_rollout_rig::tap::Kind, &str)]; 4] = [
         &[(Read, "clusterUpdate-")],
@@ -433,17 +433,17 @@ async fn a_request_that_is_denied_for_a_moment_is_not_passed_over_and_for_good_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_waits_for_the_store_ends_when_it_is_asked_to() {
+async fn a_worker_that_waits_for_the_event_store_exits_when_asked_to_stop() {
     let rig = Rig::new(quick_world(15));
     rig.world.with(|w| (0..4).for_each(|n| w.freeze(n)));
     let (worker, stop) = rig.spawn(0);
     tokio::time::sleep(Duration::from_secs(20)).await;
     stop.send(Stop::AtSafePoint).unwrap();
-    tokio::time::timeout(Duration::from_secs(1), worker).await.expect("at once").unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(1), worker).await.expect("the worker exits immediately").unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_can_give_no_sign_of_life_brings_its_node_back_before_it_ends() {
+async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exits() {
     for (nodes, deleted) in [(1, true), (2, true), (2, false), (4, false)] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(90), ..quick_world(16) });
         let truth = rig.watch_truth();
@@ -462,18 +462,19 @@ async fn a_worker_that_can_give_no_sign_of_life_brings_its_node_back_before_it_e
         } else {
             denies.on.store(true, std::sync::atomic::Ordering::SeqCst);
         }
-        let left = tokio::time::timeout(LIMIT, worker).await.expect("it ends").unwrap();
+        let left = tokio::time::timeout(LIMIT, worker).await.expect("the worker exits").unwrap();
         let history = rig.history().await;
         let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
         assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{}", lines(&history));
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
         assert_eq!(outline(&history).matches("CaughtUp").count(), nodes, "{}", lines(&history));
-        // One of its name takes nothing: without a heartbeat of its own nobody's silence is proved.
-        let (namesake, _stop) = denied.spawn(1);
-        let left = tokio::time::timeout(LIMIT, namesake).await.expect("it ends").unwrap();
+        // A worker with the same name takes nothing over: without its own heartbeat it cannot prove that a lease has
+        // expired.
+        let (same_name, _stop) = denied.spawn(1);
+        let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
         assert_eq!(outline(&rig.history().await).matches("WorkerAssigned").count(), 1);
-        // One of another name takes over what the first cannot be heard to hold any more.
+        // A worker with another name takes over once the first worker's lease has expired.
         let mut other = rig.worker(2);
         other.writer.worker = "w2".into();
         let (stop, stopped) = tokio::sync::watch::channel(Stop::No);

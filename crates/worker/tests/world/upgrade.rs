@@ -1,4 +1,5 @@
-//! Streams that the worker of an earlier release wrote (`tests/fixtures/streams/`) open whole, and today's worker finishes them.
+//! Streams written by an earlier release (`tests/fixtures/streams/`) decode completely, and the current worker finishes
+//! them.
 
 #[path = "upgrade/replay.rs"]
 mod replay;
@@ -48,7 +49,7 @@ fn streams() -> [(&'static str, Value); 10] {
     ]
 }
 
-/// The events of a recorded stream, and the summary of its release's fold after each.
+/// Returns the events of a recorded stream, and a summary of the state that its release folded after each event.
 fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/fixtures/streams/725c8da/{name}.jsonl"));
     let read = |(line, revision): (&str, u64)| {
@@ -103,14 +104,14 @@ fn every_prefix_folds_as_it_did_in_its_release() {
     }
 }
 
-/// What an operation leaves on each node.
+/// The expected effect of an operation on each node.
 #[derive(Clone, Copy)]
 struct Effect {
     instance_type: &'static str,
     stops: u32,
     restarts: bool,
     scavenges: bool,
-    /// On how many nodes a command runs.
+    /// The number of nodes on which a command runs.
     commands: usize,
 }
 
@@ -119,7 +120,8 @@ const REBOOT: Effect = Effect { restarts: true, ..NOTHING };
 const RESTART: Effect = Effect { stops: 1, ..REBOOT };
 const RESIZE: Effect = Effect { instance_type: "m6i.xlarge", ..RESTART };
 
-/// Kills the recorded worker after each of its appends, and has today's worker take over. The second follower's turn is like the first's.
+/// Kills the recorded worker after each of its appends, and has the current worker take over. The second follower is
+/// skipped, because its events mirror the first one's.
 async fn is_finished_from_anywhere(name: &str, effect: Effect) {
     let (events, _) = recorded(name);
     let is_last_of_append = |at: &usize| written_at(&events[at - 1]) != written_at(&events[*at]);
@@ -182,31 +184,31 @@ fn scavenged(world: &World, n: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resize_and_a_restart_under_way_are_finished() {
+async fn a_resize_and_a_restart_in_progress_are_finished() {
     is_finished_from_anywhere("resize", RESIZE).await;
     is_finished_from_anywhere("restart", RESTART).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reboot_under_way_is_finished() {
+async fn a_reboot_in_progress_is_finished() {
     is_finished_from_anywhere("reboot", REBOOT).await;
     is_finished_from_anywhere("reboot-with-probe", REBOOT).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_command_under_way_is_finished() {
+async fn a_command_in_progress_is_finished() {
     is_finished_from_anywhere("command", Effect { commands: 3, ..REBOOT }).await;
     is_finished_from_anywhere("command-taken-over", Effect { commands: 3, ..NOTHING }).await;
     is_finished_from_anywhere("command-failed", Effect { commands: 1, ..NOTHING }).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_scavenge_under_way_is_finished() {
+async fn a_scavenge_in_progress_is_finished() {
     is_finished_from_anywhere("scavenge-paused", Effect { scavenges: true, ..NOTHING }).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_with_held_capacity_is_finished_and_leaves_nothing_reserved() {
+async fn an_update_with_reserved_capacity_is_finished_and_leaves_no_reservation() {
     is_finished_from_anywhere("resize-with-capacity-and-probe", RESIZE).await;
 }
 
@@ -219,7 +221,7 @@ async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
 const ENUMERATIONS: [&str; 9] =
     ["strategy", "role", "reason", "state", "kept", "result", "outcome", "severity", "instanceState"];
 
-/// Every field of `then` is in `now`, with the same JSON type. The release ignores additional fields.
+/// Asserts that every field of `then` is in `now` with the same JSON type. The release ignores additional fields.
 fn assert_readable(now: &Value, then: &Value, path: &str) {
     assert_eq!(discriminant(now), discriminant(then), "{path}: {now}, was {then}");
     match (now, then) {

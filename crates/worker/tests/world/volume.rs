@@ -1,4 +1,4 @@
-//! A node whose volume is not mounted after its start, and an instance that a person keeps stopped.
+//! A node whose volume is not mounted after its start, and an instance that an operator keeps stopped.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
 const MISSING: &str =
-    "esdb-1's database lies on / (8 GB) now, and lay on /var/lib/eventstore (500 GB): is the volume mounted?";
+    "esdb-1's database is now on / (8 GB), but was on /var/lib/eventstore (500 GB): is the volume mounted?";
 
 fn unmounted(seed: u64, log: u64) -> Rig {
     let faults = vec![Fault::ComesBackEmpty { node: 0 }];
@@ -22,17 +22,17 @@ fn unmounted(seed: u64, log: u64) -> Rig {
 }
 
 fn kept(history: &[Recorded], node: &str) -> Vec<(DataKept, String)> {
-    let told = history.iter().filter_map(|r| match &r.body {
+    let reported = history.iter().filter_map(|r| match &r.body {
         Body::Event(event) => match &**event {
             Event::CaughtUp(e) if e.node.as_str() == node => Some((e.data_kept.kept, e.data_kept.how.clone())),
             _ => None,
         },
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     });
-    told.collect()
+    reported.collect()
 }
 
-fn ends_with_it(history: &[Recorded], state: &State) {
+fn assert_data_lost(history: &[Recorded], state: &State) {
     let shown = lines(history);
     let Some(End::Failed(end)) = &state.end else { panic!("{shown}") };
     assert!(end.code == "dataLost" && end.remedy.starts_with(MISSING), "{}\n{shown}", end.remedy);
@@ -41,12 +41,13 @@ fn ends_with_it(history: &[Recorded], state: &State) {
     assert!(!after.contains("InstanceStopRequested"), "no other node is stopped\n{shown}");
 }
 
-/// Be it a log that is fetched in no time, and also where the worker that heard of the disk before the stop is gone.
+/// Includes a log so small that it replicates instantly, and a takeover from the worker that saw the disk before the
+/// stop.
 #[tokio::test(start_paused = true)]
-async fn a_volume_that_is_not_mounted_ends_the_update_at_any_size_of_the_log() {
+async fn an_unmounted_volume_fails_the_update_at_any_log_size() {
     for log in [100_000, 5_000_000, 1_000_000_000] {
         let (history, state) = unmounted(31, log).run(request("m6i.xlarge"), LIMIT).await;
-        ends_with_it(&history, &state);
+        assert_data_lost(&history, &state);
     }
     let rig = unmounted(32, 5_000_000);
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -57,19 +58,19 @@ async fn a_volume_that_is_not_mounted_ends_the_update_at_any_size_of_the_log() {
     first.abort();
     let (worker, stop) = rig.spawn(1);
     let (history, state) = rig.ended(LIMIT).await;
-    ends_with_it(&history, &state);
+    assert_data_lost(&history, &state);
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
 
-/// A large database does not fit the root disk: the person is called while it is still being fetched, and once the volume is there all goes on.
+/// A large database does not fit on the root disk, so the update parks while the node is still replicating.
 #[tokio::test(start_paused = true)]
-async fn whoever_mounts_the_volume_in_time_has_the_update_go_on() {
+async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
     let rig = unmounted(33, 20_000_000_000);
     rig.append(request("m6i.xlarge").into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("UpdateParked", 1).await;
-    let parked = fold(&rig.history().await).parked.expect("it is parked");
+    let parked = fold(&rig.history().await).parked.expect("the update is parked");
     assert_eq!((parked.code.as_str(), parked.found.as_str()), ("dataLost", MISSING), "{}", parked.remedy);
     rig.world.with(|w| {
         w.kill(0);
@@ -83,12 +84,12 @@ async fn whoever_mounts_the_volume_in_time_has_the_update_go_on() {
     worker.await.unwrap().unwrap();
 }
 
-/// Somebody uses the stop to enlarge the volume; and a cluster whose nodes say nothing of their disks is judged as ever.
+/// An operator uses the stop to enlarge the volume. Nodes that do not report their disks get the usual data check.
 #[tokio::test(start_paused = true)]
-async fn a_volume_that_grew_is_no_loss_and_neither_is_a_disk_that_nobody_tells_of() {
-    for is_told in [true, false] {
+async fn neither_a_larger_volume_nor_an_unreported_disk_counts_as_data_loss() {
+    for reports_disk in [true, false] {
         let rig = Rig::new(quick_world(34));
-        if !is_told {
+        if !reports_disk {
             rig.world.with(|w| (0..w.node_count()).for_each(|n| w.hide_disk(n)));
         }
         rig.append(request("m6i.xlarge").into(), 1).await;
@@ -102,19 +103,19 @@ async fn a_volume_that_grew_is_no_loss_and_neither_is_a_disk_that_nobody_tells_o
     }
 }
 
-/// What EC2 changes of a stopped instance alone is changed while a restart keeps it stopped.
+/// The hold tag lets an operator change attributes that EC2 allows to change only on a stopped instance.
 #[tokio::test(start_paused = true)]
-async fn an_instance_stays_stopped_while_a_person_asks_for_it_and_no_longer_than_is_safe() {
+async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
     let restart: UpdateRequested = serde_json::from_value(serde_json::json!({
         "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-1"]
     }))
     .unwrap();
-    // What ends it, and within which time after that the instance is started.
+    // Each row gives the event that ends the hold, and the seconds within which the instance then starts.
     type Change = fn(&mut esdb_rollout_sim::world::World);
     let rows: [(&str, Change, std::ops::Range<u64>); 3] = [
         ("the tag is removed", |w| _ = w.facts_mut().instances[0].details.tags.remove(HOLD_TAG), 0..10),
         ("another voter freezes", |w| w.freeze(1), 0..60),
-        ("nobody comes back", |_| {}, 400..600),
+        ("the hold times out", |_| {}, 400..600),
     ];
     for (what, end, within) in rows {
         let rig = Rig::new(quick_world(35));
@@ -123,8 +124,11 @@ async fn an_instance_stays_stopped_while_a_person_asks_for_it_and_no_longer_than
         let (worker, stop) = rig.spawn(0);
         rig.until("InstanceStopped", 1).await;
         tokio::time::sleep(Duration::from_secs(120)).await;
-        let told = fold(&rig.history().await).delayed.expect("it waits");
-        assert!(told.reason == "heldStopped" && told.detail.contains("until you remove it"), "{what}: {told:?}");
+        let reported = fold(&rig.history().await).delayed.expect("the update is delayed");
+        assert!(
+            reported.reason == "heldStopped" && reported.detail.contains("until you remove it"),
+            "{what}: {reported:?}"
+        );
         assert_eq!(rig.world.with(|w| w.instance_state(0)), InstanceState::Stopped, "{what}");
         let ended = rig.clock.now();
         rig.world.with(end);

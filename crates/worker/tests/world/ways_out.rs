@@ -1,4 +1,5 @@
-//! A node that runs with its new type and never answers: what a person asks for then is done, and what they do by hand is kept.
+//! Cancelling, rolling back and superseding an update, mostly while a node is unresponsive with its new type. The
+//! worker carries out the operator's command, and keeps manual changes.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ const LIMIT: Duration = Duration::from_secs(3 * 3600);
 const OLD: &str = "m6i.large";
 const TARGET: &str = "m6i.xlarge";
 
-/// A world in which that node is silent after every start, and says nothing more of that once it has its old type again.
-fn silent_as_the_new_type(seed: u64, node: usize) -> Rig {
+/// Creates a world in which `node` is unresponsive after every start, until it no longer has the target type.
+fn unresponsive_with_new_type(seed: u64, node: usize) -> Rig {
     let mut config = quick_world(seed);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
     config.faults.push(Fault::StaysSilent { node, for_: None });
@@ -48,14 +49,14 @@ fn types(rig: &Rig) -> Vec<String> {
     rig.world.with(|w| (0..w.node_count()).map(|n| w.instance_type(n).to_owned()).collect())
 }
 
-async fn person_is_called(rig: &Rig) -> UpdateParked {
+async fn until_parked(rig: &Rig) -> UpdateParked {
     for _ in 0..20_000 {
         if let Some(parked) = fold(&rig.history().await).parked {
             return parked;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    panic!("nobody is called\n{}", lines(&rig.history().await));
+    panic!("the update did not park\n{}", lines(&rig.history().await));
 }
 
 fn result_of(state: &State, node: &str) -> Option<NodeResult> {
@@ -63,14 +64,14 @@ fn result_of(state: &State, node: &str) -> Option<NodeResult> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_cancels_or_rolls_back_gets_a_silent_node_back_as_it_was() {
-    // A replica, which is the first, and a voter.
+async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
+    // The replica, which is updated first, and a voter.
     for (node, rolls_back) in [(3, false), (1, false), (1, true)] {
-        let rig = silent_as_the_new_type(80, node);
+        let rig = unresponsive_with_new_type(80, node);
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
-        let parked = person_is_called(&rig).await;
+        let parked = until_parked(&rig).await;
         let names_it = parked.remedy.contains(&format!("esdb-rollout rollback {}", rig.update));
         assert!(parked.code == "nodeSilent" && names_it, "{parked:?}");
         let asked: Event =
@@ -89,9 +90,9 @@ async fn whoever_cancels_or_rolls_back_gets_a_silent_node_back_as_it_was() {
     }
 }
 
-/// It keeps its type, so that another start, on another host, is all that can be done for it.
+/// A restart keeps the type, so the only possible recovery is another start, on another host.
 #[tokio::test(start_paused = true)]
-async fn a_restarted_node_that_stays_silent_is_started_once_more_for_whoever_cancels() {
+async fn cancelling_a_restart_stops_and_starts_an_unresponsive_node_once_more() {
     let mut config = quick_world(81);
     config.faults.push(Fault::StaysSilent { node: 3, for_: None });
     let rig = Rig::new(config);
@@ -99,11 +100,11 @@ async fn a_restarted_node_that_stays_silent_is_started_once_more_for_whoever_can
     let restart = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
     rig.append(Event::UpdateRequested(serde_json::from_value(restart).unwrap()), 1).await;
     let (worker, stop) = rig.spawn(0);
-    person_is_called(&rig).await;
+    until_parked(&rig).await;
     rig.append(CancelRequested::default().into(), 2).await;
-    // In vain at first: nobody goes on and on, and a stop by hand has it started again.
+    // That start does not help, and the worker does not repeat it. After a manual stop, it starts the instance again.
     rig.until("InstanceStopped", 2).await;
-    let parked = person_is_called(&rig).await;
+    let parked = until_parked(&rig).await;
     assert!(parked.remedy.contains("aws ec2 stop-instances"), "{parked:?}");
     rig.world.with(|w| {
         w.cease_faults();
@@ -119,8 +120,9 @@ async fn a_restarted_node_that_stays_silent_is_started_once_more_for_whoever_can
     truth.check();
 }
 
-/// Stops the instance as a person does, and gives it another type, which takes them a while. The tag keeps it stopped for so long.
-async fn changes_by_hand(rig: &Rig, node: usize, to: &str) {
+/// Stops the instance and changes its type a minute later, as an operator would. The hold tag keeps it stopped
+/// meanwhile.
+async fn resize_manually(rig: &Rig, node: usize, to: &str) {
     rig.world.with(|w| {
         let id = w.instance_of(node).clone();
         w.facts_mut().instances[node].details.tags.insert(HOLD_TAG.into(), "1".into());
@@ -138,14 +140,14 @@ async fn changes_by_hand(rig: &Rig, node: usize, to: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_type_that_a_person_gives_a_silent_node_is_kept_be_it_the_old_one() {
+async fn a_type_that_an_operator_sets_on_an_unresponsive_node_is_kept_even_if_it_is_the_old_one() {
     for (to, cancelled) in [(OLD, false), ("r6i.large", false), ("r6i.large", true)] {
-        let rig = silent_as_the_new_type(82, 3);
+        let rig = unresponsive_with_new_type(82, 3);
         let truth = rig.watch_truth();
         rig.append(request(TARGET).into(), 1).await;
         let (worker, stop) = rig.spawn(0);
-        person_is_called(&rig).await;
-        changes_by_hand(&rig, 3, to).await;
+        until_parked(&rig).await;
+        resize_manually(&rig, 3, to).await;
         if cancelled {
             tokio::time::sleep(Duration::from_secs(5)).await;
             rig.append(CancelRequested::default().into(), 2).await;
@@ -163,9 +165,9 @@ async fn a_type_that_a_person_gives_a_silent_node_is_kept_be_it_the_old_one() {
         assert_eq!(result_of(&state, "esdb-4"), Some(NodeResult::RolledBack), "{shown}");
         let stopped = |f: &ForeignChangeSeen| to == OLD && f.what == "instanceStopped";
         let changed = |f: &ForeignChangeSeen| f.what == "instanceType" && f.found == to;
-        let says_so = |e: &Event| matches!(e, Event::ForeignChangeSeen(f) if stopped(f) || changed(f));
-        let told = history.iter().any(|r| matches!(&r.body, Body::Event(event) if says_so(event)));
-        assert!(told, "{shown}");
+        let is_expected = |e: &Event| matches!(e, Event::ForeignChangeSeen(f) if stopped(f) || changed(f));
+        let reported = history.iter().any(|r| matches!(&r.body, Body::Event(event) if is_expected(event)));
+        assert!(reported, "{shown}");
         if !cancelled {
             rig.append(CancelRequested::default().into(), 2).await;
             rig.ended(LIMIT).await;
@@ -177,26 +179,26 @@ async fn a_type_that_a_person_gives_a_silent_node_is_kept_be_it_the_old_one() {
     }
 }
 
-/// Another update of the same world.
+/// Returns a rig for another update in the same world.
 fn another(rig: &Rig, number: u128) -> Rig {
     Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() }
 }
 
-fn asks(more: serde_json::Value) -> UpdateRequested {
+fn request_with(more: serde_json::Value) -> UpdateRequested {
     let mut request = serde_json::to_value(request("m6i.2xlarge")).unwrap();
     request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     serde_json::from_value(request).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_with_a_silent_node_gives_its_place_to_whatever_supersedes_it() {
-    let rig = silent_as_the_new_type(83, 1);
+async fn an_update_with_an_unresponsive_node_can_be_superseded() {
+    let rig = unresponsive_with_new_type(83, 1);
     let truth = rig.watch_truth();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
-    person_is_called(&rig).await;
+    until_parked(&rig).await;
     let next = another(&rig, 77);
-    next.append(asks(json!({ "supersedes": rig.update })).into(), 2).await;
+    next.append(request_with(json!({ "supersedes": rig.update })).into(), 2).await;
     let (history, state) = next.ended(LIMIT).await;
     let shown = format!("{}\n{}", lines(&rig.history().await), lines(&history));
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
@@ -207,7 +209,7 @@ async fn an_update_with_a_silent_node_gives_its_place_to_whatever_supersedes_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rollback_is_given_up_for_no_request_that_leaves_its_nodes_changed() {
+async fn a_rollback_is_superseded_only_by_a_request_that_covers_its_nodes() {
     for (nodes, rejected) in [(json!(["esdb-1"]), true), (json!(null), false)] {
         let rig = Rig::new(quick_world(84));
         rig.append(request(TARGET).into(), 1).await;
@@ -215,7 +217,7 @@ async fn a_rollback_is_given_up_for_no_request_that_leaves_its_nodes_changed() {
         rig.until("NodeUpdated", 2).await;
         rig.append(RollbackRequested::default().into(), 2).await;
         let next = another(&rig, 78);
-        next.append(asks(json!({ "supersedes": rig.update, "nodes": nodes })).into(), 3).await;
+        next.append(request_with(json!({ "supersedes": rig.update, "nodes": nodes })).into(), 3).await;
         let (_, state) = next.ended(LIMIT).await;
         let (history, _) = rig.ended(LIMIT).await;
         let shown = lines(&history);
@@ -233,9 +235,9 @@ async fn a_rollback_is_given_up_for_no_request_that_leaves_its_nodes_changed() {
     }
 }
 
-/// The newest wish counts: a rollback lifts the pause before it, and a pause after it holds the rollback.
+/// The latest command wins: a rollback clears an earlier pause, and a later pause suspends the rollback.
 #[tokio::test(start_paused = true)]
-async fn a_rollback_of_a_paused_update_begins_at_once_and_can_be_paused_itself() {
+async fn a_rollback_of_a_paused_update_starts_immediately_and_can_itself_be_paused() {
     let rig = Rig::new(quick_world(85));
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
@@ -249,8 +251,8 @@ async fn a_rollback_of_a_paused_update_begins_at_once_and_can_be_paused_itself()
     tokio::time::sleep(Duration::from_secs(3600)).await;
     let held = rig.history().await;
     assert!(fold(&held).end.is_none(), "{}", lines(&held));
-    let told = held_by_a_person(rig.update, &fold(&held)).and_then(|why| why.remedy);
-    assert_eq!(told, Some(format!("to go on: esdb-rollout resume {}", rig.update)));
+    let reported = held_by_a_person(rig.update, &fold(&held)).and_then(|why| why.remedy);
+    assert_eq!(reported, Some(format!("to continue: esdb-rollout resume {}", rig.update)));
     rig.append(ResumeRequested::default().into(), 5).await;
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&history));

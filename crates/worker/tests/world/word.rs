@@ -1,4 +1,4 @@
-//! A check that is asked while a node is out.
+//! The `while_out` hook: a health check that is polled while a node is out of service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +16,13 @@ use tokio::time::sleep;
 
 use crate::probing::retry;
 
-/// An alarm that rings, or does not.
+/// A `while_out` hook that fails while the alarm is firing.
 #[derive(Default)]
 struct Alarm(AtomicBool);
 
 impl Alarm {
-    fn rings(&self, rings: bool) {
-        self.0.store(rings, Ordering::SeqCst);
+    fn set_firing(&self, firing: bool) {
+        self.0.store(firing, Ordering::SeqCst);
     }
 }
 
@@ -37,36 +37,39 @@ impl Commands for Alarm {
     }
 
     async fn run(&self, _: Job) -> RunResult {
-        RunResult::new(self.0.load(Ordering::SeqCst).then(|| "exit code 1".to_owned()), vec!["it rings".into()])
+        RunResult::new(
+            self.0.load(Ordering::SeqCst).then(|| "exit code 1".to_owned()),
+            vec!["the alarm is firing".into()],
+        )
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_three_noes_while_a_node_is_out_no_other_is_taken_before_a_yes_or_a_persons_word() {
-    for a_person_comes in [false, true] {
+async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_retry() {
+    for operator_retries in [false, true] {
         let rig = Rig::new(world(411));
         let alarm = Arc::new(Alarm::default());
         rig.append(request("m6i.xlarge").into(), 1).await;
         let (_stop, stopped) = watch::channel(Stop::No);
         let worker = rig.worker(0).run_with(alarm.clone(), StartPoint::CheckpointOrBeginning, stopped);
         let worker = tokio::spawn(worker);
-        // Two noes are what a node may cost.
+        // Two failures during one node update are tolerated.
         rig.until("InstanceStopRequested", 1).await;
-        alarm.rings(true);
+        alarm.set_firing(true);
         sleep(Duration::from_secs(30)).await;
-        alarm.rings(false);
+        alarm.set_firing(false);
         rig.until("InstanceStopRequested", 2).await;
-        alarm.rings(true);
+        alarm.set_firing(true);
         rig.until("UpdateParked", 1).await;
         let history = rig.history().await;
         let (shown, outline) = (lines(&history), outline(&history));
         assert_eq!(["NodeSelected", "NodeUpdated"].map(|fact| outline.matches(fact).count()), [2, 2], "{shown}");
         assert!(shown.contains("while_out `alarm` fails, so esdb-"), "{shown}");
-        if a_person_comes {
+        if operator_retries {
             retry(&rig, 2).await;
             rig.until("NodeSelected", 3).await;
         }
-        alarm.rings(false);
+        alarm.set_firing(false);
         let (history, state) = rig.ended(Duration::from_secs(3600)).await;
         assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
         worker.abort();

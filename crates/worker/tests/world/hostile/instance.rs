@@ -1,4 +1,4 @@
-//! An instance of which EC2 says nothing that matters here but its type and its state.
+//! Builds an `Instance` for tests that depend only on its type and state.
 
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::{Instance, InstanceDetails, InstanceState};

@@ -1,4 +1,4 @@
-//! What must hold of any history, where no node has been heard: for the tests here, and for `.fuzz/`.
+//! Invariants that hold for any history while no node has been observed. The tests here and `.fuzz/` share them.
 
 #[path = "instance.rs"]
 pub mod instance;
@@ -21,17 +21,17 @@ use esdb_rollout_views::progress::Progress;
 use esdb_rollout_views::timeline::Line;
 use uuid::Uuid;
 
-/// Whoever holds it decides the same twice, and no call that it decides on is let pass; all that is shown of it can be shown. EC2 says `says`
-/// of every instance, or nothing.
-pub fn look(history: &[Recorded], state: &State, says: Option<InstanceState>, now: Moment) {
+/// Checks that the decision is deterministic, that the audit rejects any call it decides on, and that every view
+/// renders. EC2 reports `reported` as the state of every instance, or reports nothing.
+pub fn look(history: &[Recorded], state: &State, reported: Option<InstanceState>, now: Moment) {
     let members = state.plan.iter().flat_map(|p| &p.members);
-    let seen = |member: &PlannedMember, says| {
-        let instance = instance::instance(member.instance.clone(), member.old_type.clone(), says);
+    let seen = |member: &PlannedMember, reported| {
+        let instance = instance::instance(member.instance.clone(), member.old_type.clone(), reported);
         let first = InstanceSeen::first(instance, now);
         (member.instance.clone(), InstanceSeen { state_since: Moment::default(), times: 3, ..first })
     };
     let instances: BTreeMap<InstanceId, InstanceSeen> =
-        says.map(|says| members.clone().map(|m| seen(m, says)).collect()).unwrap_or_default();
+        reported.map(|reported| members.clone().map(|m| seen(m, reported)).collect()).unwrap_or_default();
     let watch = ClusterWatch::new(members.map(|m| m.node.clone()));
     let observed = Observed {
         me: state.holder.as_ref().map_or(Incarnation(Uuid::nil()), |h| h.incarnation),
@@ -58,12 +58,12 @@ pub fn look(history: &[Recorded], state: &State, says: Option<InstanceState>, no
         wall: jiff::Timestamp::UNIX_EPOCH,
     };
     let next = react(state, &observed, now);
-    assert_eq!(next, react(state, &observed, now), "one state, two answers");
+    assert_eq!(next, react(state, &observed, now), "the decision is deterministic");
     if let Next::Act(action) = &next {
-        assert!(audit(action, state, &observed, now).is_err(), "nobody has been seen, and {} is let pass", action.call);
+        assert!(audit(action, state, &observed, now).is_err(), "{} passed the audit without observations", action.call);
     }
     let wall = jiff::Timestamp::UNIX_EPOCH;
     assert!(!Progress::of(UpdateId(Uuid::nil()), state, history, wall).to_string().is_empty());
-    serde_json::to_string(&StatusDocument::of(state, history, wall)).expect("a document is JSON");
+    serde_json::to_string(&StatusDocument::of(state, history, wall)).expect("the status document serializes");
     assert!(history.iter().all(|recorded| !Line::of(recorded).to_string().is_empty()));
 }

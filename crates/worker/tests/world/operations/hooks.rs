@@ -14,7 +14,7 @@ use crate::probing::retry;
 const PROXY: &[&str] = &["drain", "refill"];
 
 #[tokio::test(start_paused = true)]
-async fn resume_overrides_no_failing_hook_and_retry_does_for_one_node() {
+async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     let rig = Rig::new(quick_world(511));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     shell.fail(&["drain"]);
@@ -108,7 +108,7 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_hook_before_it_a_failing_hook_after_a_node_is_a_warning() {
+async fn a_failing_after_node_hook_is_a_warning_if_there_is_no_before_node_hook() {
     let rig = Rig::new(quick_world(515));
     let shell = Shell::new(&rig);
     shell.fail(&["refill"]);
@@ -119,7 +119,7 @@ async fn without_a_hook_before_it_a_failing_hook_after_a_node_is_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_without_the_hooks_brings_the_node_back_and_leaves_the_rest_to_one_that_has_them() {
+async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     let rig = Rig::new(quick_world(516));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     start(&rig, &Spec::default()).await;

@@ -1,4 +1,5 @@
-//! Commands, hooks, scavenges and the probe when an operator intervenes or the worker dies. Each test is judged by the simulated world.
+//! Commands, hooks, scavenges and the write probe when an operator intervenes or the worker crashes. The tests check
+//! the resulting state of the simulated world.
 
 mod hooks;
 mod recovery;
@@ -30,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(4 * 3600);
 /// How long every command and hook takes.
 const TAKES: Duration = Duration::from_secs(15);
 
-/// The time limit of each.
+/// The timeout of every command and hook.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const fn seconds(n: u64) -> Duration {
@@ -39,7 +40,8 @@ const fn seconds(n: u64) -> Duration {
 
 type Script = Box<dyn Fn(&SimWorld, usize) -> RunResult + Send + Sync>;
 
-/// The workers' machine. The command `patch` runs `script`, `drain` and `refill` change a proxy, and `alarm` only answers.
+/// The workers' machine. The command `patch` runs `script`, `drain` and `refill` update a proxy, and `alarm` is a
+/// health check without side effects.
 struct Shell {
     world: SimWorld,
     terms: Terms,
@@ -75,7 +77,7 @@ impl Shell {
         self.jobs.lock().unwrap().iter().filter(|job| job.run.command == command).cloned().collect()
     }
 
-    /// Waits until a command has been started this often.
+    /// Waits until a command has been started `times` times.
     async fn until(&self, command: &str, times: usize) {
         let started = async {
             while self.runs(command).len() < times {
@@ -85,7 +87,7 @@ impl Shell {
         tokio::time::timeout(seconds(3600), started).await.unwrap_or_else(|_| panic!("{command} does not run"));
     }
 
-    /// Starts a worker whose configuration has these of the hooks `drain`, `refill` and `alarm`.
+    /// Starts a worker that is configured with a subset of the hooks `drain`, `refill` and `alarm`.
     fn worker(self: &Arc<Self>, rig: &Rig, number: u128, hooks: &'static [&'static str]) -> Process {
         let (stop, stopped) = watch::channel(Stop::No);
         let commands = Arc::new(Configuration { shell: self.clone(), hooks });
@@ -133,7 +135,7 @@ impl Commands for Configuration {
     }
 }
 
-/// A worker. Dropping it is `kill -9`: the commands that it has started continue.
+/// A worker process. Dropping it acts like `kill -9`: commands that it has started keep running.
 struct Process(JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>);
 
 impl Process {
@@ -168,7 +170,7 @@ async fn append(rig: &Rig, stream: &str, expected: Expected, event_type: &str, d
     }
 }
 
-/// The update's stream at one moment.
+/// A snapshot of the update's stream.
 struct Stream(History);
 
 impl Stream {
@@ -201,7 +203,7 @@ impl Stream {
         esdb_rollout_core::update::react::verdict_word(self.0.state())
     }
 
-    /// What `status` shows as the phase of the first node.
+    /// Returns the phase that `status` shows for the first node.
     fn phase(&self, rig: &Rig) -> String {
         let status = json!(Account::in_history(rig.update, &self.0, &Heard::default(), rig.clock.wall()));
         status["nodes"][0]["phase"].as_str().unwrap().to_owned()

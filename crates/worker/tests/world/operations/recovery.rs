@@ -1,4 +1,4 @@
-//! What the stream says of a task or a measurement whose worker died, and of an instance that is stopped during a task.
+//! Recovery of a task or a write probe after a worker crash, and of an instance that is stopped during a task.
 
 use esdb_rollout_core::aggregate::{GateName, Operation, Outcome, ProbeSpec, Spec};
 use esdb_rollout_core::domain::instance::InstanceState;

@@ -1,4 +1,4 @@
-//! The restart that a command declares.
+//! Waiting for the restart that a command declares.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,8 @@ fn machine() -> Terms {
     Terms::new(TIMEOUT, true).restarting_the_machine()
 }
 
-/// `shutdown -r +1`: the node goes down after 66 s, for 85 s. `pending` counts the nodes that are down, or about to be.
+/// Simulates `shutdown -r +1`: the node goes down after 66 s, for 85 s. `pending` counts the nodes that are down or
+/// about to go down.
 fn schedule_reboot(world: &SimWorld, n: usize, pending: &Arc<AtomicUsize>) {
     let (world, pending) = (world.clone(), pending.clone());
     pending.fetch_add(1, Ordering::SeqCst);
@@ -83,7 +84,7 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_that_never_comes_is_a_warning_unless_the_command_says_that_none_is_pending() {
+async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending() {
     for (signals, warnings, took) in [(false, 4, 480..780), (true, 0, 0..300)] {
         let rig = Rig::new(quick_world(503));
         let result = if signals { RunResult::default().without_pending_restart() } else { RunResult::default() };
@@ -106,7 +107,7 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     rig.until("UpdateParked", 1).await;
     rig.append(ResumeRequested::default().into(), 4).await;
     sleep(seconds(120)).await;
-    assert_eq!(Stream::read(&rig).await.count("CommandRefused"), 1, "commands are answered meanwhile");
+    assert_eq!(Stream::read(&rig).await.count("CommandRefused"), 1, "the worker still responds to commands");
     let stream = Stream::read(&rig).await;
     assert_eq!((stream.0.update().parked_gate(), shell.runs("patch").len()), (Some(GateName::Restart), 1), "{stream}");
     retry(&rig, 2).await;
@@ -140,7 +141,7 @@ async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stays_down_after_its_command_is_not_said_to_have_been_started_again() {
+async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted() {
     let rig = Rig::new(quick_world(506));
     let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
         world.with(|w| w.restart_from_inside(n, seconds(7200)));
@@ -151,7 +152,7 @@ async fn a_node_that_stays_down_after_its_command_is_not_said_to_have_been_start
     rig.until("UpdateParked", 1).await;
     let stream = Stream::read(&rig).await;
     let parked = stream.0.state().parked.as_ref().unwrap();
-    assert!(parked.code == "nodeSilent" && !parked.found.contains("another start"), "{stream}");
+    assert!(parked.code == "nodeSilent" && !parked.found.contains("another restart"), "{stream}");
 }
 
 #[tokio::test(start_paused = true)]

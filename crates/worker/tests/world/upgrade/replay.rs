@@ -1,4 +1,5 @@
-//! Replays a recorded stream in a new world: appends its events at their times, and makes the calls that its worker made.
+//! Replays a recorded stream in a new world: appends its events at their original times, and repeats its worker's
+//! calls.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -28,7 +29,7 @@ pub fn recorded_world() -> Rig {
     Rig::new(config)
 }
 
-/// The commands and hooks with which the streams were recorded, and what they have done so far.
+/// The commands and hooks with which the streams were recorded, and their effects so far.
 pub struct Scripts {
     world: SimWorld,
     has_hooks: bool,
@@ -79,7 +80,7 @@ impl Commands for Scripts {
     }
 }
 
-/// Leaves the store and the world as they were when the worker had written `events` and made the calls that they announce.
+/// Recreates the state of the event store and the world after the worker had written `events` and made their calls.
 pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
     let mut last = None;
     for batch in events.chunk_by(|a, b| written_at(a) == written_at(b)) {
@@ -128,7 +129,8 @@ fn index_of(world: &World, node: &Value) -> Option<usize> {
     world.config().names.iter().position(|name| node == name)
 }
 
-/// Waits until what the event reports is true, and returns its data. Process ids are random, and are replaced by this world's.
+/// Waits until the world matches the event, and returns the event's data. Process ids are random, so they are replaced
+/// by this world's.
 async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     let mut data = event.data.clone();
     let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return data };
@@ -147,7 +149,8 @@ async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     data
 }
 
-/// Makes the call that the event announces. That release ran its hooks without events, before a node's first and last one.
+/// Makes the call that the event announces. The recorded release ran hooks without recording events, just before a
+/// node's first and last event.
 async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent) {
     let data = &event.data;
     let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return };
