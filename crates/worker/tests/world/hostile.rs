@@ -1,7 +1,7 @@
 //! Malformed and forged streams. Any stream folds without a panic, and an illegal history is detected. The worker
 //! rejects the bad event or parks the affected update, and other updates continue.
 
-mod order;
+mod transitions;
 pub mod unseen;
 
 use std::path::Path;

@@ -1,33 +1,33 @@
 //! Complete updates, run by the real worker loop in the simulated world. The tests use virtual time, and start no
 //! servers or processes.
 
+mod cancel_and_rollback;
 mod capacity;
+mod concurrent_appends;
 mod crash;
-mod endings;
 mod events;
-mod fence;
+mod external_changes;
+mod faults;
+mod fencing_tag;
 #[path = "../../../../tests/support/golden.rs"]
 mod golden;
+mod health_hooks;
 mod hostile;
 mod idle;
-mod limits;
+mod leader_priority;
+mod node_discovery;
 mod operation_plans;
 mod operations;
 mod pace;
 mod plan;
-mod priority;
-mod probing;
-mod race;
-mod restored;
-mod return_ticket;
-mod surprises;
-mod survey;
+mod recovery_start;
+mod store_restore;
 mod tasks;
 mod update;
 mod upgrade;
 mod volume;
-mod ways_out;
-mod word;
+mod workers;
+mod write_probe;
 
 /// Small allocations account for much of the run time of an update in virtual time.
 #[global_allocator]

@@ -517,21 +517,21 @@ fn assert_well_formed(found: &Assessment, what: &str) {
 
 /// Checks whose failure is tested in another file.
 const ELSEWHERE: &[(&str, &str)] = &[
-    ("typeNotAllowed", "crates/worker/tests/world/survey.rs"),
-    ("clusterNotObservable", "crates/worker/tests/world/survey.rs"),
+    ("typeNotAllowed", "crates/worker/tests/world/node_discovery.rs"),
+    ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),
     ("capacityNotHeld", "crates/worker/tests/world/operation_plans.rs"),
     ("recoveryStopUnsafe", "crates/worker/tests/world/operation_plans.rs"),
     ("gossipOff", "tests/secure/main.rs"),
     ("nodeNotTrusted", "tests/secure/main.rs"),
     ("nodeUserDenied", "tests/secure/main.rs"),
-    ("votersUnknown", "crates/worker/tests/world/survey.rs"),
-    ("noInstance", "crates/worker/tests/world/survey.rs"),
-    ("severalInstances", "crates/worker/tests/world/survey.rs"),
-    ("oneInstanceTwoNodes", "crates/worker/tests/world/survey.rs"),
-    ("sharedMachine", "crates/worker/tests/world/survey.rs"),
-    ("instanceAddressDiffers", "crates/worker/tests/world/survey.rs"),
-    ("ec2Denied", "crates/worker/tests/world/survey.rs"),
+    ("votersUnknown", "crates/worker/tests/world/node_discovery.rs"),
+    ("noInstance", "crates/worker/tests/world/node_discovery.rs"),
+    ("severalInstances", "crates/worker/tests/world/node_discovery.rs"),
+    ("oneInstanceTwoNodes", "crates/worker/tests/world/node_discovery.rs"),
+    ("sharedMachine", "crates/worker/tests/world/node_discovery.rs"),
+    ("instanceAddressDiffers", "crates/worker/tests/world/node_discovery.rs"),
+    ("ec2Denied", "crates/worker/tests/world/node_discovery.rs"),
 ];
 
 /// Generates the tables of `docs/checks.md` from the catalogue. Checks with identical text share a row.

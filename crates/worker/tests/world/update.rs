@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use esdb_rollout_core::codec::encode_command;
 use esdb_rollout_core::domain::ids::{Revision, StreamName, UpdateId};
-use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{
     CancelRequested, Event, PauseRequested, ResumeRequested, RetryRequested, UpdateRequested,
 };
 use esdb_rollout_core::update::state::End;
-use esdb_rollout_sim::model::{Fault, WorldConfig};
+use esdb_rollout_sim::model::Fault;
 use esdb_rollout_views::article;
-use esdb_rollout_worker::{StartPoint, Stop, WorkerError};
+use esdb_rollout_worker::{StartPoint, Stop};
 
 use crate::golden::golden;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
@@ -295,21 +294,6 @@ async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
-    let rig = Rig::new(quick_world(9));
-    rig.append(request("m6i.xlarge").into(), 1).await;
-    let (first, stop) = rig.spawn(0);
-    rig.until("NodeSelected", 1).await;
-    let (newcomer, _stop) = rig.spawn(1);
-    let left = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it exits before lease expiry");
-    assert!(matches!(left.unwrap(), Err(WorkerError::NamesakeAlive(_))));
-    let (history, _) = rig.ended(LIMIT).await;
-    assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1, "{}", lines(&history));
-    stop.send(Stop::AtSafePoint).unwrap();
-    first.await.unwrap().unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_deleted_stream_does_not_block_other_updates() {
     let rig = Rig::new(quick_world(10));
     let gone = Rig { update: UpdateId(uuid::Uuid::from_u128(78)), ..rig.share() };
@@ -378,11 +362,11 @@ async fn a_request_that_a_lagging_read_misses_is_not_skipped() {
 }
 
 /// Denies the listed calls while `on` is set, until the time `until`.
-struct Denies {
-    on: std::sync::atomic::AtomicBool,
-    calls: &'static [(esdb_rollout_rig::tap::Kind, &'static str)],
-    clock: std::sync::Arc<dyn esdb_rollout_core::ports::Clock>,
-    until: Duration,
+pub struct Denies {
+    pub on: std::sync::atomic::AtomicBool,
+    pub calls: &'static [(esdb_rollout_rig::tap::Kind, &'static str)],
+    pub clock: std::sync::Arc<dyn esdb_rollout_core::ports::Clock>,
+    pub until: Duration,
 }
 
 #[async_trait::async_trait]
@@ -440,49 +424,4 @@ async fn a_worker_that_waits_for_the_event_store_exits_when_asked_to_stop() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     stop.send(Stop::AtSafePoint).unwrap();
     tokio::time::timeout(Duration::from_secs(1), worker).await.expect("the worker exits immediately").unwrap().unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exits() {
-    for (nodes, deleted) in [(1, true), (2, true), (2, false), (4, false)] {
-        let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(90), ..quick_world(16) });
-        let truth = rig.watch_truth();
-        rig.append(request("m6i.xlarge").into(), 1).await;
-        let denies = std::sync::Arc::new(Denies {
-            on: false.into(),
-            calls: &[(esdb_rollout_rig::tap::Kind::Append, "updateWorker-")],
-            clock: rig.clock.clone(),
-            until: Duration::MAX,
-        });
-        let denied = esdb_rollout_rig::tap::tapped(&rig, denies.clone());
-        let (worker, _stop) = denied.spawn(0);
-        rig.until("InstanceStopRequested", nodes).await;
-        if deleted {
-            rig.tombstone("updateWorker-w1").await;
-        } else {
-            denies.on.store(true, std::sync::atomic::Ordering::SeqCst);
-        }
-        let left = tokio::time::timeout(LIMIT, worker).await.expect("the worker exits").unwrap();
-        let history = rig.history().await;
-        let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
-        assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{}", lines(&history));
-        assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
-        assert_eq!(outline(&history).matches("CaughtUp").count(), nodes, "{}", lines(&history));
-        // A worker with the same name takes nothing over: without its own heartbeat it cannot prove that a lease has
-        // expired.
-        let (same_name, _stop) = denied.spawn(1);
-        let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
-        assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
-        assert_eq!(outline(&rig.history().await).matches("WorkerAssigned").count(), 1);
-        // A worker with another name takes over once the first worker's lease has expired.
-        let mut other = rig.worker(2);
-        other.writer.worker = "w2".into();
-        let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
-        let other = tokio::spawn(other.run(StartPoint::CheckpointOrBeginning, stopped));
-        let (history, state) = rig.ended(LIMIT).await;
-        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-        assert_eq!(truth.check(), [1, 1, 1, 1], "{}", lines(&history));
-        stop.send(Stop::AtSafePoint).unwrap();
-        other.await.unwrap().unwrap();
-    }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{Shell, Stream, TIMEOUT, append, seconds, start};
-use crate::probing::retry;
+use crate::write_probe::retry;
 
 const PROXY: &[&str] = &["drain", "refill"];
 

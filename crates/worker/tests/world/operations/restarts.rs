@@ -12,7 +12,7 @@ use esdb_rollout_worker::{RunResult, Terms};
 use tokio::time::sleep;
 
 use super::{Shell, Stream, TIMEOUT, patch, seconds, start};
-use crate::probing::retry;
+use crate::write_probe::retry;
 
 fn machine() -> Terms {
     Terms::new(TIMEOUT, true).restarting_the_machine()

@@ -1,5 +1,7 @@
 //! Several workers and clusters on one event store: concurrency limits and admission.
 
+mod leases;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -247,28 +249,6 @@ impl Fleet {
     }
 }
 
-/// The holder's heartbeats are hidden for longer than the lease lasts. Then reads fail, so it is unknown whether they
-/// have resumed.
-#[tokio::test(start_paused = true)]
-async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
-    let fleet = Fleet::new(13, 1, vec![]);
-    let rig = &fleet.rigs[0];
-    let _holder = fleet.spawn("w0", 0, MANY);
-    let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 60 });
-    rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
-    rig.until("NodeSelected", 1).await;
-    let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
-    *store_faults.denied.lock().unwrap() = Some("clusterUpdate-");
-    *store_faults.hidden.lock().unwrap() = Some("updateWorker-w0");
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    *store_faults.unavailable.lock().unwrap() = Some("updateWorker-w0");
-    *store_faults.denied.lock().unwrap() = None;
-    tokio::time::sleep(Duration::from_secs(30)).await;
-    (*store_faults.hidden.lock().unwrap(), *store_faults.unavailable.lock().unwrap()) = (None, None);
-    let (history, end) = fleet.ended(0).await;
-    assert!(matches!(end, End::Completed(_)) && assigned(&history).len() == 1, "{}", lines(&history));
-}
-
 /// Another worker's event is not committed yet: reads do not return it, but appends conflict with it.
 #[tokio::test(start_paused = true)]
 async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
@@ -361,113 +341,4 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
     again.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 79).await;
     let (history, state) = again.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
-    for (step, fact) in ["NodeSelected", "InstanceStopRequested", "NodeUpdated"].into_iter().enumerate() {
-        for same_name in [false, true] {
-            let fleet = Fleet::new(9, 1, vec![]);
-            let truth = fleet.rigs[0].watch_truth();
-            let first = fleet.spawn("w0", 0, Limits::default());
-            let second = (!same_name).then(|| fleet.spawn("w1", 1, Limits::default()));
-            fleet.request(0).await;
-            fleet.rigs[0].until(fact, 1).await;
-            let holder = assigned(&fleet.rigs[0].history().await)[0].worker.clone();
-            let (leaver, _stays) = match second {
-                Some(second) if holder == "w1".into() => (second, Some(first)),
-                Some(second) => (first, Some(second)),
-                None => (first, None),
-            };
-            leaver.shut_down().await;
-            let left = fleet.rigs[0].clock.now();
-            // A restart under the same name supersedes the heartbeat that announced the handover.
-            let _next = same_name.then(|| fleet.spawn("w0", 2, Limits::default()));
-            fleet.rigs[0].until("WorkerAssigned", 2).await;
-            let waited = fleet.rigs[0].clock.now().since(left);
-            assert!(waited < Duration::from_secs(8), "{fact}, {same_name}: {waited:?}");
-            let (history, end) = fleet.ended(0).await;
-            let shown = format!("step {step} ({fact}), same name: {same_name}\n{}", lines(&history));
-            assert!(matches!(end, End::Completed(_)), "{shown}");
-            let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
-            assert_eq!(reasons, [AssignedBecause::Admitted, AssignedBecause::HandedOver], "{shown}");
-            assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
-        }
-    }
-}
-
-/// Makes a worker run on this instance.
-struct RunsOn(InstanceId);
-
-#[async_trait]
-impl Tap for RunsOn {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-    async fn after(&self, _: usize) {}
-    fn own_instance(&self) -> Option<&InstanceId> {
-        Some(&self.0)
-    }
-}
-
-impl Fleet {
-    fn spawn_on(&self, name: &str, incarnation: u128, instance: &InstanceId) -> RunningWorker {
-        let rigs = self.rigs.iter().map(|rig| tapped(rig, Arc::new(RunsOn(instance.clone())))).collect();
-        Fleet { rigs }.spawn(name, incarnation, MANY)
-    }
-}
-
-/// Returns the code of each `UpdateParked` event.
-fn parked(history: &[Recorded]) -> Vec<String> {
-    let events = history.iter().filter_map(|r| if let Body::Event(event) = &r.body { Some(&**event) } else { None });
-    events.filter_map(|e| if let Event::UpdateParked(p) = e { Some(p.code.clone()) } else { None }).collect()
-}
-
-/// Preflight checks only the instance of the worker that plans. A worker that takes over may run on a cluster member.
-#[tokio::test(start_paused = true)]
-async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
-    use AssignedBecause::{Admitted, HandedOver};
-    // Each row gives the number of workers on the next node's instance, and the event after which the first worker
-    // stops.
-    for (seed, colocated, fact, times) in
-        [(3, 1, "NodeUpdated", 1), (4, 1, "TagRequested", 3), (5, 2, "NodeUpdated", 1)]
-    {
-        for another in [true, false] {
-            let fleet = Fleet::new(seed, 1, vec![]);
-            let rig = &fleet.rigs[0];
-            let truth = rig.watch_truth();
-            let first = fleet.spawn("w0", 0, MANY);
-            let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 5 });
-            rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
-            rig.until(fact, times).await;
-            let plan = fold(&rig.history().await).plan.unwrap();
-            let next = plan.members.iter().find(|m| m.node == plan.order[1]).unwrap().instance.clone();
-            let _colocated: Vec<RunningWorker> =
-                (0..colocated).map(|n| fleet.spawn_on(&format!("w1{n}"), 10 + n, &next)).collect();
-            let elsewhere = another.then(|| fleet.spawn("w2", 2, MANY));
-            first.shut_down().await;
-            if !another {
-                rig.until("UpdateParked", 1).await;
-                tokio::time::sleep(Duration::from_secs(60)).await;
-                let index = (0..4).find(|n| rig.world.with(|w| w.instance_of(*n).clone()) == next).unwrap();
-                let history = rig.history().await;
-                assert_eq!(truth.stops()[index], 0, "{}", lines(&history));
-                assert_eq!(parked(&history), ["ownMachine"], "{}", lines(&history));
-                assert!(assigned(&history).len() <= 1 + colocated as usize, "{}", lines(&history));
-            }
-            let _elsewhere = elsewhere.unwrap_or_else(|| fleet.spawn("w2", 2, MANY));
-            let (history, end) = fleet.ended(0).await;
-            let shown = format!("seed {seed}, {colocated} on it, another: {another}\n{}", lines(&history));
-            assert!(matches!(end, End::Completed(_)), "{shown}");
-            let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
-            assert_eq!(reasons[0], Admitted, "{shown}");
-            assert!(
-                reasons.len() <= 2 + colocated as usize && reasons[1..].iter().all(|r| *r == HandedOver),
-                "{shown}"
-            );
-            assert_eq!(assigned(&history).last().unwrap().worker, "w2".into(), "{shown}");
-            assert_eq!(parked(&history).is_empty(), another, "{shown}");
-            assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
-        }
-    }
 }

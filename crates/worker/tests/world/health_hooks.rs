@@ -14,7 +14,7 @@ use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::probing::retry;
+use crate::write_probe::retry;
 
 /// A `while_out` hook that fails while the alarm is firing.
 #[derive(Default)]

@@ -1,0 +1,97 @@
+//! EC2 calls that fail: which ones are retried after a backoff, and when the retries stop.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_reboot_is_retried() {
+    let mut config = quick_world(65);
+    config.faults.push(Fault::StaysSilent { node: 3, for_: None });
+    let mut rig = Rig::new(config);
+    *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 2];
+    let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), async {}).await;
+    let outline = outline(&found.0);
+    let times = |fact| outline.matches(fact).count();
+    assert_eq!(
+        (ended_as(&found).as_str(), times("InstanceRebootRequested"), times("InstanceRebooted")),
+        ("completed", 3, 1)
+    );
+}
+
+/// EC2 throttles every reboot call, and meanwhile an operator repairs the node.
+#[tokio::test(start_paused = true)]
+async fn a_reboot_that_is_no_longer_needed_is_not_retried() {
+    for by_hand in ["stopped", "rebooted, and seen by the other nodes first"] {
+        let mut config = quick_world(65);
+        config.faults.push(Fault::StaysSilent { node: 3, for_: None });
+        let mut rig = Rig::new(config);
+        *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec!["RequestLimitExceeded"; 10];
+        let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
+        let repairs = async {
+            rig.until("InstanceRebootRequested", 6).await;
+            let (id, address) = rig.world.with(|w| (w.instance_of(3).clone(), w.address(3).clone()));
+            rig.world.with(|w| w.cease_faults());
+            if by_hand == "stopped" {
+                rig.world.with(|w| w.stop_instances(&[id])).unwrap();
+            } else {
+                *faulty_nodes.unreachable.lock().unwrap() = Some(address);
+                rig.world.with(|w| w.reboot_instance(&id)).unwrap();
+                tokio::time::sleep(seconds(60)).await;
+                *faulty_nodes.unreachable.lock().unwrap() = None;
+            }
+        };
+        let found =
+            play_unwatched(&rig, request_with(json!({ "onSilentNode": "reboot", "nodes": ["esdb-4"] })), repairs).await;
+        let asked = outline(&found.0).matches("InstanceRebootRequested").count();
+        assert_eq!((ended_as(&found).as_str(), asked), ("completed", 6), "{by_hand}\n{}", lines(&found.0));
+    }
+}
+
+/// A rejected reboot has no effect, so the worker does not wait for one.
+#[tokio::test(start_paused = true)]
+async fn a_rejected_reboot_is_retried_with_new_credentials_or_parks_immediately() {
+    for (code, reboots) in [("ExpiredToken", 2), ("UnauthorizedOperation", 1)] {
+        let mut config = quick_world(70);
+        config.faults.push(Fault::StaysSilent { node: 3, for_: None });
+        let mut rig = Rig::new(config);
+        *FaultyEc2::put(&mut rig, &[]).reboots.lock().unwrap() = vec![code];
+        let watches = async {
+            rig.until("InstanceRebootRequested", 1).await;
+            let asked = rig.clock.now();
+            if reboots == 1 {
+                parked(&rig, "nodeSilent").await;
+                let found = fold(&rig.history().await).parked.unwrap().found;
+                assert!(found.contains(code), "{found}");
+                // An operator reboots the instance manually.
+                rig.world.with(|w| {
+                    let id = w.instance_of(3).clone();
+                    w.reboot_instance(&id).unwrap();
+                });
+            } else {
+                rig.until("InstanceRebooted", 1).await;
+            }
+            assert!(rig.clock.now().since(asked) < seconds(60), "{code}: {}", lines(&rig.history().await));
+        };
+        let found = play(&rig, request_with(json!({ "onSilentNode": "reboot" })), watches).await;
+        let asked = outline(&found.0).matches("InstanceRebootRequested").count();
+        assert_eq!((ended_as(&found).as_str(), asked), ("completed", reboots), "{code}\n{}", lines(&found.0));
+    }
+}
+
+/// The new type has no capacity, and the permission to restore the old type is gone. Only the new type can be retried.
+#[tokio::test(start_paused = true)]
+async fn an_instance_whose_old_type_cannot_be_restored_is_started_with_the_new_type() {
+    let mut config = quick_world(63);
+    let code = "InsufficientInstanceCapacity".to_owned();
+    config.faults.push(Fault::StartFails { instance_type: TARGET.into(), code, times: 5 });
+    let mut rig = Rig::new(config);
+    let faulty = FaultyEc2::put(&mut rig, &[]);
+    *faulty.denied_type.lock().unwrap() = Some("m6i.large".into());
+    let found = play(&rig, request_with(json!({ "nodes": ["esdb-1"] })), async {}).await;
+    let shown = lines(&found.0);
+    assert_eq!(ended_as(&found), "completed", "{shown}");
+    let count = |fact: &str, of: &str| shown.lines().filter(|l| l.contains(fact) && l.contains(of)).count();
+    assert_ne!(count("UpdateParked", "instanceWillNotStart"), 0, "{shown}");
+    // Three starts fail for lack of capacity, then two more, each between two attempts to change the type. Capacity is
+    // available before the third.
+    assert_eq!((count("InstanceStartFailed", TARGET), count("InstanceStartFailed", "m6i.large")), (5, 5), "{shown}");
+}

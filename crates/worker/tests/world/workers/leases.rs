@@ -1,0 +1,199 @@
+//! Leases: heartbeats, lease expiry, takeover and handover.
+
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_rig::{outline, request};
+use esdb_rollout_sim::model::WorldConfig;
+
+use super::*;
+use crate::update::Denies;
+
+/// The holder's heartbeats are hidden for longer than the lease lasts. Then reads fail, so it is unknown whether they
+/// have resumed.
+#[tokio::test(start_paused = true)]
+async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
+    let fleet = Fleet::new(13, 1, vec![]);
+    let rig = &fleet.rigs[0];
+    let _holder = fleet.spawn("w0", 0, MANY);
+    let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 60 });
+    rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
+    rig.until("NodeSelected", 1).await;
+    let (store_faults, _other) = fleet.spawn_with_faults("w1", 1);
+    *store_faults.denied.lock().unwrap() = Some("clusterUpdate-");
+    *store_faults.hidden.lock().unwrap() = Some("updateWorker-w0");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    *store_faults.unavailable.lock().unwrap() = Some("updateWorker-w0");
+    *store_faults.denied.lock().unwrap() = None;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    (*store_faults.hidden.lock().unwrap(), *store_faults.unavailable.lock().unwrap()) = (None, None);
+    let (history, end) = fleet.ended(0).await;
+    assert!(matches!(end, End::Completed(_)) && assigned(&history).len() == 1, "{}", lines(&history));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
+    for (step, fact) in ["NodeSelected", "InstanceStopRequested", "NodeUpdated"].into_iter().enumerate() {
+        for same_name in [false, true] {
+            let fleet = Fleet::new(9, 1, vec![]);
+            let truth = fleet.rigs[0].watch_truth();
+            let first = fleet.spawn("w0", 0, Limits::default());
+            let second = (!same_name).then(|| fleet.spawn("w1", 1, Limits::default()));
+            fleet.request(0).await;
+            fleet.rigs[0].until(fact, 1).await;
+            let holder = assigned(&fleet.rigs[0].history().await)[0].worker.clone();
+            let (leaver, _stays) = match second {
+                Some(second) if holder == "w1".into() => (second, Some(first)),
+                Some(second) => (first, Some(second)),
+                None => (first, None),
+            };
+            leaver.shut_down().await;
+            let left = fleet.rigs[0].clock.now();
+            // A restart under the same name supersedes the heartbeat that announced the handover.
+            let _next = same_name.then(|| fleet.spawn("w0", 2, Limits::default()));
+            fleet.rigs[0].until("WorkerAssigned", 2).await;
+            let waited = fleet.rigs[0].clock.now().since(left);
+            assert!(waited < Duration::from_secs(8), "{fact}, {same_name}: {waited:?}");
+            let (history, end) = fleet.ended(0).await;
+            let shown = format!("step {step} ({fact}), same name: {same_name}\n{}", lines(&history));
+            assert!(matches!(end, End::Completed(_)), "{shown}");
+            let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
+            assert_eq!(reasons, [AssignedBecause::Admitted, AssignedBecause::HandedOver], "{shown}");
+            assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
+        }
+    }
+}
+
+/// Makes a worker run on this instance.
+struct RunsOn(InstanceId);
+
+#[async_trait]
+impl Tap for RunsOn {
+    async fn before(&self, _: Kind, _: &str) -> usize {
+        0
+    }
+    async fn after(&self, _: usize) {}
+    fn own_instance(&self) -> Option<&InstanceId> {
+        Some(&self.0)
+    }
+}
+
+impl Fleet {
+    fn spawn_on(&self, name: &str, incarnation: u128, instance: &InstanceId) -> RunningWorker {
+        let rigs = self.rigs.iter().map(|rig| tapped(rig, Arc::new(RunsOn(instance.clone())))).collect();
+        Fleet { rigs }.spawn(name, incarnation, MANY)
+    }
+}
+
+/// Returns the code of each `UpdateParked` event.
+fn parked(history: &[Recorded]) -> Vec<String> {
+    let events = history.iter().filter_map(|r| if let Body::Event(event) = &r.body { Some(&**event) } else { None });
+    events.filter_map(|e| if let Event::UpdateParked(p) = e { Some(p.code.clone()) } else { None }).collect()
+}
+
+/// Preflight checks only the instance of the worker that plans. A worker that takes over may run on a cluster member.
+#[tokio::test(start_paused = true)]
+async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
+    use AssignedBecause::{Admitted, HandedOver};
+    // Each row gives the number of workers on the next node's instance, and the event after which the first worker
+    // stops.
+    for (seed, colocated, fact, times) in
+        [(3, 1, "NodeUpdated", 1), (4, 1, "TagRequested", 3), (5, 2, "NodeUpdated", 1)]
+    {
+        for another in [true, false] {
+            let fleet = Fleet::new(seed, 1, vec![]);
+            let rig = &fleet.rigs[0];
+            let truth = rig.watch_truth();
+            let first = fleet.spawn("w0", 0, MANY);
+            let request = json!({ "cluster": "c0", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 5 });
+            rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
+            rig.until(fact, times).await;
+            let plan = fold(&rig.history().await).plan.unwrap();
+            let next = plan.members.iter().find(|m| m.node == plan.order[1]).unwrap().instance.clone();
+            let _colocated: Vec<RunningWorker> =
+                (0..colocated).map(|n| fleet.spawn_on(&format!("w1{n}"), 10 + n, &next)).collect();
+            let elsewhere = another.then(|| fleet.spawn("w2", 2, MANY));
+            first.shut_down().await;
+            if !another {
+                rig.until("UpdateParked", 1).await;
+                tokio::time::sleep(Duration::from_secs(60)).await;
+                let index = (0..4).find(|n| rig.world.with(|w| w.instance_of(*n).clone()) == next).unwrap();
+                let history = rig.history().await;
+                assert_eq!(truth.stops()[index], 0, "{}", lines(&history));
+                assert_eq!(parked(&history), ["ownMachine"], "{}", lines(&history));
+                assert!(assigned(&history).len() <= 1 + colocated as usize, "{}", lines(&history));
+            }
+            let _elsewhere = elsewhere.unwrap_or_else(|| fleet.spawn("w2", 2, MANY));
+            let (history, end) = fleet.ended(0).await;
+            let shown = format!("seed {seed}, {colocated} on it, another: {another}\n{}", lines(&history));
+            assert!(matches!(end, End::Completed(_)), "{shown}");
+            let reasons: Vec<AssignedBecause> = assigned(&history).iter().map(|a| a.reason).collect();
+            assert_eq!(reasons[0], Admitted, "{shown}");
+            assert!(
+                reasons.len() <= 2 + colocated as usize && reasons[1..].iter().all(|r| *r == HandedOver),
+                "{shown}"
+            );
+            assert_eq!(assigned(&history).last().unwrap().worker, "w2".into(), "{shown}");
+            assert_eq!(parked(&history).is_empty(), another, "{shown}");
+            assert_eq!(truth.check(), [1, 1, 1, 1], "{shown}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
+    let rig = Rig::new(quick_world(9));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let (first, stop) = rig.spawn(0);
+    rig.until("NodeSelected", 1).await;
+    let (newcomer, _stop) = rig.spawn(1);
+    let left = tokio::time::timeout(Duration::from_secs(20), newcomer).await.expect("it exits before lease expiry");
+    assert!(matches!(left.unwrap(), Err(WorkerError::NamesakeAlive(_))));
+    let (history, _) = rig.ended(LIMIT).await;
+    assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1, "{}", lines(&history));
+    stop.send(Stop::AtSafePoint).unwrap();
+    first.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exits() {
+    for (nodes, deleted) in [(1, true), (2, true), (2, false), (4, false)] {
+        let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(90), ..quick_world(16) });
+        let truth = rig.watch_truth();
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        let denies = std::sync::Arc::new(Denies {
+            on: false.into(),
+            calls: &[(esdb_rollout_rig::tap::Kind::Append, "updateWorker-")],
+            clock: rig.clock.clone(),
+            until: Duration::MAX,
+        });
+        let denied = esdb_rollout_rig::tap::tapped(&rig, denies.clone());
+        let (worker, _stop) = denied.spawn(0);
+        rig.until("InstanceStopRequested", nodes).await;
+        if deleted {
+            rig.tombstone("updateWorker-w1").await;
+        } else {
+            denies.on.store(true, std::sync::atomic::Ordering::SeqCst);
+        }
+        let left = tokio::time::timeout(LIMIT, worker).await.expect("the worker exits").unwrap();
+        let history = rig.history().await;
+        let states = rig.world.with(|w| (0..4).map(|n| w.instance_state(n)).collect::<Vec<_>>());
+        assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{}", lines(&history));
+        assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
+        assert_eq!(outline(&history).matches("CaughtUp").count(), nodes, "{}", lines(&history));
+        // A worker with the same name takes nothing over: without its own heartbeat it cannot prove that a lease has
+        // expired.
+        let (same_name, _stop) = denied.spawn(1);
+        let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
+        assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
+        assert_eq!(outline(&rig.history().await).matches("WorkerAssigned").count(), 1);
+        // A worker with another name takes over once the first worker's lease has expired.
+        let mut other = rig.worker(2);
+        other.writer.worker = "w2".into();
+        let (stop, stopped) = tokio::sync::watch::channel(Stop::No);
+        let other = tokio::spawn(other.run(StartPoint::CheckpointOrBeginning, stopped));
+        let (history, state) = rig.ended(LIMIT).await;
+        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+        assert_eq!(truth.check(), [1, 1, 1, 1], "{}", lines(&history));
+        stop.send(Stop::AtSafePoint).unwrap();
+        other.await.unwrap().unwrap();
+    }
+}
