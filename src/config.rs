@@ -1,7 +1,8 @@
-//! The configuration file: where the store is, which clusters there are, and how their nodes map to instances.
+//! The configuration file: the event store, the clusters, and how their nodes map to EC2 instances.
 //!
-//! One TOML file. Every mistake in it is reported, each with its key; keys that are not known are mistakes. Credentials files are
-//! read only when they are needed, so that a laptop that follows an update needs none of the clusters'.
+//! The configuration is one TOML file. All of its errors are reported together, each with its key, and an unknown key
+//! is an error. Credentials files are read on demand, so a laptop that only follows an update needs no cluster's
+//! credentials.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,21 +24,21 @@ pub(crate) mod text;
 pub use self::compat::{load, parse};
 pub(crate) use self::settings::Settings;
 
-/// The file that is read where none is named.
+/// The configuration file that is read by default.
 pub const DEFAULT_FILE: &str = "esdb-rollout.toml";
 
-/// Limit of replication and index delay where none is configured.
+/// The default limit for replication lag and index lag.
 pub const DEFAULT_MAX_REPLICATION_DELAY: Duration = Duration::from_secs(5);
 
-/// Updates that run at a time over all clusters where nothing is configured: one, so that what goes wrong goes wrong once.
+/// The default number of concurrent updates across all clusters. It is one, so that a bad change hits only one cluster.
 pub const DEFAULT_MAX_CONCURRENT: usize = 1;
 
-/// A user and password. The password is never printed.
+/// A user name and password. `Debug` output omits the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// User.
+    /// The user name.
     pub user: String,
-    /// Password.
+    /// The password, in plain text.
     pub password: String,
 }
 
@@ -47,17 +48,17 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Where a login is to be had.
+/// The source of a user name and password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginSource {
-    /// From a file with `user:password`.
+    /// A file that contains `user:password`.
     File(PathBuf),
-    /// From the environment, already read.
+    /// Credentials that were already read from the environment.
     Given(Login),
 }
 
 impl LoginSource {
-    /// Reads the login.
+    /// Returns the credentials, reading the file if there is one.
     pub fn load(&self) -> Result<Login, ConfigError> {
         let path = match self {
             LoginSource::Given(login) => return Ok(login.clone()),
@@ -73,32 +74,32 @@ impl LoginSource {
             })
         };
         let bytes = text::read(path)
-            .map_err(|e| bad(e.to_string(), "create it, readable by this user only, or correct `credentials_file`"))?;
+            .map_err(|e| bad(e.to_string(), "correct `credentials_file`, or create the file with mode 0600"))?;
         let text = text::decode(bytes).map_err(|found| bad(found, text::REMEDY))?;
         let line = text.trim_end_matches(['\r', '\n']);
-        // No user's name begins with a quote.
+        // A user name never starts with a quote, so these quotes enclose the whole line.
         let line = if line.starts_with(['"', '\'']) { text::unquoted(line) } else { line };
         match line.split_once(':') {
             Some((user, password)) if !user.is_empty() && !password.is_empty() && !line.contains('\n') => {
                 Ok(Login { user: user.to_owned(), password: password.to_owned() })
             }
             Some(_) | None => {
-                Err(bad("something else (not shown)".into(), "write user, colon and password on its only line"))
+                Err(bad("another format (not shown)".into(), "write `user:password` as the file's only line"))
             }
         }
     }
 }
 
-/// Where update streams live.
+/// The `[store]` section: the event store that holds the update streams.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Store {
-    /// Connection string; it may hold a password and is never printed with it.
+    /// The connection string. It may contain a password, which `Debug` output omits.
     pub connection: String,
-    /// PEM file of the CA.
+    /// The PEM file with the CA certificate.
     pub ca_file: Option<PathBuf>,
-    /// The user; absent if the connection string names one, or none is needed.
+    /// The credentials. `None` if the connection string contains them or the store needs none.
     pub login: Option<LoginSource>,
-    /// Updates that may run at a time over all clusters.
+    /// The maximum number of concurrent updates across all clusters.
     pub max_concurrent_updates: usize,
 }
 
@@ -113,90 +114,90 @@ impl fmt::Debug for Store {
     }
 }
 
-/// A connection string without the user and password it may hold.
+/// Redacts the user name and password in a connection string.
 pub fn without_password(connection: &str) -> String {
     let Some((scheme, rest)) = connection.split_once("://") else { return "…".into() };
-    // A password may hold any of `/?@`, so the last @ divides.
+    // A password may contain any of `/?@`, so split at the last `@`.
     match rest.rsplit_once('@') {
         Some((_, hosts)) => format!("{scheme}://…@{hosts}"),
         None => connection.to_owned(),
     }
 }
 
-/// Where and as whom EC2 is called. What is absent comes from the SDK's own chain.
+/// How to call EC2. Unset values come from the AWS SDK's default provider chain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Aws {
-    /// Region.
+    /// The AWS region of the instances.
     pub region: Option<String>,
-    /// Profile of the shared configuration files.
+    /// A profile in the shared AWS configuration files.
     pub profile: Option<String>,
-    /// Role to assume.
+    /// The IAM role to assume.
     pub role_arn: Option<String>,
-    /// URL to call in place of EC2's.
+    /// A URL that overrides the EC2 endpoint.
     pub endpoint: Option<String>,
 }
 
-/// How a node is found.
+/// An explicit mapping from a node to its EC2 instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its instance.
+    /// The instance that runs the node.
     pub instance: InstanceId,
-    /// Its address in gossip, where that cannot be matched with the instance's.
+    /// The node's gossip address, needed if it cannot be matched to an address of the instance.
     pub address: Option<Address>,
-    /// Whether that address reaches the instance by translation (NAT), so that it is none of the instance's own.
+    /// Whether `address` reaches the instance through NAT, and so is not one of the instance's own addresses.
     pub address_translated: bool,
 }
 
-/// A cluster that may be updated.
+/// A `[clusters.NAME]` section: a cluster that can be updated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// Nodes to ask first.
+    /// The gossip seeds from which the other nodes are discovered.
     pub seeds: Vec<Address>,
-    /// Voting nodes; else the nodes are asked.
+    /// The number of voters. If unset, it is read from the nodes.
     pub voters: Option<u32>,
-    /// Whether its nodes speak TLS.
+    /// Whether the nodes use TLS.
     pub tls: bool,
-    /// PEM file of the CA.
+    /// The PEM file with the CA certificate.
     pub ca_file: Option<PathBuf>,
-    /// The user: admin, or a member of ops.
+    /// The credentials of an admin or of a member of `$ops`.
     pub login: Option<LoginSource>,
-    /// Patterns of types a request may ask for; empty: any.
+    /// Patterns for the instance types that a request may specify. An empty list allows any type.
     pub allowed_types: Vec<String>,
-    /// Limit of replication and index delay.
+    /// The limit for replication lag and index lag.
     pub max_replication_delay: Duration,
-    /// How long a node may be silent after its instance was started; the product's own limit if absent.
+    /// How long a node may be unresponsive after its instance starts. If unset, the built-in timeout applies.
     pub first_answer_timeout: Option<Duration>,
-    /// Whether instances are tagged while they are in hand.
+    /// Whether the current node's instance gets a fencing tag.
     pub fence: bool,
-    /// EC2.
+    /// How to call EC2 for this cluster.
     pub aws: Aws,
-    /// Nodes that are named.
+    /// The nodes that are mapped to instances explicitly.
     pub nodes: BTreeMap<NodeName, Node>,
 }
 
-/// The configuration.
+/// The event store and cluster sections of the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// The file it was read from.
+    /// The file that the configuration was read from, if any.
     pub file: Option<PathBuf>,
-    /// The store, if one is named.
+    /// The event store, if one is configured.
     pub store: Option<Store>,
-    /// The clusters.
+    /// The clusters, by name.
     pub clusters: BTreeMap<ClusterName, Cluster>,
 }
 
-/// One mistake.
+/// A single configuration error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The file; absent for the environment and the command line.
+    /// The file with the error. `None` for an error in the environment or on the command line.
     pub file: Option<PathBuf>,
-    /// The key, with its path.
+    /// The full path of the key, such as `clusters.prod.seeds`.
     pub key: String,
-    /// What would be right.
+    /// A description of a valid value.
     pub expected: String,
-    /// What there is, without secrets.
+    /// A description of the actual value, without secrets.
     pub found: String,
-    /// What to do.
+    /// How to fix the error.
     pub remedy: String,
 }
 
@@ -209,10 +210,10 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A configuration that cannot be used: every mistake in it.
+/// All errors in an invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The mistakes, in the order of the file.
+    /// The errors, in the order in which they were found.
     pub problems: Vec<Problem>,
 }
 
@@ -221,7 +222,7 @@ impl ConfigError {
         Self { problems: vec![problem] }
     }
 
-    /// The configuration file itself is of no use.
+    /// An error for a configuration file that cannot be read or decoded.
     fn no_file(file: &Path, expected: &str, found: String, remedy: &str) -> Self {
         Self::one(Problem {
             file: Some(file.to_owned()),
@@ -242,16 +243,16 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// What the command line and the environment say beside the file.
+/// Command-line flags and environment variables that take precedence over the file.
 #[derive(Clone, Default)]
 pub struct Overrides {
-    /// The file to read; else [`DEFAULT_FILE`], if it is there.
+    /// The file to read. Defaults to [`DEFAULT_FILE`], if that exists.
     pub file: Option<PathBuf>,
-    /// Connection string of the store.
+    /// The event store's connection string.
     pub store: Option<String>,
-    /// User of the store.
+    /// The user name for the event store.
     pub store_user: Option<String>,
-    /// Password of the store's user.
+    /// The password for `store_user`.
     pub store_password: Option<String>,
 }
 
@@ -268,7 +269,7 @@ impl fmt::Debug for Overrides {
 
 fn apply(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
     if let Some(connection) = overrides.store.as_deref().map(text::unquoted).filter(|text| !text.is_empty()) {
-        // A CA and a user belong to the store they were configured for, and most overrides are another way to the same one.
+        // Keep the configured CA and credentials, because most overrides are another route to the same store.
         let (ca_file, login, max_concurrent_updates) = config
             .store
             .take()
@@ -276,11 +277,12 @@ fn apply(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> 
         let login = if connection.contains('@') { None } else { login };
         config.store = Some(Store { connection: connection.to_owned(), ca_file, login, max_concurrent_updates });
     }
-    // A variable that is set to nothing is as good as none.
+    // An empty variable counts as unset.
     let [user, password] =
         [&overrides.store_user, &overrides.store_password].map(|v| v.as_deref().filter(|v| !v.is_empty()));
     let login = match (user, password) {
-        // A password may have quotes of its own, and a user has none: there they come from a file of variables.
+        // A password may really contain quotes, but a user name cannot. If the user name is quoted, both values
+        // come from an environment file whose quotes were not stripped.
         (Some(user), Some(password)) if text::unquoted(user) != user.trim() => {
             Login { user: text::unquoted(user).to_owned(), password: text::unquoted(password).to_owned() }
         }
@@ -308,7 +310,7 @@ fn store(reader: &mut ConfigReader, mut section: Section) -> Option<Store> {
         section.required(reader, "connection", "a connection string, such as esdb://10.0.1.11:2113,10.0.1.12:2113");
     let ca_file = section.path(reader, "ca_file");
     let login = section.path(reader, "credentials_file").map(LoginSource::File);
-    let max_concurrent_updates = section.take(reader, "max_concurrent_updates", "a whole number from 1", |v| {
+    let max_concurrent_updates = section.take(reader, "max_concurrent_updates", "a positive integer", |v| {
         v.as_integer().and_then(|n| usize::try_from(n).ok()).filter(|n| *n > 0)
     });
     section.end(reader);
@@ -325,7 +327,7 @@ fn clusters(
         if name.is_empty() || name.contains(char::is_whitespace) || name.starts_with('$') {
             reader.problem(
                 &section.path,
-                "a name without spaces that does not begin with $",
+                "a name that has no spaces and does not start with $",
                 &format!("`{name}`"),
                 "rename it",
             );
@@ -344,13 +346,13 @@ fn seconds(value: &Value) -> Option<f64> {
 
 fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
     let seeds = seeds(reader, &mut section);
-    let voters = section.take(reader, "voters", "a whole number from 1", |v| {
+    let voters = section.take(reader, "voters", "a positive integer", |v| {
         v.as_integer().and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0)
     });
     let tls = section.take(reader, "tls", "true or false", Value::as_bool).unwrap_or(true);
-    for seed in seeds.iter().filter(|seed| seed.tls.is_some_and(|said| said != tls)) {
+    for seed in seeds.iter().filter(|seed| seed.tls.is_some_and(|seed_tls| seed_tls != tls)) {
         let found = format!("{} before {}", if tls { "http://" } else { "https://" }, seed.address);
-        let expected = format!("nodes that are called as tls = {tls} says");
+        let expected = format!("a URL scheme that matches tls = {tls}");
         reader.problem(&section.key("seeds"), &expected, &found, &format!("set tls = {}, or correct the seed", !tls));
     }
     let seeds = seeds.into_iter().map(|seed| seed.address).collect();
@@ -389,8 +391,8 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
     }
 }
 
-/// A list, or one text as the server's own settings have it.
-fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Written> {
+/// Reads `seeds`: either a list, or one comma-separated string as in EventStoreDB's own configuration.
+fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::ParsedAddress> {
     let example = "a list of host:port, such as [\"10.0.1.11:2113\"]";
     if !section.table.contains_key("seeds") {
         section.known.push("seeds");
@@ -410,7 +412,7 @@ fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Writt
     for seed in found {
         match seed {
             Ok(seed) => seeds.push(seed),
-            Err(no) => reader.problem(&section.key("seeds"), example, &no.found, no.remedy),
+            Err(error) => reader.problem(&section.key("seeds"), example, &error.found, error.remedy),
         }
     }
     seeds
@@ -431,12 +433,12 @@ fn node(reader: &mut ConfigReader, mut section: Section) -> Option<Node> {
     let expected = "an instance id, such as i-0abc";
     let instance = section.required(reader, "instance_id", expected).map(|id| id.to_lowercase());
     if let Some(id) = instance.as_ref().filter(|id| !id.starts_with("i-")) {
-        reader.problem(&section.key("instance_id"), expected, &format!("`{id}`"), "take it from the EC2 console");
+        reader.problem(&section.key("instance_id"), expected, &format!("`{id}`"), "copy it from the EC2 console");
     }
     let address = section.string(reader, "address").and_then(|text| match address::one(&text) {
-        Ok(written) => Some(written.address),
-        Err(no) => {
-            reader.problem(&section.key("address"), "host:port", &no.found, no.remedy);
+        Ok(parsed) => Some(parsed.address),
+        Err(error) => {
+            reader.problem(&section.key("address"), "host:port", &error.found, error.remedy);
             None
         }
     });
@@ -445,15 +447,15 @@ fn node(reader: &mut ConfigReader, mut section: Section) -> Option<Node> {
     Some(Node { instance: InstanceId(instance?), address, address_translated: translated.unwrap_or(false) })
 }
 
-/// No instance may belong to two nodes, of whatever clusters.
+/// Reports any instance that is assigned to two nodes, even in different clusters.
 fn one_node_an_instance(reader: &mut ConfigReader, clusters: &BTreeMap<ClusterName, Cluster>) {
     let mut owners: BTreeMap<&InstanceId, String> = BTreeMap::new();
     for (cluster, c) in clusters {
         for (name, node) in &c.nodes {
             let key = format!("clusters.{cluster}.nodes.{name}.instance_id");
             if let Some(other) = owners.get(&node.instance) {
-                let found = format!("{}, which {other} has", node.instance);
-                reader.problem(&key, "an instance of its own", &found, "correct one of the two");
+                let found = format!("{}, which is also set in {other}", node.instance);
+                reader.problem(&key, "a unique instance id", &found, "correct one of the two");
             } else {
                 owners.insert(&node.instance, key);
             }
@@ -461,7 +463,7 @@ fn one_node_an_instance(reader: &mut ConfigReader, clusters: &BTreeMap<ClusterNa
     }
 }
 
-/// Collects mistakes.
+/// Collects the errors found while a configuration file is parsed.
 struct ConfigReader {
     file: PathBuf,
     problems: Vec<Problem>,
@@ -483,7 +485,7 @@ impl ConfigReader {
     }
 }
 
-/// A table of the file; keys are taken out of it, and what is left is not known.
+/// A TOML table that is being parsed. Reading a key removes it, so any key left at the end is unknown.
 struct Section {
     path: String,
     table: Table,
@@ -504,9 +506,9 @@ impl Section {
     ) -> Option<T> {
         self.known.push(key);
         let value = self.table.remove(key)?;
-        let read = read(&value).or_else(|| read(&in_quotes(&value)?));
+        let read = read(&value).or_else(|| read(&parse_quoted_scalar(&value)?));
         if read.is_none() {
-            // A value may be a secret at the wrong place: only its kind is told, and numbers, which are none.
+            // The value may be a misplaced secret, so report only its type. Numbers are safe to show.
             let found = match value {
                 Value::Integer(n) => n.to_string(),
                 Value::Float(n) => n.to_string(),
@@ -518,7 +520,7 @@ impl Section {
     }
 
     fn string(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<String> {
-        self.take(reader, key, "a text in quotes", written)
+        self.take(reader, key, "a quoted string", written)
     }
 
     fn required(&mut self, reader: &mut ConfigReader, key: &'static str, expected: &str) -> Option<String> {
@@ -535,14 +537,14 @@ impl Section {
     }
 
     fn strings(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Vec<String>> {
-        self.take(reader, key, "a list of texts in quotes", |v| match v {
+        self.take(reader, key, "a list of quoted strings", |v| match v {
             Value::String(text) => text.split(',').map(|part| written(&part.into())).collect(),
             list => list.as_array()?.iter().map(written).collect(),
         })
     }
 
     fn path(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<PathBuf> {
-        let text = self.take(reader, key, "the path of a file, in quotes", written)?;
+        let text = self.take(reader, key, "a quoted file path", written)?;
         Some(reader.file.parent().unwrap_or(Path::new("")).join(text))
     }
 
@@ -551,7 +553,7 @@ impl Section {
         Some(reader.section(self.key(key), table))
     }
 
-    /// All its keys as sections.
+    /// Returns each key of this table as a nested section.
     fn tables(self, reader: &mut ConfigReader) -> Vec<(String, Section)> {
         let mut tables = Vec::new();
         for (key, value) in &self.table {
@@ -561,7 +563,7 @@ impl Section {
                     &self.key(key),
                     "a section",
                     kind(value),
-                    &format!("write [{}], and its keys below that", self.key(key)),
+                    &format!("write [{}] with its keys below it", self.key(key)),
                 ),
             }
         }
@@ -571,37 +573,37 @@ impl Section {
     fn end(self, reader: &mut ConfigReader) {
         let expected = format!("one of {}", self.known.join(", "));
         for key in self.table.keys() {
-            reader.problem(&self.key(key), &expected, "a key that is not known", "correct or remove it");
+            reader.problem(&self.key(key), &expected, "an unknown key", "correct or remove it");
         }
     }
 }
 
-/// The text of a value, if it has one.
+/// Returns a string value without surrounding spaces or extra quotes, unless it is empty.
 fn written(value: &Value) -> Option<String> {
     value.as_str().map(text::unquoted).filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
-/// The number, or the true or false, that somebody put in quotes.
-fn in_quotes(value: &Value) -> Option<Value> {
+/// Parses a number or boolean that was written as a string.
+fn parse_quoted_scalar(value: &Value) -> Option<Value> {
     let text = value.as_str()?.trim().to_lowercase();
     let number = || text.parse().map(Value::Integer).ok().or_else(|| text.parse().map(Value::Float).ok());
     text.parse().map(Value::Boolean).ok().or_else(number)
 }
 
-/// What a value is, without what it says.
+/// Describes the type of a value without revealing its contents.
 fn kind(value: &Value) -> &'static str {
     match value {
-        Value::String(text) if text.is_empty() => "an empty text",
-        Value::String(_) => "a text",
+        Value::String(text) if text.is_empty() => "an empty string",
+        Value::String(_) => "a string",
         Value::Integer(_) | Value::Float(_) => "a number",
-        Value::Boolean(_) => "true or false",
+        Value::Boolean(_) => "a boolean",
         Value::Datetime(_) => "a date",
-        Value::Array(_) => "a list of something else",
+        Value::Array(_) => "a list with missing or invalid items",
         Value::Table(_) => "a section",
     }
 }
 
-/// The name of a worker that was given none: the machine's.
+/// Returns the default worker name: the host name, or `worker` if that is unknown.
 pub fn default_worker_name() -> WorkerName {
     let name = std::env::var("HOSTNAME").ok().or_else(|| std::fs::read_to_string("/etc/hostname").ok());
     let name = name.map(|n| n.trim().to_owned()).filter(|n| !n.is_empty());
@@ -651,7 +653,7 @@ tls = false
     }
 
     #[test]
-    fn a_whole_file() {
+    fn parses_a_complete_file() {
         let config = parse(Path::new("dir/x.toml"), WHOLE).unwrap();
         let store = config.store.as_ref().unwrap();
         assert_eq!(store.ca_file, Some(PathBuf::from("dir/ca.pem")), "relative to the file");
@@ -667,21 +669,21 @@ tls = false
         assert!(!node.address_translated && prod.nodes[&NodeName::from("esdb-2")].address_translated);
         let test = &config.clusters[&ClusterName::from("test")];
         assert_eq!((test.voters, test.tls, test.max_replication_delay), (None, false, DEFAULT_MAX_REPLICATION_DELAY));
-        assert_eq!((prod.fence, test.fence), (false, true), "a cluster is fenced unless it says otherwise");
+        assert_eq!((prod.fence, test.fence), (false, true), "fencing is on by default");
     }
 
     #[test]
-    fn every_mistake_names_file_key_expectation_finding_and_remedy() {
+    fn every_error_names_the_file_key_expected_value_and_remedy() {
         let seeds = "seeds = [\"a:1\"]\n";
         let table = [
             ("[store]\n", "dir/x.toml: store.connection: expected a connection string"),
             (
                 "[stoer]\nconnection = \"x\"\n",
-                "dir/x.toml: stoer: expected one of store, clusters, notify, heartbeat, commands, found a key that is not known",
+                "dir/x.toml: stoer: expected one of store, clusters, notify, heartbeat, commands, found an unknown key",
             ),
             (
                 "[store]\nconnection = \"x\"\nmax_concurrent_updates = 0\n",
-                "store.max_concurrent_updates: expected a whole number from 1, found 0; correct it",
+                "store.max_concurrent_updates: expected a positive integer, found 0; correct it",
             ),
             ("[clusters.p]\n", "clusters.p.seeds: expected a list of host:port"),
             ("[clusters.p]\nseeds = []\n", "clusters.p.seeds: expected a list of host:port"),
@@ -695,7 +697,7 @@ tls = false
             ),
             (
                 "[clusters.p]\nseeds = [\"http://a\"]\n",
-                "clusters.p.seeds: expected nodes that are called as tls = true says, found http:// before a:2113; set tls = false",
+                "clusters.p.seeds: expected a URL scheme that matches tls = true, found http:// before a:2113; set tls = false",
             ),
             (
                 "[clusters.p]\nseeds = [\"https://a\"]\ntls = false\n",
@@ -707,11 +709,11 @@ tls = false
             ),
             (
                 &format!("[clusters.p]\n{seeds}voters = 0\n"),
-                "clusters.p.voters: expected a whole number from 1, found 0; correct it",
+                "clusters.p.voters: expected a positive integer, found 0; correct it",
             ),
             (
                 &format!("[clusters.p]\n{seeds}tls = \"yes\"\n"),
-                "clusters.p.tls: expected true or false, found a text; correct it",
+                "clusters.p.tls: expected true or false, found a string; correct it",
             ),
             (&format!("[clusters.p]\n{seeds}max_replication_delay_seconds = -1\n"), "found -1; correct it"),
             (
@@ -731,7 +733,7 @@ tls = false
                 &format!("[clusters.p]\n{seeds}[clusters.p.nodes]\nn = 3\n"),
                 "clusters.p.nodes.n: expected a section, found a number; write [clusters.p.nodes.n]",
             ),
-            (&format!("[clusters.\"a b\"]\n{seeds}"), "clusters.a b: expected a name without spaces"),
+            (&format!("[clusters.\"a b\"]\n{seeds}"), "clusters.a b: expected a name that has no spaces"),
             ("[store\n", "dir/x.toml: line 1: expected TOML"),
         ];
         for (text, expected) in table {
@@ -741,7 +743,7 @@ tls = false
     }
 
     #[test]
-    fn seeds_as_the_server_s_own_settings_have_them() {
+    fn seeds_accept_the_formats_of_the_server_configuration() {
         for seeds in ["[\"a:2113,b:2113\"]", "\"a:2113,b:2113\"", "[\"https://a:2113/\", \" b\"]"] {
             let config = parse(Path::new("x.toml"), &format!("[clusters.p]\nseeds = {seeds}\n")).unwrap();
             let found = &config.clusters[&ClusterName::from("p")].seeds;
@@ -750,7 +752,7 @@ tls = false
     }
 
     #[test]
-    fn quotes_too_many_are_taken_as_they_were_meant() {
+    fn extra_quotes_are_stripped() {
         let text = r#"
 [store]
 connection = "'esdb://a:2113?tls=false' "
@@ -783,14 +785,14 @@ nodes.n.instance_id = "I-0ABC"
         };
         let login = |password: &str| Some(LoginSource::Given(Login { user: "ops".into(), password: password.into() }));
         assert_eq!(given("'ops'", "'a b'").unwrap().login, login("a b"));
-        assert_eq!(given("ops", "'a b'").unwrap().login, login("'a b'"), "a password may have quotes of its own");
+        assert_eq!(given("ops", "'a b'").unwrap().login, login("'a b'"), "a password may contain quotes");
         let none = given("", "").unwrap();
-        assert_eq!((none.connection.as_str(), none.login), ("esdb://b:1", None), "variables that are set to nothing");
+        assert_eq!((none.connection.as_str(), none.login), ("esdb://b:1", None), "empty variables count as unset");
         assert!(given("ops", "").is_err());
     }
 
     #[test]
-    fn all_mistakes_are_told_at_once() {
+    fn all_errors_are_reported_together() {
         assert_eq!(problems("x = 1\n[store]\n[clusters.p]\nvoters = 0\n").len(), 4);
     }
 
@@ -799,13 +801,13 @@ nodes.n.instance_id = "I-0ABC"
         let text = "[clusters.a]\nseeds=[\"a:1\"]\nnodes.n.instance_id=\"i-1\"\n[clusters.b]\nseeds=[\"b:1\"]\nnodes.m.instance_id=\"i-1\"\n";
         assert_eq!(
             problems(text),
-            ["dir/x.toml: clusters.b.nodes.m.instance_id: expected an instance of its own, found i-1, which \
-              clusters.a.nodes.n.instance_id has; correct one of the two"]
+            ["dir/x.toml: clusters.b.nodes.m.instance_id: expected a unique instance id, found i-1, which is also \
+              set in clusters.a.nodes.n.instance_id; correct one of the two"]
         );
     }
 
     #[test]
-    fn flags_and_environment_outrank_the_file() {
+    fn flags_and_environment_override_the_file() {
         let mut config = parse(Path::new("x.toml"), WHOLE).unwrap();
         let login = |user: &str| Some(LoginSource::Given(Login { user: user.into(), password: "s3cret".into() }));
         let overrides = Overrides {
@@ -845,7 +847,7 @@ nodes.n.instance_id = "I-0ABC"
     }
 
     #[test]
-    fn credentials_files() {
+    fn credentials_files_are_parsed_without_leaking_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.cred");
         let source = LoginSource::File(path.clone());
@@ -868,7 +870,7 @@ nodes.n.instance_id = "I-0ABC"
     }
 
     #[test]
-    fn a_file_is_read_as_it_was_saved() {
+    fn a_byte_order_mark_is_accepted_and_other_encodings_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.toml");
         let overrides = Overrides { file: Some(path.clone()), ..Overrides::default() };
@@ -904,7 +906,10 @@ nodes.n.instance_id = "I-0ABC"
         let dir = tempfile::tempdir().unwrap();
         let overrides = Overrides { file: Some(dir.path().join("none.toml")), ..Overrides::default() };
         assert!(
-            load(&overrides).unwrap_err().to_string().contains("none.toml: the configuration file: expected a file")
+            load(&overrides)
+                .unwrap_err()
+                .to_string()
+                .contains("none.toml: the configuration file: expected a readable file")
         );
     }
 }

@@ -1,19 +1,19 @@
-//! Exit codes: a contract with scripts.
+//! The program's exit codes. Scripts depend on them, so they never change.
 
 use std::process::ExitCode;
 
 use crate::domain::ids::NodeName;
 use crate::update::state::{End, State};
 
-/// How a command ends, for whoever runs it from a script.
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Exit {
-    /// The command did what it was asked to; the update has completed.
+    /// The command succeeded, or the update completed.
     Completed = 0,
-    /// Anything that has no code of its own.
+    /// An error that has no more specific code.
     Other = 1,
-    /// The command line or the configuration is wrong.
+    /// The command line or the configuration is invalid.
     Usage = 2,
     /// The plan, the request or the command was refused.
     Refused = 3,
@@ -23,35 +23,35 @@ pub enum Exit {
     NodeNotRunning = 5,
     /// The update was cancelled; all nodes are running.
     Cancelled = 6,
-    /// The update is parked or waits for a person.
+    /// The update needs attention (it is parked), or is waiting for approval.
     Waiting = 7,
-    /// The time given by `--timeout` has passed.
+    /// `--timeout` expired.
     TimedOut = 8,
-    /// The store or AWS cannot be reached.
+    /// The event store or AWS is unreachable.
     Unreachable = 9,
-    /// The person ended the watching (SIGINT); the update goes on.
+    /// The command was interrupted by SIGINT. The update continues.
     Interrupted = 130,
 }
 
-/// Lines for help texts.
+/// The table of exit codes for `--help`.
 pub const HELP: &str = "\
 Exit codes:
-  0 completed                       5 ended, and a node is not running
-  1 anything else                   6 cancelled
-  2 usage or configuration          7 parked, or waiting for a person
-  3 refused                         8 --timeout has passed
-  4 failed, all nodes running       9 the store or AWS cannot be reached
-  130 interrupted by Ctrl-C: what was asked for goes on";
+  0 success                         5 ended with a node not running
+  1 other error                     6 cancelled
+  2 usage or configuration error    7 needs attention (parked) or approval
+  3 refused                         8 --timeout expired
+  4 failed, all nodes running       9 event store or AWS unreachable
+  130 interrupted by Ctrl-C; the update continues";
 
 impl Exit {
-    /// The code.
+    /// Returns the numeric exit code.
     pub fn code(self) -> u8 {
         self as u8
     }
 
-    /// The code of an update's verdict; `None` while it runs by itself.
+    /// Returns the exit code for an update's state, or `None` while the update needs no operator to continue.
     ///
-    /// A node that is not running outranks the verdict: at night that is what matters.
+    /// A node that is not running takes precedence over the outcome, because it is the most urgent fact for on-call.
     pub fn of(state: &State) -> Option<Exit> {
         let unless_down = |exit: Exit, down: &[NodeName]| if down.is_empty() { exit } else { Exit::NodeNotRunning };
         match &state.end {
@@ -61,7 +61,7 @@ impl Exit {
             Some(End::Superseded(e)) => Some(unless_down(Exit::Cancelled, &e.not_running)),
             Some(End::Rejected(_)) => Some(Exit::Refused),
             None if state.needs_a_person() => Some(Exit::Waiting),
-            // It waits for a person, who ends it.
+            // The stream is inconsistent, so the update stays open until an operator ends it.
             None if state.broken.is_some() => Some(Exit::Other),
             None => None,
         }

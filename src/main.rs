@@ -1,4 +1,4 @@
-//! `esdb-rollout`: see `esdb-rollout --help`.
+//! The `esdb-rollout` binary: starts the async runtime, runs the command, and maps its result to an exit code.
 
 use std::process::ExitCode;
 
@@ -17,12 +17,12 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            note(&format!("error: no runtime can be made: {error}"));
+            note(&format!("error: cannot start the async runtime: {error}"));
             return Exit::Other.into();
         }
     };
     let result = runtime.block_on(work);
-    // Connections of the client library may linger; nothing is owed to them.
+    // The client library may keep idle connections open. There is no need to wait for them.
     runtime.shutdown_timeout(Duration::from_millis(200));
     match result {
         Ok(exit) => exit.into(),
@@ -38,6 +38,6 @@ fn main() -> ExitCode {
 fn main() -> ExitCode {
     use esdb_rollout::exit::Exit;
 
-    esdb_rollout::cli::note("error: built without the store's client; build it with the default features");
+    esdb_rollout::cli::note("error: this build has no event store client; rebuild with the default features");
     Exit::Usage.into()
 }

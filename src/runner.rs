@@ -1,7 +1,6 @@
-//! Runs the commands of the configuration, each once for a node.
+//! Runs the configured commands and hooks for a node.
 //!
-//! A command gets no text of a request but what its patterns let through, and no variable of the worker's environment. `timeout` runs it, so that it ends
-//! in time even if the worker dies, with all that it started.
+//! A request can pass a command only the arguments that match the configured patterns.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
@@ -29,33 +28,33 @@ use crate::update::task::Run;
 use crate::views::plain;
 use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 
-/// A command that is told to end has so long for it. The scripts of the package cancel their work on the node meanwhile.
+/// Seconds between SIGTERM and SIGKILL. The packaged scripts use this time to cancel their work on the node.
 const ENDS_WITHIN: &str = "10";
 
-/// Bytes of its output that are kept while it runs.
+/// How many trailing bytes of output are buffered while a command runs.
 const HELD: usize = 8192;
 
-/// Lines of it that are written down, and characters of each.
+/// How many trailing lines of output are recorded, and how many characters of each.
 const LINES: usize = 10;
 const LINE: usize = 200;
 
-/// An address that is asked has so long to answer.
+/// The timeout of an HTTP health check.
 #[cfg(feature = "store")]
 const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 
-/// What it started may hold its output open: nobody waits longer for the rest of it.
+/// How long to wait for more output after a command exits. Its child processes may keep the pipe open.
 const REST_WITHIN: Duration = Duration::from_secs(1);
 
-/// The commands of a configuration, its limits, and how its clusters are reached.
+/// The worker's view of the configuration: commands, hooks, capacity limits and cluster clients.
 #[derive(Default)]
 pub struct Configured {
-    /// By name.
+    /// The commands, by name.
     pub commands: BTreeMap<String, ConfiguredCommand>,
-    /// What is run around the nodes of each cluster.
+    /// The hooks of each cluster.
     pub hooks: BTreeMap<ClusterName, Hooks>,
-    /// How many places of one type may be reserved for each cluster.
+    /// Each cluster's limit on capacity reservations of one instance type.
     pub places: BTreeMap<ClusterName, u32>,
-    /// A client of each cluster.
+    /// An EventStoreDB client for each cluster.
     pub clients: BTreeMap<ClusterName, Arc<dyn EventLog>>,
 }
 
@@ -76,27 +75,31 @@ impl Configured {
         };
         if !command.clusters.is_empty() && !command.clusters.contains(cluster) {
             let names: Vec<&str> = command.clusters.iter().map(ClusterName::as_str).collect();
-            let wanted = format!("one of its clusters: {}", names.join(", "));
+            let wanted = format!("a cluster that the command allows: {}", names.join(", "));
             return Err(refused(
                 format!("command `{}` for cluster {cluster}", run.command),
                 wanted,
-                "name another one",
+                "choose another command or cluster",
             ));
         }
         let names = || command.arguments.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         if let Some(unknown) = run.arguments.keys().find(|name| !command.arguments.contains_key(*name)) {
             let wanted = if command.arguments.is_empty() { "none".into() } else { names() };
-            return Err(refused(format!("argument `{unknown}`"), wanted, "leave it out, or correct its name"));
+            return Err(refused(format!("argument `{unknown}`"), wanted, "remove the argument, or correct its name"));
         }
         for (name, pattern) in &command.arguments {
             let value = run.arguments.get(name).map(String::as_str).unwrap_or_default();
-            // A program would take what begins with a dash for an option.
+            // A program would treat a value that starts with a dash as an option.
             let is_plain = !value.starts_with('-') && !value.contains(char::is_control);
             if !is_plain || !pattern.is_match(value) {
                 let pattern = pattern.as_str().trim_start_matches("^(?:").trim_end_matches(")$");
                 let found =
                     if value.is_empty() { format!("no `{name}`") } else { format!("{name} `{}`", plain(value)) };
-                return Err(refused(found, format!("one that matches {pattern}"), "correct it: --argument NAME=VALUE"));
+                return Err(refused(
+                    found,
+                    format!("a value that matches {pattern}"),
+                    "set it with --argument NAME=VALUE",
+                ));
             }
         }
         Ok(command)
@@ -130,7 +133,7 @@ impl Commands for Configured {
 
     async fn run(&self, job: Job) -> RunResult {
         match self.find(&job.cluster, &job.run) {
-            // The configuration names that address itself, and no request may.
+            // Only URLs from the configuration are requested. A request cannot supply its own.
             Err(_) if self.hooks.get(&job.cluster).is_some_and(|hooks| hooks.asks(&job.run.command)) => {
                 ask(&job.run.command).await
             }
@@ -164,7 +167,7 @@ fn variables(job: &Job) -> Vec<(String, String)> {
     all.map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
 }
 
-/// Reads to the end, and keeps the last of it.
+/// Reads `output` to the end, and keeps its last bytes in `kept`.
 async fn keep(mut output: impl AsyncRead + Unpin, kept: Arc<Mutex<Vec<u8>>>) {
     let mut part = [0; 4096];
     while let Ok(read @ 1..) = output.read(&mut part).await {
@@ -175,11 +178,14 @@ async fn keep(mut output: impl AsyncRead + Unpin, kept: Arc<Mutex<Vec<u8>>>) {
     }
 }
 
-/// The file that a command creates to signal that no restart is pending. Its directory is private to one run, so no other run or user can create it.
+/// The file that a command creates to signal that no restart is pending.
+///
+/// Its directory is private to one run, so no other run or user can create the file.
 struct NoRestartFile(TempDir);
 
 impl NoRestartFile {
-    /// `None` without a temporary directory. The command still runs: it cannot signal, and its restart is awaited.
+    /// Returns `None` if no temporary directory can be created. The command then still runs, but cannot signal, so the
+    /// worker waits for its restart.
     fn new() -> Option<Self> {
         let directory =
             tempfile::Builder::new().prefix("esdb-rollout-").permissions(Permissions::from_mode(0o700)).tempdir();
@@ -194,12 +200,14 @@ impl NoRestartFile {
     }
 }
 
-/// A command that was never started has restarted nothing.
+/// The result of a command that could not be started, and so has no restart pending.
 fn not_started(reason: String) -> RunResult {
     RunResult::new(Some(reason), vec![]).without_pending_restart()
 }
 
-/// Whether the program exists as an executable file. The exit codes 126 and 127 do not tell: a script may end with them after it has scheduled a reboot.
+/// Whether the program exists and is executable.
+///
+/// Exit codes 126 and 127 do not prove otherwise, because a script may return them after it has scheduled a reboot.
 fn is_executable(command: &ConfiguredCommand) -> bool {
     let is_one =
         |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
@@ -227,21 +235,21 @@ fn spawn(
     Ok((program.spawn()?, output))
 }
 
-/// The time limit in whole seconds, as `timeout` gets it.
+/// The timeout in whole seconds, as it is passed to `timeout`.
 fn limit(command: &ConfiguredCommand) -> Duration {
     Duration::from_secs(command.timeout.as_secs().max(1))
 }
 
-/// The result of a command that ran for this long, without its output.
+/// Converts a command's exit status into a result, without its output.
 fn result(status: ExitStatus, took: Duration, command: &ConfiguredCommand, was_executable: bool) -> RunResult {
     let failed = |reason: String| RunResult::new(Some(reason), vec![]);
     match status.code() {
         Some(0) => RunResult::default().with_exit_code(Some(0)),
-        // These come from `timeout`, which dies together with a command that it has to kill.
+        // `timeout` exits with 124, or is itself killed when it has to send SIGKILL.
         Some(124 | 137) | None if took >= limit(command) => {
-            failed(format!("it had not ended after {} s", limit(command).as_secs()))
+            failed(format!("timed out after {} s", limit(command).as_secs()))
         }
-        Some(126 | 127) if !was_executable => not_started("it cannot be run".into()),
+        Some(126 | 127) if !was_executable => not_started("program not found or not executable".into()),
         Some(code) => failed(format!("exit code {code}")).with_exit_code(Some(code)),
         None => failed(status.to_string()),
     }
@@ -258,7 +266,7 @@ async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
     let (signal, was_executable, began) = (NoRestartFile::new(), is_executable(command), Instant::now());
     let (mut child, output) = match spawn(command, job, signal.as_ref()) {
         Ok(spawned) => spawned,
-        Err(error) => return not_started(format!("`timeout`, which runs it, cannot be run: {error}")),
+        Err(error) => return not_started(format!("cannot start the `timeout` wrapper: {error}")),
     };
     let kept = Arc::new(Mutex::new(Vec::new()));
     let reading = tokio::spawn(keep(output, kept.clone()));
@@ -277,25 +285,25 @@ async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
     result
 }
 
-/// Asks an address. Any answer but a 2xx is a no.
+/// Sends a GET request to a health check URL. Any response other than 2xx is a failure.
 #[cfg(feature = "store")]
 async fn ask(address: &str) -> RunResult {
     let client = reqwest::Client::builder().timeout(ANSWERS_WITHIN).build();
-    let answer = match client {
+    let response = match client {
         Ok(client) => client.get(address).send().await,
         Err(error) => Err(error),
     };
-    match answer {
-        Ok(answer) if answer.status().is_success() => RunResult::default(),
-        Ok(answer) => RunResult::new(Some(format!("it answered {}", answer.status())), vec![]),
-        // An address may have a secret.
-        Err(error) => RunResult::new(Some(format!("it does not answer: {}", error.without_url())), vec![]),
+    match response {
+        Ok(response) if response.status().is_success() => RunResult::default(),
+        Ok(response) => RunResult::new(Some(format!("HTTP {}", response.status())), vec![]),
+        // The URL may contain a secret.
+        Err(error) => RunResult::new(Some(format!("no response: {}", error.without_url())), vec![]),
     }
 }
 
 #[cfg(not(feature = "store"))]
 async fn ask(_: &str) -> RunResult {
-    RunResult::new(Some("this program was built without a client for HTTP".into()), vec![])
+    RunResult::new(Some("this build has no HTTP client".into()), vec![])
 }
 
 #[cfg(test)]
@@ -339,7 +347,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_finds_what_it_is_told_and_nothing_else() {
+    async fn a_command_gets_its_variables_and_none_of_the_workers() {
         let done = done("env | grep -v PWD= | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
         assert_eq!(done.failed.as_deref(), Some("exit code 3"));
         let names: Vec<&str> = done.said.iter().map(|line| line.split('=').next().unwrap()).collect();
@@ -351,16 +359,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_takes_too_long_is_ended_with_all_that_it_started() {
+    async fn a_timeout_terminates_the_command_and_its_children() {
         let mark = format!("{}", 30_000 + std::process::id());
         let script = format!("sleep {mark} & echo begun; sleep {mark}");
         let done = tokio::time::timeout(Duration::from_secs(9), done(&script, 1)).await.expect("it ends");
-        assert_eq!(
-            (done.failed.as_deref(), &*done.said),
-            (Some("it had not ended after 1 s"), &["begun".to_owned()][..])
-        );
+        assert_eq!((done.failed.as_deref(), &*done.said), (Some("timed out after 1 s"), &["begun".to_owned()][..]));
         let left = std::process::Command::new("pgrep").args(["-f", &format!("^sleep {mark}$")]).output();
-        assert!(left.map_or(true, |left| left.stdout.is_empty()), "something is left");
+        assert!(left.map_or(true, |left| left.stdout.is_empty()), "a child process survived");
     }
 
     #[tokio::test]
@@ -393,7 +398,10 @@ mod tests {
             let mut missing = configured("", 60);
             missing.commands.get_mut("upgrade").unwrap().line = vec![program.into()];
             let done = done_by(missing).await;
-            assert_eq!((done.failed.as_deref(), done.no_restart_pending), (Some("it cannot be run"), true));
+            assert_eq!(
+                (done.failed.as_deref(), done.no_restart_pending),
+                (Some("program not found or not executable"), true)
+            );
         }
         let seen =
             done("d=$(dirname \"$ESDB_ROLLOUT_NO_RESTART_FILE\"); stat -c %a \"$d\"; echo \"$d\"", 60).await.said;
@@ -421,16 +429,17 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_names_must_be_as_the_configuration_says() {
+    fn a_request_is_validated_against_the_configured_command() {
         let configured = configured("true", 1);
         let refused = |cluster: &str, run: &Run| configured.terms(&cluster.into(), run).unwrap_err().to_string();
         assert!(configured.terms(&"prod".into(), &run(&[("version", "24.10.14")])).is_ok());
-        assert!(refused("test", &run(&[("version", "1")])).contains("one of its clusters: prod"));
+        assert!(refused("test", &run(&[("version", "1")])).contains("a cluster that the command allows: prod"));
         assert!(refused("prod", &run(&[])).contains("no `version`"));
         for value in ["1; reboot", "-1", "1\n2"] {
-            assert!(refused("prod", &run(&[("version", value)])).contains("one that matches [0-9.]+"), "{value}");
+            assert!(refused("prod", &run(&[("version", value)])).contains("a value that matches [0-9.]+"), "{value}");
         }
         assert!(refused("prod", &run(&[("version", "1"), ("x", "1")])).contains("argument `x`"));
-        assert!(refused("prod", &Run::of("erase")).contains("configuration: upgrade"));
+        let unknown = refused("prod", &Run::of("erase"));
+        assert!(unknown.contains("erase") && unknown.contains("upgrade"), "{unknown}");
     }
 }

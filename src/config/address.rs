@@ -1,44 +1,44 @@
-//! Addresses of nodes as people bring them: from the server's own settings, from a browser, with or without a port.
+//! Parses node addresses in the forms that users paste: EventStoreDB settings or browser URLs, with or without a port.
 
 use std::net::Ipv6Addr;
 
 use super::text::unquoted;
 use crate::domain::ids::Address;
 
-/// The server's own default.
+/// EventStoreDB's default HTTP port.
 const DEFAULT_PORT: u16 = 2113;
 
-/// An address as it was written.
+/// A node address, and the TLS setting that its URL scheme implies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Written {
     pub(super) address: Address,
-    /// What `https://` or `http://` before it says of TLS.
+    /// `true` for `https://`, `false` for `http://`, and `None` without a scheme.
     pub(super) tls: Option<bool>,
 }
 
-/// Why a text is no address.
+/// The reason why a string is not a valid address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NoAddress {
-    /// What there is, without secrets.
+    /// A description of the input, without secrets.
     pub(super) found: String,
     pub(super) remedy: &'static str,
 }
 
-/// The addresses in a text: the server takes several in one, with commas between them.
+/// Parses a list of addresses separated by commas (as in EventStoreDB's settings), semicolons or whitespace.
 pub(super) fn all(text: &str) -> impl Iterator<Item = Result<Written, NoAddress>> {
     text.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).filter(|part| !part.is_empty()).map(one)
 }
 
-/// The one address that a text is.
+/// Parses a single address.
 pub(super) fn one(text: &str) -> Result<Written, NoAddress> {
     let text = unquoted(text);
     if text.contains('@') {
-        let found = "a user before the host".to_owned();
-        return Err(NoAddress { found, remedy: "write host and port alone, and the user into `credentials_file`" });
+        let found = "credentials before the host".to_owned();
+        return Err(NoAddress { found, remedy: "write only host:port, and put the credentials in `credentials_file`" });
     }
     let bad = || NoAddress { found: format!("`{text}`"), remedy: "write host and port" };
     let (tls, authority) = match text.split_once("://") {
-        // Without a scheme, what follows a slash may be a network's size.
+        // Without a scheme, text after a slash may be a CIDR prefix length, so it is not dropped as a URL path.
         None => (None, text.strip_suffix('/').unwrap_or(text)),
         Some((scheme, rest)) => {
             let tls = match scheme.to_ascii_lowercase().as_str() {
@@ -60,7 +60,7 @@ fn host_and_port(text: &str) -> Option<Address> {
         let port = if after.is_empty() { DEFAULT_PORT } else { port(after.strip_prefix(':')?)? };
         return Some(Address::new(host.to_string(), port));
     }
-    // An IPv6 address without brackets ends in its port where what is left is an address as well.
+    // In an IPv6 address without brackets, the last group is the port if the rest is still a valid address.
     let with_port = text.rsplit_once(':').and_then(|(host, digits)| Some(Address::new(host_of(host)?, port(digits)?)));
     with_port.or_else(|| Some(Address::new(host_of(text)?, DEFAULT_PORT)))
 }
@@ -69,7 +69,7 @@ fn port(digits: &str) -> Option<u16> {
     digits.parse().ok().filter(|port| *port > 0)
 }
 
-/// Names stay as they are written: nodes are told apart by what they call themselves.
+/// Validates a host. Names keep their case, because nodes are identified by the exact name that they advertise.
 fn host_of(text: &str) -> Option<String> {
     let is_name = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "-._".contains(c));
     if is_name { Some(text.to_owned()) } else { text.parse::<Ipv6Addr>().ok().map(|ip| ip.to_string()) }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_as_people_bring_them() {
+    fn accepts_hosts_urls_and_ipv6_addresses() {
         let table = [
             ("10.0.1.11:2113", "10.0.1.11:2113", None),
             (" a:2114 ", "a:2114", None),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn several_in_one_text() {
+    fn splits_a_list_of_addresses() {
         let found = |text: &str| all(text).map(|w| w.unwrap().address.to_string()).collect::<Vec<_>>();
         assert_eq!(found("a:1,b:2"), ["a:1", "b:2"]);
         assert_eq!(found(" a, https://b:2/;c\n"), ["a:2113", "b:2", "c:2113"]);

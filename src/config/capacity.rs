@@ -1,4 +1,4 @@
-//! How much capacity may be held: `max_reserved_places` of a cluster.
+//! The limit on a cluster's capacity reservations: `max_reserved_places`.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use super::{ConfigReader, Section};
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 
-/// For each cluster, how many places of one type may be reserved at a time.
+/// For each cluster, the maximum number of instances of one type for which capacity may be reserved at once.
 pub type Places = BTreeMap<ClusterName, u32>;
 
-/// Takes it out of a cluster's section.
+/// Reads `max_reserved_places` from a cluster's section.
 pub(super) fn places(reader: &mut ConfigReader, cluster: &mut Section) -> u32 {
-    let most = cluster.take(reader, "max_reserved_places", "a whole number from 1", |value| {
+    let limit = cluster.take(reader, "max_reserved_places", "a positive integer", |value| {
         value.as_integer().and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0)
     });
-    most.unwrap_or(RESERVED_PLACES)
+    limit.unwrap_or(RESERVED_PLACES)
 }
 
 #[cfg(test)]
@@ -26,13 +26,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_has_its_own_limit_or_the_usual_one() {
+    fn a_cluster_has_its_own_limit_or_the_default() {
         let places = |line: &str| {
             let text = format!("[clusters.prod]\nseeds = [\"a:1\"]\n{line}\n");
             Settings::parse(Path::new("x.toml"), &text).map(|whole| whole.places[&"prod".into()])
         };
         assert_eq!((places("").unwrap(), places("max_reserved_places = 3").unwrap()), (RESERVED_PLACES, 3));
         let error = places("max_reserved_places = 0").unwrap_err().to_string();
-        assert!(error.contains("clusters.prod.max_reserved_places: expected a whole number from 1"), "{error}");
+        assert!(error.contains("clusters.prod.max_reserved_places: expected a positive integer"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Commands that a request may name, and a worker runs: `[commands.NAME]`.
+//! The `[commands.NAME]` sections: commands that a worker runs for a request or as a hook.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,35 +11,35 @@ use super::notify::is_address;
 use super::{ConfigReader, Section, seconds, written};
 use crate::domain::ids::ClusterName;
 
-/// Where programs are looked for, unless the command's environment says otherwise. The vendor's installer puts `aws` into the first.
+/// The default `PATH` of a command. It includes `/usr/local/bin` because the AWS CLI installer puts `aws` there.
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
 
-/// How long a command may run where nothing is configured.
+/// The default timeout of a command.
 const TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// A command.
+/// A `[commands.NAME]` section.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConfiguredCommand {
     /// The program, then its arguments.
     pub line: Vec<String>,
-    /// Clusters for which it may be run; empty: all.
+    /// The clusters on which the command may run. An empty set allows all clusters.
     pub clusters: BTreeSet<ClusterName>,
-    /// Whether the node's process or its machine restarts with it.
+    /// Whether the command restarts the node's process or machine.
     pub restarts: bool,
-    /// What a request must say beside the name, and how each value must look.
+    /// The arguments that a request supplies, each with the pattern that its value must match.
     pub arguments: BTreeMap<String, Regex>,
-    /// All that it finds in its environment beside what this program tells it.
+    /// The command's entire environment, apart from the `ESDB_ROLLOUT_*` variables.
     pub environment: BTreeMap<String, String>,
-    /// It is ended after this.
+    /// The time after which the command is terminated.
     pub timeout: Duration,
-    /// Whether the last that it says is kept in the update's history.
+    /// Whether the last lines of output are stored in the update's history.
     pub keep_output: bool,
-    /// How the restart is awaited, where `restarts` is set.
+    /// How to wait for the restart, if `restarts` is set.
     pub(crate) restart: RestartPolicy,
 }
 
-/// How the restart that a command declares is awaited.
+/// How the worker waits for the restart that a command declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RestartPolicy {
     /// `restarts = "machine"`, as opposed to `"process"`.
@@ -50,7 +50,7 @@ pub(crate) struct RestartPolicy {
     pub parks: bool,
 }
 
-fn texts(value: &Value) -> Option<BTreeMap<String, String>> {
+fn string_table(value: &Value) -> Option<BTreeMap<String, String>> {
     value.as_table()?.iter().map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
@@ -69,27 +69,27 @@ pub(super) fn read(
     commands
 }
 
-/// Commands that are run around each node of a cluster: `[clusters.NAME.hooks]`.
+/// The `[clusters.NAME.hooks]` section: commands or health check URLs that run around each node update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hooks {
-    /// Before it is taken.
+    /// Runs before a node is updated.
     pub before_node: Option<String>,
-    /// When it serves again.
+    /// Runs when the node is back in service.
     pub after_node: Option<String>,
-    /// Again and again while it is out of service.
+    /// Runs repeatedly while the node is out of service.
     pub while_out: Option<String>,
 }
 
 impl Hooks {
-    /// Whether that is an address which is asked whether a node may be taken.
+    /// Whether `address` is a health check URL that is configured as `before_node` or `while_out`.
     pub fn asks(&self, address: &str) -> bool {
-        let asked = [&self.before_node, &self.while_out];
-        is_address(address) && asked.into_iter().flatten().any(|hook| hook == address)
+        let health_checks = [&self.before_node, &self.while_out];
+        is_address(address) && health_checks.into_iter().flatten().any(|hook| hook == address)
     }
 }
 
-/// Takes them out of a cluster's section.
+/// Reads the hooks from a cluster's section.
 pub(super) fn hooks(reader: &mut ConfigReader, cluster: &mut Section) -> Hooks {
     let Some(mut section) = cluster.table(reader, "hooks") else { return Hooks::default() };
     let [before_node, after_node, while_out] =
@@ -99,7 +99,7 @@ pub(super) fn hooks(reader: &mut ConfigReader, cluster: &mut Section) -> Hooks {
     hooks
 }
 
-/// Each must be a command that needs no arguments.
+/// Checks that each hook is a health check URL, or a command that takes no arguments and may run on its cluster.
 pub(super) fn check_hooks(
     reader: &mut ConfigReader,
     hooks: &BTreeMap<ClusterName, Hooks>,
@@ -114,8 +114,8 @@ pub(super) fn check_hooks(
             };
             if !commands.get(name).is_some_and(may_run) {
                 let expected =
-                    "the name of a command below [commands] that needs no arguments, and is for this cluster";
-                let or = if key == "after_node" { "" } else { "; or an address, such as https://example.com/ready" };
+                    "the name of a command in [commands] that takes no arguments and may run on this cluster";
+                let or = if key == "after_node" { "" } else { "; or a URL, such as https://example.com/ready" };
                 let expected = &format!("{expected}{or}");
                 reader.problem(
                     &format!("clusters.{cluster}.hooks.{key}"),
@@ -149,7 +149,7 @@ fn command(
         reader.problem(&section.key("clusters"), &names.join(", "), &format!("`{unknown}`"), "correct it");
     }
     let mut arguments = BTreeMap::new();
-    let patterns = section.take(reader, "arguments", "a pattern for each argument", texts).unwrap_or_default();
+    let patterns = section.take(reader, "arguments", "a pattern for each argument", string_table).unwrap_or_default();
     for (name, pattern) in patterns {
         match Regex::new(&format!("^(?:{pattern})$")) {
             Ok(pattern) => _ = arguments.insert(name, pattern),
@@ -159,7 +159,8 @@ fn command(
             }
         }
     }
-    let mut environment = section.take(reader, "environment", "a text for each variable", texts).unwrap_or_default();
+    let mut environment =
+        section.take(reader, "environment", "a string for each variable", string_table).unwrap_or_default();
     environment.entry("PATH".into()).or_insert_with(|| PATH.into());
     let timeout = up_to_a_day(reader, &mut section, "timeout_seconds");
     let keep_output = section.take(reader, "keep_output", "true or false", Value::as_bool).unwrap_or(true);
@@ -175,14 +176,14 @@ fn up_to_a_day(reader: &mut ConfigReader, section: &mut Section, key: &'static s
     })
 }
 
-/// Whether a command declares a restart, and how that is awaited.
+/// Reads whether a command declares a restart, and how to wait for it.
 fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<(bool, RestartPolicy)> {
     let one_of = |words: &'static [&'static str]| {
         move |value: &Value| {
             words.iter().copied().find(|word| written(value).is_some_and(|w| w.eq_ignore_ascii_case(word)))
         }
     };
-    let what = "\"process\", \"machine\" or \"nothing\": what restarts with it";
+    let what = "what the command restarts: \"process\", \"machine\" or \"nothing\"";
     if !section.table.contains_key("restarts") {
         section.missing(reader, "restarts", what);
     }
@@ -210,7 +211,7 @@ mod tests {
     const CLUSTER: &str = "[clusters.prod]\nseeds = [\"a:1\"]\n";
 
     #[test]
-    fn a_command_with_all_its_keys_and_one_with_few() {
+    fn parses_every_key_and_applies_defaults() {
         let text = r#"
 [commands.upgrade]
 command = ["/etc/upgrade.sh", "--quiet"]
@@ -245,7 +246,7 @@ while_out = "https://example.com/ready"
     }
 
     #[test]
-    fn every_mistake_is_named_with_its_key() {
+    fn every_error_names_its_key() {
         let hooks = "[clusters.prod.hooks]\nafter_node = 'y'\n";
         let error = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{hooks}")).err().unwrap().to_string();
         assert!(error.contains("clusters.prod.hooks.after_node: expected the name of a command"), "{error}");

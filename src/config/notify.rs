@@ -1,4 +1,4 @@
-//! Who is told of updates, and where the worker gives a sign of life: `[[notify]]` and `[heartbeat]`.
+//! The `[[notify]]` and `[heartbeat]` sections: notification channels and the worker's heartbeat URL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,29 +7,29 @@ use std::path::{Path, PathBuf};
 use super::{ConfigReader, Section};
 use crate::domain::ids::ClusterName;
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::ReceiverConfig as Receiver;
 
-/// What of an update people are told.
+/// A type of notification that a channel can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Occasion {
-    /// It was planned, and the first node is about to be taken.
+    /// The update was planned, and is about to select its first node.
     Started,
-    /// It does not go on without a person.
+    /// The update needs attention: it cannot continue without an operator.
     NeedsPerson,
-    /// It goes on again after that.
+    /// The update continues after it needed attention.
     GoesOn,
-    /// It has ended.
+    /// The update has ended.
     Ended,
 }
 
 impl Occasion {
-    /// All of them, in the order of an update's life.
+    /// All notification types, in lifecycle order.
     pub const ALL: [Occasion; 4] = [Self::Started, Self::NeedsPerson, Self::GoesOn, Self::Ended];
 
-    /// Its name in the configuration and in messages.
+    /// Returns the name that the configuration and notification payloads use.
     pub fn name(self) -> &'static str {
         match self {
             Self::Started => "started",
@@ -40,41 +40,41 @@ impl Occasion {
     }
 }
 
-/// How a receiver is reached. What is secret of it stands in files, which are read for each call.
+/// The transport of a notification channel. Secrets are kept in files, which are read again for each delivery.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Way {
-    /// A program is run.
+    /// Runs a program with these arguments.
     Command(Vec<String>),
-    /// JSON is posted.
+    /// Posts JSON to a URL.
     Webhook {
-        /// Where to.
+        /// The URL to post to.
         url: String,
-        /// Headers to add.
+        /// Additional HTTP headers.
         headers: BTreeMap<String, String>,
-        /// What `{secret}` stands for in both.
+        /// The file whose contents replace `{secret}` in the URL and the headers.
         secret_file: Option<PathBuf>,
     },
-    /// An incoming webhook of Slack.
+    /// Posts to a Slack incoming webhook.
     Slack {
-        /// Holds its address.
+        /// The file that contains the webhook URL.
         url_file: PathBuf,
     },
-    /// A webhook of Microsoft Teams' Workflows.
+    /// Posts to a Microsoft Teams Workflows webhook.
     Teams {
-        /// Holds its address.
+        /// The file that contains the webhook URL.
         url_file: PathBuf,
     },
-    /// The Events API v2 of PagerDuty.
+    /// Posts to the PagerDuty Events API v2.
     PagerDuty {
-        /// Holds the integration key.
+        /// The file that contains the integration key.
         key_file: PathBuf,
-        /// Where to, if not to the service region of the United States.
+        /// The API URL. Defaults to the US service region.
         url: Option<String>,
     },
 }
 
-/// Addresses, headers and arguments may hold a secret, whatever the documentation says.
+/// Omits URL paths, headers and arguments, because users may put secrets there despite the documentation.
 impl fmt::Debug for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -87,31 +87,31 @@ impl fmt::Debug for Way {
     }
 }
 
-/// One receiver.
+/// A `[[notify]]` section: one notification channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReceiverConfig {
-    /// Tells it from the others, also in the store, where it is kept what it was told.
+    /// The channel's unique name, which also identifies its notification checkpoint in the event store.
     pub name: String,
-    /// How it is reached.
+    /// How notifications are delivered.
     pub way: Way,
-    /// Clusters of which it is told; empty: all.
+    /// The clusters that the channel subscribes to. An empty set means all clusters.
     pub clusters: BTreeSet<ClusterName>,
-    /// What it is told.
+    /// The notification types that the channel subscribes to.
     pub on: BTreeSet<Occasion>,
 }
 
-/// What a worker tells people and machines beside its work.
+/// A worker's notification channels and heartbeat.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Notify {
-    /// Who is told.
+    /// The notification channels.
     pub receivers: Vec<ReceiverConfig>,
-    /// The address that is called every minute.
+    /// The URL that the worker requests every minute.
     pub heartbeat: Option<String>,
 }
 
-/// The address of a heartbeat lets whoever knows it keep a dead worker's alarm silent.
+/// Omits the heartbeat URL's path, because anyone who knows it can suppress the alert for a dead worker.
 impl fmt::Debug for Notify {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let heartbeat = self.heartbeat.as_deref().map(host);
@@ -119,17 +119,17 @@ impl fmt::Debug for Notify {
     }
 }
 
-/// The host of an address: the rest may be secret.
+/// Returns the host and port of a URL. The rest of the URL may be secret.
 pub fn host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     authority.rsplit('@').next().unwrap_or_default()
 }
 
-/// What is expected of an address.
-pub(crate) const AN_ADDRESS: &str = "an address that begins with https:// or http://";
+/// Describes a valid URL in error messages.
+pub(crate) const AN_ADDRESS: &str = "a URL that starts with https:// or http://";
 
-/// Whether a text is an address that can be called.
+/// Whether `text` is an HTTP or HTTPS URL with a host.
 pub(crate) fn is_address(text: &str) -> bool {
     let scheme = ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme));
     scheme && !host(text).is_empty() && !text.contains(char::is_whitespace)
@@ -139,9 +139,9 @@ fn address(reader: &mut ConfigReader, section: &mut Section, key: &'static str) 
     section.take(reader, key, AN_ADDRESS, |v| v.as_str().filter(|t| is_address(t)).map(str::to_owned))
 }
 
-/// Takes both sections out of the file's top.
+/// Reads `[[notify]]` and `[heartbeat]` from the top level of the file.
 pub(super) fn read(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Notify {
-    let expected = "sections [[notify]], with two brackets on each side";
+    let expected = "[[notify]] sections, with double brackets";
     let tables = root.take(reader, "notify", expected, |v| {
         v.as_array()?.iter().map(|each| each.as_table().cloned()).collect::<Option<Vec<_>>>()
     });
@@ -151,8 +151,8 @@ pub(super) fn read(reader: &mut ConfigReader, root: &mut Section, clusters: &BTr
         let key = section.key("name");
         let Some(found) = receiver(reader, section, clusters) else { continue };
         if receivers.iter().any(|other| other.name == found.name) {
-            let another = format!("`{}`, which another has", found.name);
-            reader.problem(&key, "a name of its own", &another, "give it a `name`");
+            let duplicate = format!("`{}`, which another channel uses", found.name);
+            reader.problem(&key, "a unique name", &duplicate, "set a different `name`");
         }
         receivers.push(found);
     }
@@ -179,7 +179,7 @@ fn receiver(
     for unknown in of.iter().filter(|name| !clusters.contains(&ClusterName::from(name.as_str()))) {
         reader.problem(
             &section.key("clusters"),
-            "clusters of this file",
+            "clusters that are defined in this file",
             &format!("`{unknown}`"),
             "correct it, or add [clusters.NAME]",
         );
@@ -189,7 +189,7 @@ fn receiver(
     section.end(reader);
     let way = way?;
     Some(ReceiverConfig {
-        name: name.unwrap_or_else(|| name_of(&way)),
+        name: name.unwrap_or_else(|| default_name(&way)),
         way,
         clusters: of.into_iter().map(ClusterName).collect(),
         on,
@@ -200,8 +200,8 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))
 }
 
-/// The name of one that was given none.
-fn name_of(way: &Way) -> String {
+/// Derives a name for a channel that has no `name` key.
+fn default_name(way: &Way) -> String {
     let name = match way {
         Way::Command(line) => {
             Path::new(&line[0]).file_name().map_or_else(|| "command".into(), |n| n.to_string_lossy().into_owned())
@@ -217,19 +217,19 @@ fn name_of(way: &Way) -> String {
 fn occasions(reader: &mut ConfigReader, section: &mut Section) -> BTreeSet<Occasion> {
     let names = Occasion::ALL.map(Occasion::name).join(", ");
     let known = |text: &str| Occasion::ALL.into_iter().find(|o| o.name() == text);
-    let on = section.take(reader, "on", &format!("a list of some of {names}"), |v| {
+    let on = section.take(reader, "on", &format!("a list of one or more of {names}"), |v| {
         let all: Option<BTreeSet<_>> = v.as_array()?.iter().map(|each| known(each.as_str()?)).collect();
         all.filter(|all| !all.is_empty())
     });
     on.unwrap_or_else(|| Occasion::ALL.into())
 }
 
-/// The keys that say how a receiver is reached: each has one of them.
+/// The keys that select a transport. Each channel must have exactly one of them.
 const WAYS: [&str; 5] = ["command", "webhook", "slack_url_file", "teams_url_file", "pagerduty_key_file"];
 
 fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
     let given: Vec<&str> = WAYS.into_iter().filter(|key| section.table.contains_key(*key)).collect();
-    let command = section.take(reader, "command", "a list of texts: the program, then its arguments", |v| {
+    let command = section.take(reader, "command", "a list of strings: the program, then its arguments", |v| {
         let line: Option<Vec<String>> = v.as_array()?.iter().map(|t| t.as_str().map(str::to_owned)).collect();
         line.filter(|line| line.first().is_some_and(|program| !program.is_empty()))
     });
@@ -244,13 +244,13 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
             &path,
             &format!("one of {}", WAYS.join(", ")),
             &found,
-            "give each receiver a [[notify]] of its own",
+            "use a separate [[notify]] section for each channel",
         );
     }
-    // What belongs to another way is no key of this one.
+    // Read only the selected transport's keys, so that those of other transports are reported as unknown.
     match given.first() {
         Some(&"webhook") => {
-            let headers = section.take(reader, "headers", "names of headers with texts", |v| {
+            let headers = section.take(reader, "headers", "a table of header names and string values", |v| {
                 let pairs = v.as_table()?.iter();
                 pairs.map(|(name, text)| Some((name.clone(), text.as_str()?.to_owned()))).collect::<Option<_>>()
             });
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_with_its_keys() {
+    fn parses_every_transport() {
         let notify = notify(
             r#"
 [[notify]]
@@ -316,7 +316,10 @@ url = "https://hc-ping.com/1234"
             ("db", &Some("dir/hook.secret".into())),
             "relative to the file"
         );
-        assert!(notify.receivers[1].clusters.is_empty() && notify.receivers[1].on.len() == 4, "all, of all");
+        assert!(
+            notify.receivers[1].clusters.is_empty() && notify.receivers[1].on.len() == 4,
+            "subscribes to everything"
+        );
         assert_eq!(notify.heartbeat.as_deref(), Some("https://hc-ping.com/1234"));
         let shown = format!("{notify:?}");
         for secret in ["u:p@", "{secret}", "--team", "1234"] {
@@ -325,46 +328,49 @@ url = "https://hc-ping.com/1234"
     }
 
     #[test]
-    fn without_either_nobody_is_told() {
+    fn channels_and_heartbeat_are_optional() {
         assert_eq!(notify(""), Ok(Notify::default()));
         assert_eq!(Notify::load(None), Ok(Notify::default()));
     }
 
     #[test]
-    fn every_mistake_is_named_with_its_key_and_no_secret() {
+    fn every_error_names_its_key_and_reveals_no_secret() {
         let slack = "slack_url_file = \"s\"\n";
         let table = [
-            ("[notify]\nname = \"x\"\n".to_owned(), "notify: expected sections [[notify]], with two brackets"),
+            ("[notify]\nname = \"x\"\n".to_owned(), "notify: expected [[notify]] sections, with double brackets"),
             (
                 "[[notify]]\n".into(),
                 "notify[1]: expected one of command, webhook, slack_url_file, teams_url_file, pagerduty_key_file, found none",
             ),
-            (format!("[[notify]]\n{slack}command = [\"x\"]\n"), "found command and slack_url_file; give each receiver"),
+            (
+                format!("[[notify]]\n{slack}command = [\"x\"]\n"),
+                "found command and slack_url_file; use a separate [[notify]]",
+            ),
             (
                 "[[notify]]\ncommand = \"page --now\"\n".into(),
-                "notify[1].command: expected a list of texts: the program",
+                "notify[1].command: expected a list of strings: the program",
             ),
-            ("[[notify]]\ncommand = []\n".into(), "notify[1].command: expected a list of texts"),
+            ("[[notify]]\ncommand = []\n".into(), "notify[1].command: expected a list of strings"),
             (
                 "[[notify]]\nwebhook = \"hooks.example.com/topsecret\"\n".into(),
-                "notify[1].webhook: expected an address that begins with https://",
+                "notify[1].webhook: expected a URL that starts with https://",
             ),
             (
                 format!("[[notify]]\n{slack}on = [\"parked\"]\n"),
-                "notify[1].on: expected a list of some of started, needsPerson, goesOn, ended",
+                "notify[1].on: expected a list of one or more of started, needsPerson, goesOn, ended",
             ),
             (
                 format!("[[notify]]\n{slack}clusters = [\"prd\"]\n"),
-                "notify[1].clusters: expected clusters of this file, found `prd`",
+                "notify[1].clusters: expected clusters that are defined in this file, found `prd`",
             ),
             (format!("[[notify]]\n{slack}secret_file = \"x\"\n"), "notify[1].secret_file: expected one of"),
             (
                 format!("[[notify]]\n{slack}[[notify]]\n{slack}"),
-                "notify[2].name: expected a name of its own, found `slack`, which another has",
+                "notify[2].name: expected a unique name, found `slack`, which another channel uses",
             ),
             (format!("[[notify]]\n{slack}name = \"a b\"\n"), "notify[1].name: expected a name of letters"),
-            ("[heartbeat]\n".into(), "heartbeat.url: expected an address"),
-            ("[heartbeat]\nurl = \"topsecret\"\n".into(), "heartbeat.url: expected an address"),
+            ("[heartbeat]\n".into(), "heartbeat.url: expected a URL"),
+            ("[heartbeat]\nurl = \"topsecret\"\n".into(), "heartbeat.url: expected a URL"),
         ];
         for (text, expected) in table {
             let found = notify(&text).unwrap_err();

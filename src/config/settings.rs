@@ -33,7 +33,7 @@ impl Settings {
     /// Reads the file that `overrides` names, or the default file if it exists, and applies the overrides.
     ///
     /// # Errors
-    /// A file that cannot be read, and every mistake in it.
+    /// Fails if the file cannot be read or is invalid. The error lists every problem.
     pub fn load(overrides: &Overrides) -> Result<Self, ConfigError> {
         let path = overrides.file.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_FILE));
         let mut settings = match text::read(&path) {
@@ -41,7 +41,7 @@ impl Settings {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
             Err(error) => {
                 let remedy = "correct --config or ESDB_ROLLOUT_CONFIG";
-                return Err(ConfigError::no_file(&path, "a file that can be read", error.to_string(), remedy));
+                return Err(ConfigError::no_file(&path, "a readable file", error.to_string(), remedy));
             }
         };
         apply(&mut settings.config, overrides)?;
@@ -57,7 +57,7 @@ impl Settings {
     /// Parses the text of a configuration file. Paths in it are relative to the file.
     ///
     /// # Errors
-    /// Every mistake in it.
+    /// Fails if the configuration is invalid. The error lists every problem.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
         let table: Table = text.parse().map_err(|e: toml::de::Error| {
             let line = e.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);

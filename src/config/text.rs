@@ -35,12 +35,12 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
         let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
-        text.ok().filter(|text| rest.is_empty() && !text.contains('\0')).ok_or_else(|| "broken UTF-16".to_owned())
+        text.ok().filter(|text| rest.is_empty() && !text.contains('\0')).ok_or_else(|| "invalid UTF-16".to_owned())
     };
     match bytes.as_slice() {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // Some tools leave the mark out. What is read here begins with a letter or a sign of ASCII.
+        // Some tools omit the byte-order mark. These files start with an ASCII character, which shows the byte order.
         [1..=u8::MAX, 0, ..] => utf16(&bytes, u16::from_le_bytes),
         [0, 1..=u8::MAX, ..] => utf16(&bytes, u16::from_be_bytes),
         _ => match String::from_utf8(bytes) {
@@ -53,7 +53,7 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     }
 }
 
-/// A value without the spaces and quotes around it, which belong to no address, name or path.
+/// Strips surrounding spaces and quotes, which are never part of an address, name or path.
 pub(crate) fn unquoted(value: &str) -> &str {
     let value = value.trim();
     let inner = ['"', '\'', '`'].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_around_a_value_are_none_of_it() {
+    fn only_matching_quotes_are_stripped() {
         for typed in ["a b", " a b\n", "'a b'", "\"a b\" ", "` a b`"] {
             assert_eq!(unquoted(typed), "a b", "{typed}");
         }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn text_as_it_is_saved() {
+    fn decodes_utf8_and_utf16_with_or_without_a_byte_order_mark() {
         let text = "a = \"ü€😀\"\r\n";
         let units = |of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(of).collect::<Vec<u8>>();
         let (le, be) = (units(u16::to_le_bytes), units(u16::to_be_bytes));
@@ -93,7 +93,7 @@ mod tests {
         }
         assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
         assert_eq!(decode(b"a = 1\nb = \"\xfc\"".to_vec()), Err("line 2 in another encoding".to_owned()));
-        assert_eq!(decode(marked(&[0xff, 0xfe], &le[..3])), Err("broken UTF-16".to_owned()));
+        assert_eq!(decode(marked(&[0xff, 0xfe], &le[..3])), Err("invalid UTF-16".to_owned()));
         assert!(decode(b"\xff\xfe\0\0a\0\0\0".to_vec()).is_err(), "UTF-32");
     }
 }

@@ -1,4 +1,5 @@
-//! What happens beside a rehearsed update, and is no event of it: what the hooks do to the simulated proxy, and a freeze.
+//! Side events of a rehearsal, which are shown with the history but are not in the update's stream: hook runs against
+//! the simulated proxy, and the start and end of a change freeze.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,30 +7,30 @@ use jiff::Timestamp;
 
 use crate::domain::ids::NodeName;
 
-/// One thing that happened.
+/// A side event: something that happened during a rehearsal, outside the update's stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Aside {
-    /// When.
+    /// When it happened.
     pub at: Timestamp,
-    /// What it is called: a hook, or the type of an event in another stream.
+    /// The name of the hook, or the type of an event in another stream.
     pub name: &'static str,
-    /// The node that it is about.
+    /// The affected node, if any.
     pub node: Option<NodeName>,
-    /// For people.
+    /// A human-readable description.
     pub told: String,
 }
 
-/// All of them that nobody has taken yet.
+/// A shared queue of side events that have not been displayed yet.
 #[derive(Clone, Debug, Default)]
 pub struct Asides(Arc<Mutex<Vec<Aside>>>);
 
 impl Asides {
-    pub(super) fn tell(&self, at: Timestamp, name: &'static str, node: Option<NodeName>, told: String) {
+    pub(super) fn push(&self, at: Timestamp, name: &'static str, node: Option<NodeName>, told: String) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Aside { at, name, node, told });
     }
 
-    /// Takes those up to a moment.
+    /// Removes and returns the side events up to and including `moment`.
     pub fn take_until(&self, moment: Timestamp) -> Vec<Aside> {
         let mut asides = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (taken, left) = asides.drain(..).partition(|aside| aside.at <= moment);

@@ -1,5 +1,7 @@
-//! The commands that a rehearsal knows: `upgrade` restarts the server of a node, as an upgrade does. `drain` takes a node out of a simulated proxy before
-//! its turn, and `refill` puts it back.
+//! The simulated commands and hooks of a rehearsal.
+//!
+//! `upgrade` restarts a node's server, as a real upgrade does. The `drain` hook removes a node from a simulated proxy
+//! before its update, and the `refill` hook adds it back.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,60 +17,60 @@ use crate::update::event::Reason;
 use crate::update::task::Run;
 use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 
-/// Name of the one that can be asked for.
+/// The name of the only command that a rehearsal's request can run.
 pub const UPGRADE: &str = "upgrade";
 
-/// Names of those around each node.
+/// The names of the `before_node` and `after_node` hooks.
 const DRAIN: &str = "drain";
 const REFILL: &str = "refill";
 
-/// They take no time.
+/// The commands' timeout. They finish instantly, so it is never reached.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs them on the simulated nodes.
+/// Runs the commands and hooks against the simulated nodes.
 pub(super) struct Rehearsed {
     pub world: SimWorld,
-    /// What the hooks know, if there are any.
+    /// The proxy that the hooks control, if hooks are enabled.
     pub proxy: Option<Proxy>,
 }
 
-/// A proxy before the nodes, which the hooks tell where not to send clients.
+/// A simulated proxy in front of the nodes, from which the hooks drain a node.
 pub(super) struct Proxy {
     pub clock: Arc<dyn Clock>,
     pub asides: Asides,
-    /// How often it was told something, and which nodes it leaves out.
-    pub told: Mutex<(usize, BTreeSet<NodeName>)>,
+    /// The number of hook runs, and the nodes that are currently drained.
+    pub state: Mutex<(usize, BTreeSet<NodeName>)>,
 }
 
 impl Proxy {
-    fn obey(&self, command: &str, node: &NodeName) -> String {
+    fn run_hook(&self, command: &str, node: &NodeName) -> String {
         let drains = command == DRAIN;
-        let (times, without) = &mut *self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        *times += 1;
+        let (runs, drained) = &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        *runs += 1;
         if drains {
-            without.insert(node.clone())
+            drained.insert(node.clone())
         } else {
-            without.remove(node)
+            drained.remove(node)
         };
-        let (hook, does) =
-            if drains { ("before_node", "takes it out of") } else { ("after_node", "puts it back into") };
-        let said = format!("{command} {does} the proxy");
-        self.asides.tell(self.clock.wall(), hook, Some(node.clone()), said.clone());
-        said
+        let (hook, action) =
+            if drains { ("before_node", "removed the node from") } else { ("after_node", "added the node back to") };
+        let output = format!("{command} {action} the proxy");
+        self.asides.push(self.clock.wall(), hook, Some(node.clone()), output.clone());
+        output
     }
 }
 
 impl Rehearsed {
-    /// What the report says of the hooks.
+    /// Summarises the hook runs for the report.
     pub(super) fn remark(&self) -> Option<String> {
-        let (times, without) = &*self.proxy.as_ref()?.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let without: Vec<&str> = without.iter().map(NodeName::as_str).collect();
-        let left = if without.is_empty() {
-            "has every node again".into()
+        let (runs, drained) = &*self.proxy.as_ref()?.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let drained: Vec<&str> = drained.iter().map(NodeName::as_str).collect();
+        let outcome = if drained.is_empty() {
+            "every node is back in the proxy".into()
         } else {
-            format!("is without {}", without.join(", "))
+            format!("the proxy is still missing {}", drained.join(", "))
         };
-        Some(format!("the hooks ran {times} times, and the proxy {left}"))
+        Some(format!("the hooks ran {runs} times, and {outcome}"))
     }
 }
 
@@ -93,16 +95,16 @@ impl Commands for Rehearsed {
 
     async fn run(&self, job: Job) -> RunResult {
         if let Some(proxy) = self.proxy.as_ref().filter(|_| job.run.command != UPGRADE) {
-            return RunResult::new(None, vec![proxy.obey(&job.run.command, &job.node)]).with_exit_code(Some(0));
+            return RunResult::new(None, vec![proxy.run_hook(&job.run.command, &job.node)]).with_exit_code(Some(0));
         }
         let is_there = self.world.with(|world| {
             let node = (0..world.node_count()).find(|node| *world.instance_of(*node) == job.instance);
             node.map(|node| world.kill(node)).is_some()
         });
         let result = if is_there {
-            RunResult::new(None, vec![format!("the server of {} restarts", job.node)]).with_exit_code(Some(0))
+            RunResult::new(None, vec![format!("restarting the server on {}", job.node)]).with_exit_code(Some(0))
         } else {
-            RunResult::new(Some(format!("there is no instance {}", job.instance)), vec![])
+            RunResult::new(Some(format!("instance {} not found", job.instance)), vec![])
         };
         // The old process is gone, and nothing else is scheduled.
         result.without_pending_restart()

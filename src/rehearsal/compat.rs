@@ -6,7 +6,7 @@ use crate::aggregate::Spec;
 /// Runs a rehearsal to its end.
 ///
 /// # Errors
-/// Whatever keeps it from coming to a report; an update that fails is a report.
+/// Fails if the rehearsal cannot produce a report. A failed update is not an error: it is described in the report.
 pub async fn run(
     options: &Options,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
@@ -14,10 +14,10 @@ pub async fn run(
     run_with(options, &Beside::default(), progress).await
 }
 
-/// The same, with something beside it.
+/// Like [`run`], with an optional task, hooks and change freeze.
 ///
 /// # Errors
-/// Those of [`run`].
+/// See [`run`].
 pub async fn run_with(
     options: &Options,
     beside: &Beside,

@@ -1,11 +1,11 @@
-//! How the worker of a rehearsal reaches the simulated instances.
+//! The EC2 client that a rehearsal's worker uses for the simulated instances.
 
 use std::sync::Arc;
 
 use super::Stage;
 use crate::ports::{Fleet, FleetError};
 
-/// By the AWS SDK and over the wire, as in production.
+/// Connects with the AWS SDK over HTTP, as in production.
 #[cfg(feature = "ec2")]
 pub(super) async fn of(stage: &Stage) -> Result<Arc<dyn Fleet>, FleetError> {
     use super::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY};
@@ -19,7 +19,7 @@ pub(super) async fn of(stage: &Stage) -> Result<Arc<dyn Fleet>, FleetError> {
     Ok(Arc::new(Ec2Fleet::connect_with_key(aws, ACCESS_KEY_ID, SECRET_ACCESS_KEY).await?))
 }
 
-/// In this process: built without the AWS SDK, which takes longer to compile than all else.
+/// Calls the simulator in process. This build omits the AWS SDK, which takes longer to compile than everything else.
 #[cfg(not(feature = "ec2"))]
 pub(super) async fn of(stage: &Stage) -> Result<Arc<dyn Fleet>, FleetError> {
     let seed = stage.world.with(|w| w.config().seed);

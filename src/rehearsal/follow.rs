@@ -1,4 +1,4 @@
-//! The nodes of a simulated cluster follow the instances of somebody else's EC2 (moto, LocalStack).
+//! Makes simulated nodes follow the state of instances in an external EC2 emulator, such as moto or LocalStack.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -9,10 +9,11 @@ use crate::sim::world::SimWorld;
 
 use super::StageError;
 
-/// Rest between two looks: short, since such an EC2 may stop an instance at once, and it may be started again a second later.
+/// The polling interval. It is short, because an emulator may stop an instance instantly, and the worker may start it
+/// again a second later.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The instance of each node, by its private address; the world takes them over.
+/// Finds each node's instance by its private IP address, and binds the simulated node to it.
 pub(super) async fn instances(world: &SimWorld, fleet: &dyn Fleet) -> Result<Vec<InstanceId>, StageError> {
     let addresses = world.with(|w| (0..w.node_count()).map(|n| w.address(n).clone()).collect::<Vec<_>>());
     let mut ips: Vec<IpAddr> = Vec::new();
@@ -30,8 +31,8 @@ pub(super) async fn instances(world: &SimWorld, fleet: &dyn Fleet) -> Result<Vec
             let shown: Vec<&str> = of.iter().map(|i| i.id.as_str()).collect();
             let shown = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
             return Err(StageError::Instances(format!(
-                "the instance of the node at {ip}: expected one with this private address, found {shown}; create it first, with \
-                 RunInstances and PrivateIpAddress, in the region that is asked"
+                "the instance of the node at {ip}: expected one with this private address, found {shown}; create it \
+                 first with RunInstances and PrivateIpAddress, in the configured region"
             )));
         };
         world.with(|w| w.follow_instance(n, instance));
@@ -40,7 +41,7 @@ pub(super) async fn instances(world: &SimWorld, fleet: &dyn Fleet) -> Result<Vec
     Ok(ids)
 }
 
-/// Looks at the instances for as long as it is let, and lets each node's process follow its own.
+/// Polls the instances until the task is dropped, and starts or stops each node's process with its instance.
 pub(super) async fn follow(world: SimWorld, fleet: Box<dyn Fleet>, ids: Vec<InstanceId>) {
     let mut silent = false;
     loop {
@@ -58,7 +59,7 @@ pub(super) async fn follow(world: SimWorld, fleet: Box<dyn Fleet>, ids: Vec<Inst
             }
             Err(error) => {
                 if !silent {
-                    tracing::warn!(%error, "the instances cannot be described; the nodes stay as they are until they can");
+                    tracing::warn!(%error, "cannot describe the instances; the nodes keep their state until EC2 responds");
                 }
                 silent = true;
             }

@@ -1,4 +1,5 @@
-//! Freezes the cluster while its first node is in hand, and thaws it when the update has waited for a while.
+//! Rehearses a change freeze: freezes the cluster during the first node update, and thaws it after the update has
+//! waited for a given time.
 
 use std::time::Duration;
 
@@ -12,38 +13,38 @@ use crate::update::event::Event;
 use crate::update::state::{Body, FROZEN, Recorded, State};
 use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream};
 
-/// Who asks for it.
+/// The author recorded in the freeze and thaw events.
 const BY: &str = "rehearsal";
 
-/// How far it is.
+/// The progress of the rehearsed freeze.
 #[derive(Debug, PartialEq, Eq)]
 enum FreezeStep {
-    /// No node is in hand yet.
-    ToCome,
-    /// This node was in hand when the cluster was frozen, and is finished first.
+    /// No node has been selected yet.
+    Pending,
+    /// The cluster is frozen. `node` was the current node at the time, so its update finishes first.
     Frozen { node: NodeName, at: Moment },
-    /// The update waits.
-    Waits { node: NodeName, at: Moment, since: Moment },
-    /// It is thawed, or could not be frozen: what is said of that.
+    /// The update is blocked by the freeze.
+    Blocking { node: NodeName, at: Moment, since: Moment },
+    /// The cluster was thawed, or the freeze or thaw failed. Holds the note for the report.
     Over(String),
 }
 
-/// A freeze that is rehearsed.
+/// A state machine that freezes and thaws the rehearsal's cluster.
 pub(super) struct Freezing {
-    /// So long the update waits.
+    /// How long the freeze blocks the update.
     lasts: Duration,
-    /// Until when it is asked for: nobody waits longer for a rehearsal.
+    /// The duration of the recorded freeze: the rehearsal's timeout, so that it never expires first.
     longest: Duration,
     step: FreezeStep,
 }
 
 impl Freezing {
     pub(super) fn new(lasts: Duration, longest: Duration) -> Self {
-        Self { lasts, longest, step: FreezeStep::ToCome }
+        Self { lasts, longest, step: FreezeStep::Pending }
     }
 
-    /// Does what is due, as the update stands.
-    pub(super) async fn go_on(
+    /// Freezes or thaws the cluster if the update's state calls for it.
+    pub(super) async fn advance(
         &mut self,
         (history, state): (&[Recorded], &State),
         log: &dyn EventLog,
@@ -53,66 +54,70 @@ impl Freezing {
         let (now, stream) = (clock.now(), freeze_stream(&ClusterName::from(CLUSTER)));
         let waits = state.delayed.as_ref().is_some_and(|delay| delay.reason == FROZEN);
         let next = match &self.step {
-            FreezeStep::ToCome => {
-                let Some(hand) = &state.in_hand else { return };
+            FreezeStep::Pending => {
+                let Some(current) = &state.in_hand else { return };
                 let until = clock.wall().checked_add(self.longest).unwrap_or(jiff::Timestamp::MAX);
                 let freeze = Freeze::until(until, Some(BY.into()), None);
                 match write_down(log, clock, &stream, CLUSTER_FROZEN, &freeze).await {
                     Ok(()) => {
-                        let told = format!("{} is in hand, and is finished first", hand.node);
-                        asides.tell(clock.wall(), CLUSTER_FROZEN, None, told);
-                        FreezeStep::Frozen { node: hand.node.clone(), at: now }
+                        let message = format!("the current node, {}, finishes first", current.node);
+                        asides.push(clock.wall(), CLUSTER_FROZEN, None, message);
+                        FreezeStep::Frozen { node: current.node.clone(), at: now }
                     }
                     Err(failure) => FreezeStep::Over(format!("the cluster could not be frozen: {failure}")),
                 }
             }
-            FreezeStep::Frozen { node, at } if waits => FreezeStep::Waits { node: node.clone(), at: *at, since: now },
-            FreezeStep::Waits { node, at, since } if now.since(*since) >= self.lasts => {
+            FreezeStep::Frozen { node, at } if waits => {
+                FreezeStep::Blocking { node: node.clone(), at: *at, since: now }
+            }
+            FreezeStep::Blocking { node, at, since } if now.since(*since) >= self.lasts => {
                 let others = others_taken(history, node);
                 match write_down(log, clock, &stream, CLUSTER_THAWED, &Thaw::new(Some(BY.into()), None)).await {
                     Ok(()) => {
-                        asides.tell(clock.wall(), CLUSTER_THAWED, None, "further nodes may be taken".to_owned());
-                        FreezeStep::Over(told(node, &others, clock.now().since(*at)))
+                        asides.push(clock.wall(), CLUSTER_THAWED, None, "the update can continue".to_owned());
+                        FreezeStep::Over(summary(node, &others, clock.now().since(*at)))
                     }
                     Err(failure) => FreezeStep::Over(format!("the cluster could not be thawed: {failure}")),
                 }
             }
-            FreezeStep::Frozen { .. } | FreezeStep::Waits { .. } | FreezeStep::Over(_) => return,
+            FreezeStep::Frozen { .. } | FreezeStep::Blocking { .. } | FreezeStep::Over(_) => return,
         };
         self.step = next;
     }
 
-    /// What the report says of it.
+    /// Summarises the freeze for the report.
     pub(super) fn remark(self) -> String {
         match self.step {
-            FreezeStep::ToCome => "the cluster was not frozen: no node was taken".to_owned(),
+            FreezeStep::Pending => "the cluster was not frozen, because no node was selected".to_owned(),
             FreezeStep::Frozen { node, .. } => {
-                format!("the cluster was frozen while {node} was in hand, and the update ended without a further node")
+                format!("the cluster was frozen while {node} was being updated, and the update ended with that node")
             }
-            FreezeStep::Waits { node, .. } => format!("the cluster was frozen to the end; {node} was finished before"),
-            FreezeStep::Over(told) => told,
+            FreezeStep::Blocking { node, .. } => {
+                format!("the cluster was still frozen at the end; {node} had finished")
+            }
+            FreezeStep::Over(summary) => summary,
         }
     }
 }
 
-/// The nodes that were taken beside this one.
+/// Returns the selected nodes other than `node`.
 fn others_taken(history: &[Recorded], node: &NodeName) -> Vec<String> {
-    let taken = history.iter().filter_map(|recorded| match &recorded.body {
+    let selected = history.iter().filter_map(|recorded| match &recorded.body {
         Body::Event(event) => match &**event {
-            Event::NodeSelected(taken) if taken.node != *node => Some(taken.node.to_string()),
+            Event::NodeSelected(selected) if selected.node != *node => Some(selected.node.to_string()),
             _ => None,
         },
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     });
-    taken.collect()
+    selected.collect()
 }
 
-fn told(node: &NodeName, others: &[String], lasted: Duration) -> String {
+fn summary(node: &NodeName, others: &[String], lasted: Duration) -> String {
     let lasted =
-        format!("the cluster was frozen for {:.1} s: {node}, which was in hand, was finished", lasted.as_secs_f64());
+        format!("the cluster was frozen for {:.1} s: the current node, {node}, finished", lasted.as_secs_f64());
     if others.is_empty() {
-        format!("{lasted}, and no other node was taken")
+        format!("{lasted}, and no other node was selected")
     } else {
-        format!("{lasted}, but {} was taken: this must never happen, please report it with the seed", others.join(", "))
+        format!("{lasted}, but {} was also selected; this is a bug, please report it with the seed", others.join(", "))
     }
 }

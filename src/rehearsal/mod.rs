@@ -1,7 +1,8 @@
-//! A rehearsal: a whole update on a simulated cluster, with all that runs in production.
+//! Rehearsals: a complete update of a simulated cluster, run by the production code.
 //!
-//! Simulated are the cluster and EC2, on loopback. Real are the worker, the adapters, the client library, the AWS SDK (where it is built in, see
-//! `fleet`) and every constant of ours. The store is the very cluster that is updated, and a client appends to it all the time.
+//! Only the cluster and EC2 are simulated, on loopback addresses. The worker, the adapters, the client library, the AWS
+//! SDK (if it is built in; see `fleet`) and all timing constants are the real ones. The cluster being updated is also
+//! the event store, and a write probe appends to it throughout.
 
 mod asides;
 mod commands;
@@ -55,154 +56,156 @@ use commands::{Proxy, Rehearsed};
 use freezing::Freezing;
 use report::Measured;
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::RehearsalProgress as Progress;
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::RehearsalVerdict as Verdict;
 
-/// Stream of the probe.
+/// The stream that the write probe appends to.
 const PROBE_STREAM: &str = "probe";
-/// Rest between two looks at the update's stream.
+/// The interval between reads of the update's stream.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Time for the probe's first append: a client connects within a second or two.
+/// The timeout for the probe's first append. A client normally connects within a second or two.
 const BEGIN_WITHIN: Duration = Duration::from_secs(15);
-/// A call to the store that met an election is repeated for so long.
+/// How long a call to the event store is retried during a leader election.
 const STORE_WITHIN: Duration = Duration::from_secs(60);
-/// Nobody answers in a rehearsal: an update that waits for a person for so long has come to its end. What clears up by itself does
-/// so in a refresh or two.
+/// How long an update may need attention before the rehearsal ends, since no operator will respond. Transient problems
+/// clear within one or two polls.
 const NOBODY_CAME: Duration = Duration::from_secs(10);
-/// Time for a worker to come to a safe point once the update has ended: the release is one append.
+/// How long the worker may take to reach a safe point after the update ends. Releasing the lease is a single append.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
-/// Where a fault is over by itself, so long after it is: the longest rest between two tries of the worker is five minutes.
+/// How long to wait after a transient fault clears. It exceeds the worker's maximum backoff of five minutes.
 const MENDED: Duration = Duration::from_secs(6 * 60);
-/// A silent node is never given up sooner than this, however quick the world: a process that truncates is started three times.
+/// The minimum timeout for an unresponsive node at any speed, because a node that truncates its log starts three times.
 const FIRST_ANSWER_LEAST: Duration = Duration::from_secs(60);
-/// Namespace of a rehearsal's ids: its world begins with it, so that the same seed may give the same ids.
+/// The UUID namespace of a rehearsal's ids. Each rehearsal has an empty store, so a seed can always yield the same ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0003);
 
-/// After how long a node counts as silent: the configuration's value, as much shorter as the world is quicker.
+/// Returns the timeout for an unresponsive node: the default divided by `speed`, but at least a minute.
 pub fn first_answer_timeout(speed: f64) -> Duration {
     FIRST_ANSWER_TIMEOUT.div_f64(speed.max(1.0)).max(FIRST_ANSWER_LEAST)
 }
 
-/// How long an update may wait for a person: where a fault is over by itself, nobody needs to come.
+/// Returns how long an update may need attention. This is longer with a transient fault, from which it can recover.
 fn patience(faults: &[Fault]) -> Duration {
     let passes = faults.iter().filter_map(Fault::passes_after).max();
     passes.map_or(NOBODY_CAME, |after| after + MENDED)
 }
 
-/// What to rehearse.
+/// The parameters of a rehearsal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
-    /// The world.
+    /// The simulated cluster.
     pub wishes: Wishes,
-    /// What is done to each node.
+    /// The operation to apply to each node.
     pub strategy: Strategy,
-    /// What to do after a failure.
+    /// The failure policy.
     pub on_failure: Option<OnFailure>,
-    /// What to do with a node that stays silent.
+    /// The policy for a node that stays unresponsive.
     pub on_silent_node: Option<OnSilentNode>,
-    /// Kill the worker when the first instance is stopped, and start another.
+    /// Whether to kill the worker when the first instance stops, and start another.
     pub kill_worker: bool,
-    /// Give up after this time.
+    /// The timeout of the whole rehearsal.
     pub time_limit: Duration,
 }
 
-/// What is rehearsed beside what [`Options`] say.
+/// Additional rehearsal parameters that [`Options`] cannot hold.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Beside {
-    /// What is done to each node in place of a change of type, or beside it. The strategy is a restart where it takes the place of a stop.
+    /// A task to run on each node instead of, or in addition to, a resize. If the task replaces the instance stop, the
+    /// strategy must be a restart.
     pub task: Option<Task>,
-    /// Run a command before and after each node.
+    /// Whether to run a hook before and after each node.
     pub hooks: bool,
-    /// Freeze the cluster while its first node is in hand, and thaw it when the update has waited for so long.
+    /// Freezes the cluster during the first node update, and thaws it after the update has waited this long.
     pub freeze: Option<Duration>,
-    /// Where it is told what these do.
+    /// The queue that receives the side events of the hooks and the freeze.
     pub asides: Asides,
 }
 
-/// What happens meanwhile, for whoever watches.
+/// A progress notification from a running rehearsal.
 #[derive(Debug)]
 pub enum RehearsalProgress<'a> {
-    /// The cluster answers and the probe writes; the update is about to be asked for.
+    /// The cluster is up and the probe is writing. The request is about to be submitted.
     Ready(&'a Stage),
-    /// The update was looked at.
+    /// The update's stream was polled.
     Looked(Look<'a>),
     /// The worker was killed, and another was started.
     WorkerKilled,
 }
 
-/// How an update stands meanwhile.
+/// A snapshot of the rehearsed update.
 #[derive(Clone, Copy, Debug)]
 pub struct Look<'a> {
-    /// Which.
+    /// The update's id.
     pub update: UpdateId,
-    /// Its history so far.
+    /// The events so far.
     pub history: &'a [Recorded],
-    /// What it folds to.
+    /// The state folded from those events.
     pub state: &'a State,
-    /// What the probe has seen.
+    /// The write probe's measurements so far.
     pub writes: Seen,
-    /// When this was, by the calendar.
+    /// The wall-clock time of the snapshot.
     pub at: jiff::Timestamp,
 }
 
-/// Why a rehearsal came to no report.
+/// An error that prevented a rehearsal from producing a report.
 #[derive(Debug, thiserror::Error)]
 pub enum RehearsalError {
-    /// The simulated cluster could not be made.
+    /// The simulated cluster could not be started.
     #[error(transparent)]
     Stage(#[from] StageError),
-    /// An adapter could not be made.
-    #[error("a client of the simulated cluster could not be made")]
+    /// An EventStoreDB client could not be created.
+    #[error("cannot create a client for the simulated cluster")]
     Adapter(#[from] ClientConfigError),
-    /// The EC2 client could not be made.
-    #[error("a client of the simulated EC2 could not be made")]
+    /// The EC2 client could not be created.
+    #[error("cannot create a client for the simulated EC2")]
     Fleet(#[from] FleetError),
-    /// Something could not be written down.
+    /// An event could not be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The store takes nothing.
-    #[error("the simulated store does not take {what}")]
+    /// An append to the event store failed.
+    #[error("cannot write {what} to the simulated event store")]
     Append {
-        /// What.
+        /// What was being written.
         what: &'static str,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: AppendError,
     },
-    /// The store gives nothing.
-    #[error("the simulated store does not give {what}")]
+    /// A read from the event store failed.
+    #[error("cannot read {what} from the simulated event store")]
     Read {
-        /// What.
+        /// What was being read.
         what: &'static str,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: ReadError,
     },
-    /// The worker stopped by itself.
-    #[error("the worker stopped by itself")]
+    /// The worker exited with an error.
+    #[error("the worker stopped unexpectedly")]
     Worker(#[source] WorkerError),
-    /// The worker died.
+    /// The worker panicked, or exited without being stopped.
     #[error("the worker died: {0}")]
     WorkerDied(String),
-    /// The probe did not begin.
+    /// The write probe's first append timed out.
     #[error("the probe's first append was not acknowledged within {} s", BEGIN_WITHIN.as_secs())]
     ProbeSilent,
-    /// The probe stopped by itself.
+    /// The write probe exited with an error.
     #[error(transparent)]
     Probe(#[from] ProbeError),
 }
 
-/// Rehearses an update with this spec, which takes the place of `options.strategy` and `beside.task`. `progress` also gets the update's
-/// history, with the added events that a [`Look`] cannot hold.
+/// Rehearses an update with `spec`, which overrides `options.strategy` and `beside.task`.
+///
+/// `progress` also receives the update's full history, including the extension events that a [`Look`] cannot hold.
 ///
 /// # Errors
-/// Whatever keeps it from coming to a report; an update that fails is a report.
+/// Fails if the rehearsal cannot produce a report. A failed update is not an error: it is described in the report.
 pub(crate) async fn rehearse(
     options: &Options,
     spec: &Spec,
@@ -224,7 +227,7 @@ async fn on_stage(
 ) -> Result<Report, RehearsalError> {
     let seed = options.wishes.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
-    // The admin prepares the store, once; the worker's user has few rights, and the probe's no more than an application.
+    // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe those of an application.
     let log = EventStoreLog::new(stage.store("rehearsal", "admin"))?;
     let mut probe = WriteProbe::start(&stage.store("probe", "app"), StreamName::from(PROBE_STREAM))?;
     if !probe.has_begun(BEGIN_WITHIN).await {
@@ -238,7 +241,7 @@ async fn on_stage(
     let proxy = beside.hooks.then(|| Proxy {
         clock: Arc::clone(&clock),
         asides: beside.asides.clone(),
-        told: Mutex::default(),
+        state: Mutex::default(),
     });
     let commands = Arc::new(Rehearsed { world: stage.world.clone(), proxy });
     let mut worker = Working::start(options, stage, writer(1), &clock, &commands).await?;
@@ -258,7 +261,7 @@ async fn on_stage(
     let timed_out = loop {
         match read_entries(&log, update, history.next_revision(), clock.now()).await {
             Ok(entries) => history.extend(entries),
-            // An election: the next look tells.
+            // Probably a leader election. The next poll retries.
             Err(error @ ReadError::Unavailable { .. }) => tracing::debug!(%error, "the update cannot be read now"),
             Err(source @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
                 return Err(RehearsalError::Read { what: "the update", source });
@@ -268,12 +271,12 @@ async fn on_stage(
         let look = Look { update, history: recorded, state, writes: probe.seen(), at: clock.wall() };
         progress(RehearsalProgress::Looked(look), &history);
         if let Some(freezing) = &mut freezing {
-            freezing.go_on((recorded, state), &log, &*clock, &beside.asides).await;
+            freezing.advance((recorded, state), &log, &*clock, &beside.asides).await;
         }
         let now = clock.now();
-        // What a person alone decides does not pass with the fault.
-        let is_decided = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
-        let patience = if is_decided { NOBODY_CAME } else { patience };
+        // A write gap stays parked until an operator overrides it, even after the fault clears.
+        let needs_override = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
+        let patience = if needs_override { NOBODY_CAME } else { patience };
         match Exit::of(state) {
             None => waits_since = None,
             Some(Exit::Waiting) if now.since(*waits_since.get_or_insert(now)) < patience => {}
@@ -317,7 +320,7 @@ async fn on_stage(
     Ok(Report::new(history.recorded(), history.state(), measured, remarks))
 }
 
-/// Why a probe that ended by itself did so.
+/// Returns the error of a probe that exited early.
 async fn ended(probe: WriteProbe) -> RehearsalError {
     match probe.finish().await {
         Ok(_) => RehearsalError::ProbeSilent,
@@ -329,7 +332,8 @@ fn derived(seed: u64, what: &str) -> Uuid {
     Uuid::new_v5(&NAMESPACE, format!("{seed}\n{what}").as_bytes())
 }
 
-/// The world without the nodes that keep their type, where only some get another; and without stops, where a task takes their place.
+/// Reduces `world` to what the update has to wait for: only the nodes that are resized, and no EC2 transitions if the
+/// operation stops no instance.
 fn changed(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
     if !spec.operation.stops_the_instance() {
         (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
@@ -352,7 +356,7 @@ fn has_stopped_an_instance(history: &[Recorded]) -> bool {
         .any(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::InstanceStopped(_) | Event::TaskStarted(_))))
 }
 
-/// Says from where on commands are obeyed, and lets the worker's user read on, as `init` does on a fresh store.
+/// Initialises the event store as `init` does: writes the request checkpoint, and lets the worker's user read `$all`.
 async fn prepare(
     log: &EventStoreLog,
     has_users: bool,
@@ -361,14 +365,14 @@ async fn prepare(
 ) -> Result<(), RehearsalError> {
     let refused = |source| RehearsalError::Append { what: "the checkpoint", source };
     let stream = StreamName::from(CHECKPOINT_STREAM);
-    let end = log.end_of_log().await.map_err(|source| RehearsalError::Read { what: "the end of its log", source })?;
+    let end = log.end_of_log().await.map_err(|source| RehearsalError::Read { what: "the end of the log", source })?;
     if let Some(end) = end {
         let event = encode_record(&stream, CHECKPOINT, &CheckpointMoved::from(end), None, writer, at)?;
         log.append(&stream, Expected::NoStream, vec![event]).await.map_err(refused)?;
     }
     log.set_max_count(&stream, 1).await.map_err(refused)?;
     if has_users {
-        let refused = |source| RehearsalError::Append { what: "the worker's right to read $all", source };
+        let refused = |source| RehearsalError::Append { what: "the worker's permission to read $all", source };
         log.let_read_all(WORKER).await.map_err(refused)?;
     }
     Ok(())
@@ -391,7 +395,7 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
         not_before: None,
         window: None,
         dwell_seconds: None,
-        // Fewer than three voters are refused without it; a rehearsal harms nobody.
+        // A cluster with fewer than three voters is refused otherwise, and downtime is harmless in a rehearsal.
         accept_downtime: (options.wishes.voters < 3).then_some(true),
         replicas_together: None,
         supersedes: None,
@@ -406,7 +410,7 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
     sent.map(drop).map_err(|source| RehearsalError::Append { what: "the request", source })
 }
 
-/// A stream as it is at the end; an election is waited for.
+/// Reads a whole stream, retrying during a leader election.
 async fn read_back(
     log: &EventStoreLog,
     stream: &StreamName,
@@ -425,7 +429,7 @@ async fn read_back(
     }
 }
 
-/// A worker at work.
+/// A handle to a worker task.
 struct Working {
     name: WorkerName,
     stop: watch::Sender<Stop>,
@@ -433,7 +437,7 @@ struct Working {
 }
 
 impl Working {
-    /// Starts a worker, with adapters of its own.
+    /// Starts a worker with its own adapters.
     async fn start(
         options: &Options,
         stage: &Stage,
@@ -470,7 +474,7 @@ impl Working {
         Ok(Working { name, stop, task })
     }
 
-    /// Waits until it has given a sign of life: in production it has been there for long when a request comes.
+    /// Waits for the worker's first heartbeat, because in production a worker is running long before a request arrives.
     async fn is_ready(&self, log: &EventStoreLog, clock: &Arc<dyn Clock>) {
         let began = clock.now();
         while clock.now().since(began) < STORE_WITHIN && !self.task.is_finished() {
@@ -481,7 +485,7 @@ impl Working {
         }
     }
 
-    /// Kills it, as a machine that loses its power would.
+    /// Aborts the worker without cleanup, like a power failure.
     async fn kill(mut self) {
         self.task.abort();
         if let Err(error) = (&mut self.task).await
@@ -491,21 +495,21 @@ impl Working {
         }
     }
 
-    /// Stops it at a safe point. A remark, if it does not come to one.
+    /// Stops the worker at a safe point. Returns a note for the report if it does not reach one in time.
     async fn stop(mut self) -> Result<Option<String>, RehearsalError> {
         self.stop.send_replace(Stop::AtSafePoint);
         match timeout(STOP_WITHIN, &mut self.task).await {
             Ok(Ok(Ok(()))) => Ok(None),
             Ok(Ok(Err(error))) => Err(RehearsalError::Worker(error)),
             Ok(Err(error)) => Err(RehearsalError::WorkerDied(error.to_string())),
-            Err(_) => Ok(Some(format!("the worker came to no safe point within {} s", STOP_WITHIN.as_secs()))),
+            Err(_) => Ok(Some(format!("the worker did not reach a safe point within {} s", STOP_WITHIN.as_secs()))),
         }
     }
 
-    /// Why it ended by itself.
+    /// Returns the error of a worker that exited early.
     async fn ended(mut self) -> RehearsalError {
         match (&mut self.task).await {
-            Ok(Ok(())) => RehearsalError::WorkerDied("it stopped without having been asked to".to_owned()),
+            Ok(Ok(())) => RehearsalError::WorkerDied("it exited without a stop request".to_owned()),
             Ok(Err(error)) => RehearsalError::Worker(error),
             Err(error) => RehearsalError::WorkerDied(error.to_string()),
         }

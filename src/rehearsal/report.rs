@@ -1,4 +1,4 @@
-//! What a rehearsal found, for people and for scripts.
+//! The result of a rehearsal, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,26 +16,26 @@ use crate::update::event::{Event, NodeResult, PhaseSeconds, Role};
 use crate::update::state::{Body, End, Recorded, State};
 use crate::views::{columns, plain};
 
-/// How an update stood when it was last read.
+/// The update's status at the end of the rehearsal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum RehearsalVerdict {
-    /// All nodes done.
+    /// All nodes were updated.
     Completed,
-    /// It failed.
+    /// The update failed.
     Failed,
-    /// It was cancelled, or superseded.
+    /// The update was cancelled or superseded.
     Cancelled,
-    /// It was rejected.
+    /// The request was rejected.
     Rejected,
-    /// It waits for a person.
+    /// The update needs attention.
     Parked,
-    /// It goes on.
+    /// The update was still running.
     Running,
 }
 
 impl RehearsalVerdict {
-    /// The verdict of a state.
+    /// Returns the verdict for an update's state.
     pub fn of(state: &State) -> RehearsalVerdict {
         match &state.end {
             Some(End::Completed(_)) => RehearsalVerdict::Completed,
@@ -47,7 +47,7 @@ impl RehearsalVerdict {
         }
     }
 
-    /// As it is spelt.
+    /// Returns the name that the text and JSON reports use.
     pub fn name(self) -> &'static str {
         match self {
             RehearsalVerdict::Completed => "completed",
@@ -60,32 +60,32 @@ impl RehearsalVerdict {
     }
 }
 
-/// What became of the probe's writes.
+/// The write probe's results, checked against its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Writes {
-    /// Appends that were acknowledged.
+    /// The number of acknowledged appends.
     pub acknowledged: u64,
-    /// Those of them that are gone.
+    /// The number of acknowledged appends that are missing from the stream.
     pub lost: u64,
-    /// Events that stand there more than once, each further one.
+    /// The number of extra copies of events in the stream.
     pub duplicated: u64,
-    /// Longest wall time without an acknowledgement.
+    /// The longest write gap: wall-clock time without an acknowledgement.
     pub longest_gap_ms: u64,
-    /// When that began, from the first acknowledgement on.
+    /// When that gap started, measured from the first acknowledgement.
     #[serde(skip)]
     pub longest_gap_at: Duration,
 }
 
 impl Writes {
-    /// Compares what the probe saw with what its stream holds.
+    /// Compares the probe's acknowledgements with the events in its stream.
     pub fn compare(seen: Seen, stored: &[StoredEvent]) -> Writes {
         let mut found: BTreeMap<u64, u64> = BTreeMap::new();
         for event in stored.iter().filter(|e| e.event_type == PROBE_EVENT) {
             match serde_json::from_value::<ProbeEvent>(event.data.clone()) {
                 Ok(ProbeEvent { number }) => *found.entry(number).or_default() += 1,
                 Err(error) => {
-                    tracing::error!(%error, revision = %event.revision, "an event of the probe cannot be read")
+                    tracing::error!(%error, revision = %event.revision, "cannot decode a probe event")
                 }
             }
         }
@@ -99,22 +99,22 @@ impl Writes {
     }
 }
 
-/// One node, as the update left it.
+/// The outcome for one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeReport {
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
-    /// Its role when it was selected.
+    /// The node's role when it was selected.
     pub role_at_selection: Option<Role>,
-    /// Its type before.
+    /// The instance type before the update.
     pub from_type: Option<InstanceType>,
-    /// Its type afterwards; absent if it did not come to that.
+    /// The instance type afterwards. `None` if the node update did not get that far.
     pub to_type: Option<InstanceType>,
-    /// Seconds per phase; none if it did not come to that.
+    /// The duration of each phase. `None` if the node update did not finish.
     #[serde(serialize_with = "phases")]
     pub seconds: Option<PhaseSeconds>,
-    /// How it ended.
+    /// The result of the node update.
     pub result: NodeResult,
 }
 
@@ -125,37 +125,37 @@ fn phases<S: serde::Serializer>(seconds: &Option<PhaseSeconds>, to: S) -> Result
     }
 }
 
-/// What a rehearsal found.
+/// The result of a rehearsal.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// How the update ended.
     pub verdict: RehearsalVerdict,
-    /// Seed of the world.
+    /// The simulator's seed.
     pub seed: u64,
-    /// How much quicker than real EC2 was.
+    /// The simulator's speed relative to real EC2.
     pub speed: f64,
-    /// Events in the update's stream.
+    /// The number of events in the update's stream.
     pub events: u64,
-    /// Elections in the world from the request to the end.
+    /// The number of leader elections that the simulator counted during the update.
     pub elections: u64,
-    /// From the request to the end.
+    /// The wall-clock time from the request to the end.
     pub wall_seconds: f64,
-    /// What had to be waited for.
+    /// The minimum time that the update had to wait.
     pub waits: Waits,
-    /// The probe's writes.
+    /// The write probe's results.
     pub writes: Writes,
-    /// The nodes that were taken in hand, in that order.
+    /// The selected nodes, in the order in which they were updated.
     pub nodes: Vec<NodeReport>,
-    /// The code to exit with.
+    /// The exit code of `rehearse`.
     #[serde(skip)]
     pub exit: Exit,
-    /// What a person should know beside the numbers.
+    /// Notes that are printed below the figures.
     #[serde(skip)]
     pub remarks: Vec<String>,
 }
 
-/// What was measured of a run.
+/// The measurements from which a [`Report`] is built.
 pub(super) struct Measured {
     pub seed: u64,
     pub speed: f64,
@@ -178,22 +178,21 @@ impl Report {
         };
         if !unharmed {
             remarks.push(
-                "acknowledged events were lost or doubled: this must never happen, please report it with the seed"
-                    .to_owned(),
+                "acknowledged events were lost or duplicated; this is a bug, please report it with the seed".to_owned(),
             );
         }
         if let Some(broken) = &state.broken {
-            remarks.push(format!("the history cannot be trusted: {broken}"));
+            remarks.push(format!("the history is inconsistent: {broken}"));
         }
-        let told = match &state.end {
+        let recorded = match &state.end {
             Some(End::Completed(e)) => Some(e.elections),
             Some(End::Failed(e)) => Some(e.elections),
             Some(End::Cancelled(e)) => Some(e.elections),
             Some(End::Superseded(e)) => Some(e.elections),
             Some(End::Rejected(_)) | None => None,
         };
-        if let Some(told) = told.filter(|told| u64::from(*told) != elections) {
-            remarks.push(format!("the update says that it caused {told} elections, the world counted {elections}"));
+        if let Some(recorded) = recorded.filter(|recorded| u64::from(*recorded) != elections) {
+            remarks.push(format!("the update recorded {recorded} elections, but the simulator counted {elections}"));
         }
         Report {
             verdict: RehearsalVerdict::of(state),
@@ -210,12 +209,13 @@ impl Report {
         }
     }
 
-    /// The wall time over what nobody can avoid.
+    /// Returns the wall-clock time as a multiple of the unavoidable waits.
     pub fn times_unavoidable(&self) -> f64 {
         (self.wall_seconds / self.waits.unavoidable_seconds * 100.0).round() / 100.0
     }
 
-    /// The wall time. It is compared only where instances were stopped: nobody knows beforehand how long a task takes.
+    /// Formats the wall-clock time. It is compared with the minimum only if instances were stopped, because a task's
+    /// duration is not known in advance.
     fn wall_time(&self) -> String {
         let (wall, times) = (self.wall_seconds, self.times_unavoidable());
         if self.nodes.iter().flat_map(|node| &node.seconds).all(|seconds| seconds.stop == 0.0) {
@@ -223,20 +223,20 @@ impl Report {
         }
         let Waits { unavoidable_seconds, gates_seconds, ratio } = self.waits;
         format!(
-            "{wall:.1} s, {times:.2} × what EC2, boots, catching up and one election take ({unavoidable_seconds:.1} s)\n\
-             {:18}{ratio:.2} × that and this program's own safety checks ({gates_seconds:.1} s)",
+            "{wall:.1} s, {times:.2} × the minimum for EC2, boot, catch-up and one election ({unavoidable_seconds:.1} s)\n\
+             {:18}{ratio:.2} × that minimum plus the safety checks ({gates_seconds:.1} s)",
             ""
         )
     }
 
-    /// The report as JSON, with the figures that follow from others.
+    /// Returns the report as JSON, including derived figures.
     pub fn json(&self) -> serde_json::Result<Value> {
         let mut report = serde_json::to_value(self)?;
         report["timesUnavoidable"] = serde_json::to_value(self.times_unavoidable())?;
         Ok(report)
     }
 
-    /// The table of nodes and the figures.
+    /// Formats the table of nodes and the summary.
     pub fn text(&self) -> String {
         let mut text = String::new();
         if !self.nodes.is_empty() {
@@ -249,9 +249,9 @@ impl Report {
             ("elections caused", self.elections.to_string()),
             ("events recorded", self.events.to_string()),
             (
-                "writes meanwhile",
+                "writes",
                 format!(
-                    "{acknowledged} acknowledged, {lost} lost, {duplicated} doubled; longest gap {longest_gap_ms} ms, after {:.1} s",
+                    "{acknowledged} acknowledged, {lost} lost, {duplicated} duplicated; longest gap {longest_gap_ms} ms, after {:.1} s",
                     longest_gap_at.as_secs_f64()
                 ),
             ),
@@ -279,7 +279,7 @@ impl Report {
                 Some(PhaseSeconds { prepare, stop, modify, start, rejoin, catch_up, total }) => {
                     row.extend([prepare, stop, modify, start, rejoin, catch_up, total].map(|s| format!("{s:.1}s")));
                 }
-                None if node.result == NodeResult::Pending => row.push("in hand".into()),
+                None if node.result == NodeResult::Pending => row.push("in progress".into()),
                 None => row.push(node.result.to_string()),
             }
             if node.result == NodeResult::RolledBack {
@@ -291,7 +291,7 @@ impl Report {
     }
 }
 
-/// The nodes that were taken in hand, in the order in which they were let go; one that is still in hand is last.
+/// Reports the selected nodes in the order in which they finished. The current node, if any, comes last.
 fn nodes(history: &[Recorded], state: &State) -> Vec<NodeReport> {
     let mut nodes: Vec<NodeReport> = Vec::new();
     let mut report = |name: &NodeName, to_type: Option<&InstanceType>, seconds: Option<&PhaseSeconds>, result| {
@@ -352,7 +352,7 @@ mod tests {
     fn writes_are_counted_against_the_stream() {
         let table: [(u64, &[u64], u64, u64); 5] = [
             (3, &[0, 1, 2], 0, 0),
-            // Written, not acknowledged: neither lost nor doubled.
+            // An unacknowledged write is neither lost nor duplicated.
             (3, &[0, 1, 2, 3], 0, 0),
             (3, &[0, 2], 1, 0),
             (3, &[0, 1, 1, 2, 2, 2], 0, 3),
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_as_the_contract_says() {
+    fn json_has_the_documented_fields() {
         let measured = |writes| Measured {
             seed: 7,
             speed: 10.0,

@@ -1,4 +1,4 @@
-//! A secure stage: its CA's certificate and its users' credentials, as files that the product can be pointed at.
+//! TLS and users for a simulated cluster: generates a CA certificate and credentials, and writes them to files.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,31 +11,31 @@ use crate::domain::ids::Address;
 use crate::esdb::Credentials;
 use crate::sim::wire::{ADMINS, Certificates, OPS, Security, User, listens_at};
 
-/// Where the files of a secure stage go.
+/// The directory for the CA certificate and credentials files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Folder {
-    /// A folder of their own, which goes with the stage.
+    /// A temporary directory that is removed with the simulated cluster.
     Temporary,
-    /// This one; files there whose names begin with `sim-` are written anew, and stay.
+    /// The given directory. Its `sim-*` files are overwritten, and are kept afterwards.
     Named(PathBuf),
 }
 
-/// The user that operates the cluster and its updates with as few rights as that takes: a member of `$ops` that may read `$all`.
+/// The worker's user, which has the minimum permissions: membership of `$ops` and read access to `$all`.
 pub const WORKER: &str = "worker";
-/// The users of a secure stage: the two that a server makes by itself, [`WORKER`], and an application without groups.
+/// The users and their groups: EventStoreDB's two built-in users, [`WORKER`], and an application user without groups.
 const USERS: [(&str, &[&str]); 4] = [("admin", &[ADMINS]), ("ops", &[OPS]), (WORKER, &[OPS]), ("app", &[])];
 
-/// Makes a secure stage, and gives its files.
+/// The CA certificate and credentials of a simulated cluster with TLS.
 #[derive(Debug)]
 pub struct Secrets {
-    /// Removed when this is dropped.
+    /// The temporary directory, which is removed on drop.
     temporary: Option<TempDir>,
     folder: PathBuf,
     logins: BTreeMap<&'static str, Credentials>,
     renewal: Renewal,
 }
 
-/// Renews the certificates of a secure stage.
+/// A handle for rotating the simulated nodes' certificates.
 #[derive(Clone, Debug)]
 pub struct Renewal {
     names: Vec<Vec<String>>,
@@ -43,11 +43,11 @@ pub struct Renewal {
 }
 
 impl Renewal {
-    /// Makes another CA, of which each node has its certificate from its next start on. Gives the CA's certificate, PEM: clients need it beside the
-    /// one before until the last node has started anew.
+    /// Creates a new CA and returns its PEM certificate. Each node uses a certificate from it after its next start, so
+    /// clients must trust both CAs until every node has restarted.
     ///
     /// # Errors
-    /// Certificates that cannot be made.
+    /// Fails if the certificates cannot be generated.
     pub fn renew(&self) -> io::Result<String> {
         let made = Certificates::make(&self.names)?;
         self.certificates.renew(&made);
@@ -56,10 +56,10 @@ impl Renewal {
 }
 
 impl Secrets {
-    /// Makes certificates for nodes at these addresses and passwords for the users, and writes what their clients need.
+    /// Generates node certificates and user passwords, and writes the files that clients need.
     ///
     /// # Errors
-    /// A name that does not resolve, or a file that cannot be written.
+    /// Fails if a host name does not resolve or a file cannot be written.
     pub(super) async fn make(folder: &Folder, addresses: &[Address]) -> io::Result<(Secrets, Security)> {
         let mut names = Vec::new();
         for address in addresses {
@@ -91,54 +91,54 @@ impl Secrets {
         Ok((secrets, Security::new(certificates, users)))
     }
 
-    /// The folder.
+    /// Returns the directory that contains the files.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Whether the folder goes with the stage.
+    /// Whether the directory is removed with the simulated cluster.
     pub fn is_temporary(&self) -> bool {
         self.temporary.is_some()
     }
 
-    /// PEM file of the CA.
+    /// Returns the path of the CA certificate's PEM file.
     pub fn ca_file(&self) -> PathBuf {
         self.folder.join("sim-ca.pem")
     }
 
-    /// What renews the nodes' certificates.
+    /// Returns a handle for rotating the nodes' certificates.
     pub fn renewal(&self) -> Renewal {
         self.renewal.clone()
     }
 
-    /// Names of the users.
+    /// Returns the names of all users.
     pub fn users(&self) -> impl Iterator<Item = &'static str> {
         USERS.iter().map(|(name, _)| *name)
     }
 
-    /// Whether there is a user of this name.
+    /// Whether a user with this name exists.
     pub fn has_user(name: &str) -> bool {
         USERS.iter().any(|(n, _)| *n == name)
     }
 
-    /// File with a user's `user:password`.
+    /// Returns the path of a user's `user:password` file.
     pub fn credentials_file(&self, user: &str) -> PathBuf {
         self.folder.join(format!("sim-{user}.cred"))
     }
 
-    /// A user's credentials.
+    /// Returns a user's credentials, or `None` for an unknown user.
     pub fn credentials(&self, user: &str) -> Option<Credentials> {
         self.logins.get(user).cloned()
     }
 }
 
-/// A password that nobody guesses.
-#[expect(clippy::disallowed_methods, reason = "a secret is to be random")]
+/// Generates a random password.
+#[expect(clippy::disallowed_methods, reason = "a password must be random")]
 fn password() -> String {
     Uuid::new_v4().simple().to_string()
 }
 
-/// Writes a file anew that this user alone may read.
+/// Replaces a file with one that only the current user can read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()));
     match std::fs::remove_file(path) {

@@ -1,4 +1,4 @@
-//! The stage: a simulated cluster and its EC2 on loopback addresses, and how the product is pointed at them.
+//! Serves a simulated cluster and its EC2 on loopback addresses, and generates the configuration that points to them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,35 +18,35 @@ use crate::sim::wire::{Hardening, Options, WireCluster, serve_nodes, serve_with}
 use crate::sim::world::{SimWorld, World};
 use crate::update::strategy::wanted_types;
 
-/// Name of the simulated cluster.
+/// The name of the simulated cluster.
 pub const CLUSTER: &str = "sim";
-/// Region of the simulated EC2.
+/// The region of the simulated EC2.
 pub const REGION: &str = "eu-west-1";
-/// Access key for the simulated EC2, which checks none.
+/// An access key id for the simulated EC2, which accepts any key.
 pub const ACCESS_KEY_ID: &str = "AKIASIMULATED0000000";
-/// Secret of that key.
+/// The secret for [`ACCESS_KEY_ID`].
 pub const SECRET_ACCESS_KEY: &str = "simulated";
-/// Type of the instances at the start.
+/// The initial instance type of every node.
 pub const START_TYPE: &str = "m6i.large";
-/// Server version, where none is asked for.
+/// The default EventStoreDB version.
 pub const VERSION: &str = "23.10.5.0";
-/// Port of the nodes, EventStoreDB's own.
+/// The nodes' port, which is EventStoreDB's default.
 pub const NODE_PORT: u16 = 2113;
 
-/// EC2 at speed 1, from StopInstances to `stopped`.
+/// The time from StopInstances to `stopped`, at speed 1.
 const EC2_STOP: Duration = Duration::from_secs(45);
-/// EC2 at speed 1, from StartInstances to `running`.
+/// The time from StartInstances to `running`, at speed 1.
 const EC2_START: Duration = Duration::from_secs(25);
-/// Operating system and process at speed 1, from `running` to the first answer.
+/// The time from `running` to the node's first response, at speed 1.
 const BOOT: Duration = Duration::from_secs(10);
-/// Writes of other clients, bytes per second. At speed 1 a node misses 80 MB; a greater speed shortens the time it is away, and with it what it has
-/// to fetch.
+/// The write load of other clients, in bytes per second. At speed 1 a node misses 80 MB. A higher speed shortens its
+/// downtime, and so the amount that it must replicate.
 const LOAD: u64 = 1_000_000;
-/// Bytes per second at which a node fetches what it missed.
+/// The rate at which a node catches up, in bytes per second.
 const FETCH: u64 = 20_000_000;
-/// Bytes of log at the start.
+/// The initial size of the log, in bytes.
 const INITIAL_LOG: u64 = 200_000_000;
-/// Families of types that EC2 offers, and sizes that all of a line have; the wanted type joins them.
+/// The instance families that the simulated EC2 offers, with their sizes. Requested types are added to these.
 const OFFERED: [(&str, [&str; 4]); 2] = [
     (
         "m6i m5 m5a m6a m7a m7i r5 r5a r6a r6i r7a r7i c5 c5a c6a c6i c7a c7i m6g m7g m8g r6g r7g r8g c6g c7g c8g",
@@ -55,7 +55,7 @@ const OFFERED: [(&str, [&str; 4]); 2] = [
     ("t2 t3 t3a t4g", ["medium", "large", "xlarge", "2xlarge"]),
 ];
 
-/// Their names, with their architecture.
+/// Returns each offered instance type with its architecture.
 fn offered() -> impl Iterator<Item = (String, String)> {
     let of = |(families, sizes): (&'static str, [&'static str; 4])| {
         families.split(' ').flat_map(move |family| sizes.map(|size| format!("{family}.{size}")))
@@ -66,47 +66,47 @@ fn offered() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// A mistake in what was asked of a simulated world.
+/// An invalid simulator parameter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: expected {expected}, found {found}")]
 pub struct BadWish {
-    /// What is wrong.
+    /// The parameter.
     pub what: &'static str,
-    /// What would be right.
+    /// A description of a valid value.
     pub expected: String,
-    /// What there is.
+    /// The actual value.
     pub found: String,
 }
 
-/// What is asked of a simulated world.
+/// The parameters of a simulated cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wishes {
-    /// Seed of everything random in it.
+    /// The seed for all of the simulator's random choices.
     pub seed: u64,
-    /// How much quicker than real EC2 transitions, boot and what is to be fetched are. All else takes its real time.
+    /// The speed-up of EC2 transitions and boot, and so of catch-up. Everything else runs in real time.
     pub speed: f64,
-    /// Voting nodes.
+    /// The number of voters.
     pub voters: usize,
-    /// Read-only replicas.
+    /// The number of read-only replicas.
     pub replicas: usize,
-    /// Server version.
+    /// The EventStoreDB version to simulate.
     pub version: String,
-    /// The type an update will ask for, or several as `--target-type` takes them: faults strike the first.
+    /// The target instance type, or several in the syntax of `--target-type`. Faults apply to the first.
     pub target_type: InstanceType,
-    /// Types to fall back to, which EC2 offers as well.
+    /// The fallback instance types, which the simulated EC2 also offers.
     pub fallback_types: Vec<InstanceType>,
-    /// Names of faults to play.
+    /// The names of the faults to inject.
     pub faults: Vec<String>,
-    /// TLS and users, and where their files go; none: an insecure cluster.
+    /// Enables TLS and users, and sets the directory for their files. `None` gives an insecure cluster.
     pub tls: Option<Folder>,
-    /// Streams over plain HTTP as well.
+    /// Whether streams are also served over HTTP (AtomPub).
     pub atom_pub: bool,
 }
 
-/// The configuration of a world as wished, with its nodes at these addresses.
+/// Builds the simulator's configuration from `wishes`, with the nodes at `addresses`.
 ///
 /// # Errors
-/// A wish that cannot be granted.
+/// Fails if a parameter is invalid.
 pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldConfig, BadWish> {
     let bad = |what, expected: &str, found: String| Err(BadWish { what, expected: expected.to_owned(), found });
     if !(wishes.speed.is_finite() && (0.1..=1000.0).contains(&wishes.speed)) {
@@ -119,7 +119,7 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
     if !looks_like_a_version(&wishes.version) {
         return bad(
             "the server version",
-            "three or four numbers with dots, such as 23.10.5.0",
+            "three or four numbers separated by dots, such as 23.10.5.0",
             format!("`{}`", wishes.version),
         );
     }
@@ -161,16 +161,16 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
     Ok(config)
 }
 
-/// Nodes that one block of loopback addresses has room for, EC2's own aside.
+/// The number of nodes that fit into one block of loopback addresses, excluding the address of EC2.
 const MAX_NODES: usize = 90;
 
-/// As the servers tell it: what they can do, and how the clients speak with them, goes by its numbers.
+/// Checks the format that servers report. Server features and client behaviour depend on the parsed numbers.
 fn looks_like_a_version(text: &str) -> bool {
     let numbers: Vec<&str> = text.split('.').collect();
     (3..=4).contains(&numbers.len()) && numbers.iter().all(|n| n.parse::<u16>().is_ok() && !n.starts_with('+'))
 }
 
-/// `family.size`: anything else shall be refused as a type that does not exist.
+/// Checks for `family.size`. Other names are not offered, so that they are refused as unknown types.
 fn looks_like_a_type(name: &str) -> bool {
     name.split_once('.').is_some_and(|(family, size)| {
         let word =
@@ -179,7 +179,7 @@ fn looks_like_a_type(name: &str) -> bool {
     })
 }
 
-/// Architecture by name: Graviton families carry a `g` behind their generation.
+/// Infers the architecture from the type's name: Graviton families have a `g` after the generation.
 fn architecture(instance_type: &str) -> &'static str {
     let family = instance_type.split('.').next().unwrap_or_default();
     let after_generation =
@@ -187,48 +187,48 @@ fn architecture(instance_type: &str) -> &'static str {
     if after_generation.contains('g') { "arm64" } else { "x86_64" }
 }
 
-/// A simulated cluster that is being served.
+/// A running simulated cluster with its network servers.
 #[derive(Debug)]
 pub struct Stage {
-    /// The world.
+    /// The simulator's state.
     pub world: SimWorld,
-    /// Addresses of the nodes, voters first.
+    /// The nodes' addresses, voters first.
     pub addresses: Vec<Address>,
-    /// Region of the instances.
+    /// The region of the instances.
     region: String,
-    /// URL of EC2.
+    /// The EC2 endpoint.
     ec2_url: String,
     wire: WireCluster,
     secrets: Option<Secrets>,
-    /// Lets the nodes follow the instances of somebody else's EC2.
+    /// The task that polls an external EC2 emulator, if one is used.
     follower: JoinSet<()>,
 }
 
-/// Which EC2 has the instances.
+/// The EC2 implementation that holds the instances.
 pub enum Ec2Of {
-    /// The simulated one, served there; at a free port of 127.0.0.1 if `None`.
+    /// The built-in simulator, served at this address, or on a free port of 127.0.0.1 if `None`.
     World(Option<SocketAddr>),
-    /// Somebody else's: each node follows the instance that has its private address.
+    /// An external emulator. Each node follows the instance that has its private IP address.
     Foreign {
-        /// How it is asked.
+        /// The client for the emulator.
         fleet: Box<dyn Fleet>,
-        /// Its region.
+        /// The region of the instances.
         region: String,
-        /// Its URL.
+        /// The emulator's endpoint.
         url: String,
     },
 }
 
 impl Stage {
-    /// Opens a stage at addresses that are free: each node gets a loopback address of its own, since instances are matched with
-    /// nodes by address. Two stages at once get different ones.
+    /// Starts a simulated cluster on free loopback addresses, so that several can run at once. Each node gets its own
+    /// address, because instances are matched to nodes by address.
     ///
     /// # Errors
-    /// A wish that cannot be granted, or no free addresses.
+    /// Fails if a parameter is invalid or no addresses are free.
     pub async fn open(wishes: &Wishes) -> Result<Stage, StageError> {
         let count = wishes.voters + wishes.replicas;
         let blocks = 20..=250_u8;
-        // Where to begin differs from process to process, so that two that begin together seldom meet.
+        // Each process starts at a different block, so that two that start together rarely collide.
         let offset = std::process::id() as usize % blocks.len();
         let mut last = None;
         for block in blocks.clone().cycle().skip(offset).take(blocks.len()) {
@@ -243,26 +243,26 @@ impl Stage {
                 Err(error) => Err(StageError::Serve(error)),
             };
             match opened {
-                // Somebody took it: the next block.
+                // The block is in use. Try the next one.
                 Err(StageError::Serve(error)) if error.kind() == io::ErrorKind::AddrInUse => last = Some(error),
                 other => return other,
             }
         }
-        Err(StageError::Serve(last.unwrap_or_else(|| io::Error::other("no block of loopback addresses has room"))))
+        Err(StageError::Serve(last.unwrap_or_else(|| io::Error::other("no block of loopback addresses is free"))))
     }
 
-    /// Opens a stage at these addresses, with this EC2.
+    /// Starts a simulated cluster at the given addresses, with the given EC2.
     ///
     /// # Errors
-    /// A wish that cannot be granted, an address that is not free, or a node that has not exactly one instance.
+    /// Fails if a parameter is invalid, an address is in use, or a node does not match exactly one instance.
     pub async fn open_at(wishes: &Wishes, addresses: Vec<Address>, ec2: Ec2Of) -> Result<Stage, StageError> {
         Stage::open_hardened_at(wishes, addresses, ec2, Hardening::default()).await
     }
 
-    /// The same with nodes that keep more to themselves, if they have users.
+    /// Like [`Stage::open_at`], with restricted access to the nodes' endpoints. `hardening` applies only with TLS.
     ///
     /// # Errors
-    /// As of [`Stage::open_at`].
+    /// See [`Stage::open_at`].
     pub async fn open_hardened_at(
         wishes: &Wishes,
         addresses: Vec<Address>,
@@ -285,7 +285,7 @@ impl Stage {
         let (wire, region, ec2_url) = match ec2 {
             Ec2Of::World(at) => {
                 let wire = serve_with(world.clone(), at, options).await.map_err(StageError::Serve)?;
-                let at = wire.ec2_endpoint().ok_or_else(|| StageError::Serve(io::Error::other("no EC2 is served")))?;
+                let at = wire.ec2_endpoint().ok_or_else(|| StageError::Serve(io::Error::other("no EC2 endpoint")))?;
                 (wire, REGION.to_owned(), format!("http://{at}"))
             }
             Ec2Of::Foreign { fleet, region, url } => {
@@ -298,23 +298,23 @@ impl Stage {
         Ok(Stage { world, addresses, region, ec2_url, wire, secrets, follower })
     }
 
-    /// Whether EC2 is the simulated one.
+    /// Whether EC2 is the built-in simulator.
     pub fn ec2_is_ours(&self) -> bool {
         self.follower.is_empty()
     }
 
-    /// URL of the EC2 endpoint.
+    /// Returns the URL of the EC2 endpoint.
     pub fn ec2_url(&self) -> &str {
         &self.ec2_url
     }
 
-    /// Connection string of the cluster, as a store.
+    /// Returns the connection string for using the cluster as the event store.
     pub fn connection(&self) -> String {
         let hosts: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
         format!("esdb://{}?tls={}", hosts.join(","), self.secrets.is_some())
     }
 
-    /// The cluster as a store, under this connection name; as this user, if it has users.
+    /// Returns the client configuration for using the cluster as the event store. `user` applies only with TLS.
     pub fn store(&self, connection_name: &str, user: &str) -> StoreConfig {
         StoreConfig {
             connection: self.connection(),
@@ -324,7 +324,7 @@ impl Stage {
         }
     }
 
-    /// How its nodes are reached; as this user, if it has users.
+    /// Returns the client configuration for the nodes' admin API. `user` applies only with TLS.
     pub fn admin(&self, user: &str) -> AdminConfig {
         AdminConfig {
             tls: self.secrets.is_some(),
@@ -333,17 +333,17 @@ impl Stage {
         }
     }
 
-    /// The files of a secure stage.
+    /// Returns the CA certificate and credentials, if the cluster uses TLS.
     pub fn secrets(&self) -> Option<&Secrets> {
         self.secrets.as_ref()
     }
 
-    /// Name of the cluster.
+    /// Returns the cluster's name, [`CLUSTER`].
     pub fn cluster(&self) -> ClusterName {
         ClusterName::from(CLUSTER)
     }
 
-    /// A configuration file that points the product at this stage; as this user, if it has users.
+    /// Returns the text of a configuration file for this cluster. `user` applies only with TLS.
     pub fn config_file(&self, user: &str) -> String {
         let quoted: Vec<String> = self.addresses.iter().map(|a| format!("\"{a}\"")).collect();
         let voters = self.world.with(|w| w.config().voters);
@@ -365,7 +365,8 @@ impl Stage {
         )
     }
 
-    /// Environment with which the AWS SDK and command line call that EC2; the keys of somebody else's are not known here.
+    /// Returns the environment variables that point the AWS SDK and CLI at this EC2. Access keys are included only for the
+    /// built-in simulator, because those of an external emulator are unknown.
     pub fn environment(&self) -> BTreeMap<&'static str, String> {
         let mut environment =
             BTreeMap::from([("AWS_REGION", self.region.clone()), ("AWS_ENDPOINT_URL_EC2", self.ec2_url.clone())]);
@@ -376,7 +377,7 @@ impl Stage {
         environment
     }
 
-    /// Ends it: all connections, and the world's time.
+    /// Stops the simulator's clock and closes all connections.
     pub async fn close(self) {
         drop(self.follower);
         self.world.stop();
@@ -384,20 +385,20 @@ impl Stage {
     }
 }
 
-/// Why a stage could not be opened.
+/// An error in starting a simulated cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum StageError {
-    /// A wish that cannot be granted.
+    /// A parameter is invalid.
     #[error(transparent)]
     Wish(#[from] BadWish),
-    /// EC2 is not reached.
-    #[error("the instances that the nodes are to follow cannot be described")]
+    /// The external EC2 emulator is unreachable.
+    #[error("cannot describe the instances at the EC2 endpoint")]
     Ec2(#[from] FleetError),
     /// Nodes and instances do not match.
     #[error("{0}")]
     Instances(String),
-    /// An address is not free, or not this machine's.
-    #[error("the simulated cluster cannot be served")]
+    /// An address is in use, or is not local.
+    #[error("cannot serve the simulated cluster")]
     Serve(#[source] io::Error),
 }
 
@@ -435,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn wishes_that_cannot_be_granted_say_what_could() {
+    fn invalid_parameters_name_the_valid_values() {
         let mistakes = [
             (Wishes { speed: 0.0, ..wishes() }, "the speed: expected a number from 0.1 to 1000, found 0"),
             (Wishes { speed: f64::NAN, ..wishes() }, "the speed: expected a number from 0.1 to 1000, found NaN"),
@@ -443,7 +444,7 @@ mod tests {
             (Wishes { faults: vec!["gremlins".into()], ..wishes() }, "the fault: expected one of capacity, "),
             (
                 Wishes { version: "foo".into(), ..wishes() },
-                "the server version: expected three or four numbers with dots, such as 23.10.5.0, found `foo`",
+                "the server version: expected three or four numbers separated by dots, such as 23.10.5.0, found `foo`",
             ),
             (Wishes { version: "23.10".into(), ..wishes() }, "the server version: expected three or four numbers"),
             (Wishes { version: "23.10.+5".into(), ..wishes() }, "the server version: expected three or four numbers"),
@@ -457,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn the_types_that_people_try_are_offered() {
+    fn common_instance_types_are_offered() {
         let offered = config(&wishes()).unwrap().offered_types;
         for (name, architecture) in [("t2.xlarge", "x86_64"), ("m7i.large", "x86_64"), ("m7g.large", "arm64")] {
             assert!(offered.contains(&(name.into(), architecture.into())), "{name}");
@@ -466,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wanted_type_is_offered_if_it_can_be_one() {
+    fn a_well_formed_target_type_is_offered() {
         for (name, architecture) in
             [("c7i.4xlarge", Some("x86_64")), ("r8gd.large", Some("arm64")), ("nonsense", None), ("a.b", None)]
         {

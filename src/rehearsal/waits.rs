@@ -1,5 +1,7 @@
-//! What an update has to wait for in any case: by EC2 and the servers, and by our own rules. Computed from constants and the world's
-//! configuration, never from a run, so that a run can be compared with it.
+//! The minimum time that an update must wait for EC2, the servers and the safety checks.
+//!
+//! It is computed from constants and the simulator's configuration, never from a run, so that it can serve as a
+//! baseline for a run.
 
 use std::time::Duration;
 
@@ -9,39 +11,39 @@ use crate::domain::catch_up::SPAN_NEEDED;
 use crate::sim::model::WorldConfig;
 use crate::update::limits::FENCE_APART;
 
-/// An election after a resignation: 0.9 s in the median of the recordings (0.2 to 2.6 s).
+/// The duration of an election after a resignation: the median in recordings of real servers (range 0.2 to 2.6 s).
 const ELECTION: Duration = Duration::from_millis(900);
 
-/// Before a leader resigns its lowered priority must be seen in its own entry, which it renews this often (`GossipIntervalMs`): one interval at
-/// most.
+/// Before a leader resigns, its gossip entry must show the lowered priority. That takes at most one `GossipIntervalMs`.
 const PRIORITY_GATE: Duration = Duration::from_secs(2);
 
-/// EC2 has to say twice, this far apart, that the tag stands, before each stop; and before the first one that there is no other's.
+/// Before each stop, EC2 must confirm the fencing tag twice, this far apart. Before the first stop, it must also
+/// confirm that no other update's tag is present.
 const FENCE_GATE: Duration = FENCE_APART;
 
-/// What an update has to wait for, and how a run compares with that.
+/// An update's minimum waiting time, and how a run compares with it.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Waits {
-    /// For EC2, boot, missed bytes and one election.
+    /// The time for EC2 transitions, boot, catch-up and one election.
     pub unavoidable_seconds: f64,
-    /// For our own gates.
+    /// The time for the program's own safety checks.
     pub gates_seconds: f64,
-    /// The run's wall time over both.
+    /// The run's wall-clock time divided by the sum of both.
     pub ratio: f64,
 }
 
 impl Waits {
-    /// The waits of an update of every node of this world, one by one, that took `wall`.
+    /// Computes the waits for updating every node in `config` one at a time, and compares them with `wall`.
     pub fn of(config: &WorldConfig, wall: Duration) -> Waits {
         let nodes = u32::try_from(config.voters + config.replicas).unwrap_or(u32::MAX);
-        let away = config.ec2_stop + config.ec2_start + config.boot;
-        let missed = away.as_secs_f64() * config.load_bytes_per_second as f64;
+        let downtime = config.ec2_stop + config.ec2_start + config.boot;
+        let missed = downtime.as_secs_f64() * config.load_bytes_per_second as f64;
         let fetch = Duration::from_secs_f64(missed / config.catch_up_bytes_per_second.max(1) as f64);
-        // A sole voter is stopped as it leads: nobody could take over.
+        // A sole voter is stopped without resigning, because no other node could take over.
         let resignations = u32::from(config.voters > 1);
-        let unavoidable = (away + fetch) * nodes + ELECTION;
-        // A node has caught up after three refreshes within the limit that span this.
+        let unavoidable = (downtime + fetch) * nodes + ELECTION;
+        // A node counts as caught up after three polls within the lag limit that span `SPAN_NEEDED`.
         let gates = (FENCE_GATE + SPAN_NEEDED) * nodes + FENCE_GATE + PRIORITY_GATE * resignations;
         let ratio = wall.as_secs_f64() / (unavoidable + gates).as_secs_f64();
         Waits {
@@ -52,7 +54,7 @@ impl Waits {
     }
 }
 
-/// Seconds, to a tenth.
+/// Converts a duration to seconds, rounded to one decimal place.
 pub(super) fn tenths(d: Duration) -> f64 {
     (d.as_secs_f64() * 10.0).round() / 10.0
 }
