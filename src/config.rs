@@ -17,6 +17,7 @@ mod address;
 pub mod capacity;
 pub mod commands;
 mod compat;
+mod hooks;
 pub mod notify;
 mod settings;
 pub(crate) mod text;
@@ -223,7 +224,7 @@ impl ConfigError {
     }
 
     /// An error for a configuration file that cannot be read or decoded.
-    fn no_file(file: &Path, expected: &str, found: String, remedy: &str) -> Self {
+    fn unreadable_file(file: &Path, expected: &str, found: String, remedy: &str) -> Self {
         Self::one(Problem {
             file: Some(file.to_owned()),
             key: "the configuration file".into(),
@@ -267,7 +268,7 @@ impl fmt::Debug for Overrides {
     }
 }
 
-fn apply(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
+fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
     if let Some(connection) = overrides.store.as_deref().map(text::unquoted).filter(|text| !text.is_empty()) {
         // Keep the configured CA and credentials, because most overrides are another route to the same store.
         let (ca_file, login, max_concurrent_updates) = config
@@ -332,7 +333,7 @@ fn clusters(
                 "rename it",
             );
         }
-        hooks.insert(ClusterName(name.clone()), commands::hooks(reader, &mut section));
+        hooks.insert(ClusterName(name.clone()), hooks::read(reader, &mut section));
         places.insert(ClusterName(name.clone()), capacity::places(reader, &mut section));
         let cluster = cluster(reader, section);
         clusters.insert(ClusterName(name), cluster);
@@ -404,7 +405,7 @@ fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Parse
         list => list.as_array()?.iter().map(|text| text.as_str().map(str::to_owned)).collect(),
     });
     let Some(texts) = texts else { return Vec::new() };
-    let found: Vec<_> = texts.iter().flat_map(|text| address::all(text)).collect();
+    let found: Vec<_> = texts.iter().flat_map(|text| address::parse_list(text)).collect();
     if found.is_empty() {
         section.missing(reader, "seeds", example);
     }
@@ -435,7 +436,7 @@ fn node(reader: &mut ConfigReader, mut section: Section) -> Option<Node> {
     if let Some(id) = instance.as_ref().filter(|id| !id.starts_with("i-")) {
         reader.problem(&section.key("instance_id"), expected, &format!("`{id}`"), "copy it from the EC2 console");
     }
-    let address = section.string(reader, "address").and_then(|text| match address::one(&text) {
+    let address = section.string(reader, "address").and_then(|text| match address::parse(&text) {
         Ok(parsed) => Some(parsed.address),
         Err(error) => {
             reader.problem(&section.key("address"), "host:port", &error.found, error.remedy);
@@ -448,7 +449,7 @@ fn node(reader: &mut ConfigReader, mut section: Section) -> Option<Node> {
 }
 
 /// Reports any instance that is assigned to two nodes, even in different clusters.
-fn one_node_an_instance(reader: &mut ConfigReader, clusters: &BTreeMap<ClusterName, Cluster>) {
+fn check_unique_instances(reader: &mut ConfigReader, clusters: &BTreeMap<ClusterName, Cluster>) {
     let mut owners: BTreeMap<&InstanceId, String> = BTreeMap::new();
     for (cluster, c) in clusters {
         for (name, node) in &c.nodes {
@@ -520,7 +521,7 @@ impl Section {
     }
 
     fn string(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<String> {
-        self.take(reader, key, "a quoted string", written)
+        self.take(reader, key, "a quoted string", non_empty_string)
     }
 
     fn required(&mut self, reader: &mut ConfigReader, key: &'static str, expected: &str) -> Option<String> {
@@ -529,7 +530,7 @@ impl Section {
             self.missing(reader, key, expected);
             return None;
         }
-        self.take(reader, key, expected, written)
+        self.take(reader, key, expected, non_empty_string)
     }
 
     fn missing(&self, reader: &mut ConfigReader, key: &str, expected: &str) {
@@ -538,13 +539,13 @@ impl Section {
 
     fn strings(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Vec<String>> {
         self.take(reader, key, "a list of quoted strings", |v| match v {
-            Value::String(text) => text.split(',').map(|part| written(&part.into())).collect(),
-            list => list.as_array()?.iter().map(written).collect(),
+            Value::String(text) => text.split(',').map(|part| non_empty_string(&part.into())).collect(),
+            list => list.as_array()?.iter().map(non_empty_string).collect(),
         })
     }
 
     fn path(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<PathBuf> {
-        let text = self.take(reader, key, "a quoted file path", written)?;
+        let text = self.take(reader, key, "a quoted file path", non_empty_string)?;
         Some(reader.file.parent().unwrap_or(Path::new("")).join(text))
     }
 
@@ -579,7 +580,7 @@ impl Section {
 }
 
 /// Returns a string value without surrounding spaces or extra quotes, unless it is empty.
-fn written(value: &Value) -> Option<String> {
+fn non_empty_string(value: &Value) -> Option<String> {
     value.as_str().map(text::unquoted).filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
@@ -780,7 +781,10 @@ nodes.n.instance_id = "I-0ABC"
         let given = |user: &str, password: &str| {
             let [store, user, password] = ["'esdb://b:1'", user, password].map(|text| Some(text.to_owned()));
             let mut config = Config::default();
-            let done = apply(&mut config, &Overrides { store, store_user: user, store_password: password, file: None });
+            let done = apply_overrides(
+                &mut config,
+                &Overrides { store, store_user: user, store_password: password, file: None },
+            );
             done.map(|()| config.store.unwrap())
         };
         let login = |password: &str| Some(LoginSource::Given(Login { user: "ops".into(), password: password.into() }));
@@ -816,14 +820,14 @@ nodes.n.instance_id = "I-0ABC"
             store_password: Some("s3cret".into()),
             ..Overrides::default()
         };
-        apply(&mut config, &overrides).unwrap();
+        apply_overrides(&mut config, &overrides).unwrap();
         let store = config.store.as_ref().unwrap();
         assert_eq!((store.connection.as_str(), &store.login), ("esdb://other:1", &login("ops")));
         assert!(store.ca_file.is_some());
         assert_eq!(store.max_concurrent_updates, 3);
         assert!(!format!("{config:?}{overrides:?}").contains("s3cret"));
         let half = Overrides { store_user: Some("ops".into()), ..Overrides::default() };
-        let error = apply(&mut config, &half).unwrap_err().to_string();
+        let error = apply_overrides(&mut config, &half).unwrap_err().to_string();
         assert!(error.starts_with("ESDB_ROLLOUT_STORE_PASSWORD: expected user and password"), "{error}");
     }
 

@@ -2,21 +2,13 @@
 //!
 //! A request can pass a command only the arguments that match the configured patterns.
 
+mod hooks;
+mod process;
+
 use std::collections::BTreeMap;
-use std::fs::Permissions;
-use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use tempfile::TempDir;
-use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::net::unix::pipe;
-use tokio::process::Child;
-use tokio::time::Instant;
 
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
@@ -27,23 +19,6 @@ use crate::update::event::Reason;
 use crate::update::task::Run;
 use crate::views::plain;
 use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
-
-/// Seconds between SIGTERM and SIGKILL. The packaged scripts use this time to cancel their work on the node.
-const ENDS_WITHIN: &str = "10";
-
-/// How many trailing bytes of output are buffered while a command runs.
-const HELD: usize = 8192;
-
-/// How many trailing lines of output are recorded, and how many characters of each.
-const LINES: usize = 10;
-const LINE: usize = 200;
-
-/// The timeout of an HTTP health check.
-#[cfg(feature = "store")]
-const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
-
-/// How long to wait for more output after a command exits. Its child processes may keep the pipe open.
-const REST_WITHIN: Duration = Duration::from_secs(1);
 
 /// The worker's view of the configuration: commands, hooks, capacity limits and cluster clients.
 #[derive(Default)]
@@ -113,14 +88,7 @@ impl Commands for Configured {
     }
 
     fn around(&self, cluster: &ClusterName, when: AroundNode) -> Option<Run> {
-        let hooks = self.hooks.get(cluster)?;
-        let name = match when {
-            AroundNode::BeforeNode => &hooks.before_node,
-            AroundNode::AfterNode => &hooks.after_node,
-            AroundNode::WhileOut => &hooks.while_out,
-            _ => return None,
-        };
-        name.clone().map(Run::of)
+        hooks::select(self.hooks.get(cluster)?, when)
     }
 
     fn reserved_places(&self, cluster: &ClusterName) -> u32 {
@@ -135,10 +103,10 @@ impl Commands for Configured {
         match self.find(&job.cluster, &job.run) {
             // Only URLs from the configuration are requested. A request cannot supply its own.
             Err(_) if self.hooks.get(&job.cluster).is_some_and(|hooks| hooks.asks(&job.run.command)) => {
-                ask(&job.run.command).await
+                hooks::check_health(&job.run.command).await
             }
-            Ok(command) => run(command, &job).await,
-            Err(reason) => not_started(reason.to_string()),
+            Ok(command) => process::run(command, &job).await,
+            Err(reason) => process::not_started(reason.to_string()),
         }
     }
 }
@@ -150,164 +118,11 @@ fn terms(command: &ConfiguredCommand) -> Terms {
     if parks { terms.parking_on_restart_timeout() } else { terms }
 }
 
-fn variables(job: &Job) -> Vec<(String, String)> {
-    let address = job.address.as_ref().map(ToString::to_string).unwrap_or_default();
-    let own = [
-        ("RUN_ID", job.id.to_string()),
-        ("UPDATE", job.update.to_string()),
-        ("CLUSTER", job.cluster.to_string()),
-        ("NODE", job.node.to_string()),
-        ("ADDRESS", address),
-        ("INSTANCE", job.instance.to_string()),
-        ("ROLE", job.role.to_string()),
-    ];
-    let arguments = job.run.arguments.iter().map(|(name, value)| (format!("ARGUMENT_{}", name.to_uppercase()), value));
-    let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
-    let all = own.chain(arguments.map(|(name, value)| (name, value.clone())));
-    all.map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
-}
-
-/// Reads `output` to the end, and keeps its last bytes in `kept`.
-async fn keep(mut output: impl AsyncRead + Unpin, kept: Arc<Mutex<Vec<u8>>>) {
-    let mut part = [0; 4096];
-    while let Ok(read @ 1..) = output.read(&mut part).await {
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.extend_from_slice(&part[..read]);
-        let over = kept.len().saturating_sub(HELD);
-        kept.drain(..over);
-    }
-}
-
-/// The file that a command creates to signal that no restart is pending.
-///
-/// Its directory is private to one run, so no other run or user can create the file.
-struct NoRestartFile(TempDir);
-
-impl NoRestartFile {
-    /// Returns `None` if no temporary directory can be created. The command then still runs, but cannot signal, so the
-    /// worker waits for its restart.
-    fn new() -> Option<Self> {
-        let directory =
-            tempfile::Builder::new().prefix("esdb-rollout-").permissions(Permissions::from_mode(0o700)).tempdir();
-        let warn = |error: &io::Error| {
-            tracing::warn!(%error, "cannot create a temporary directory, so the command gets no ESDB_ROLLOUT_NO_RESTART_FILE; set TMPDIR to a writable directory");
-        };
-        directory.inspect_err(warn).ok().map(Self)
-    }
-
-    fn path(&self) -> PathBuf {
-        self.0.path().join("no-restart")
-    }
-}
-
-/// The result of a command that could not be started, and so has no restart pending.
-fn not_started(reason: String) -> RunResult {
-    RunResult::new(Some(reason), vec![]).without_pending_restart()
-}
-
-/// Whether the program exists and is executable.
-///
-/// Exit codes 126 and 127 do not prove otherwise, because a script may return them after it has scheduled a reboot.
-fn is_executable(command: &ConfiguredCommand) -> bool {
-    let is_one =
-        |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-    match (command.line.first(), command.environment.get("PATH")) {
-        (Some(program), Some(path)) if !program.contains('/') => {
-            std::env::split_paths(path).any(|directory| is_one(&directory.join(program)))
-        }
-        (program, _) => program.is_some_and(|program| is_one(Path::new(program))),
-    }
-}
-
-/// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
-fn spawn(
-    command: &ConfiguredCommand,
-    job: &Job,
-    signal: Option<&NoRestartFile>,
-) -> io::Result<(Child, pipe::Receiver)> {
-    let (writer, output) = pipe::pipe()?;
-    let writer = writer.into_blocking_fd()?;
-    let mut program = tokio::process::Command::new("timeout");
-    program.args(["-k", ENDS_WITHIN, &limit(command).as_secs().to_string()]).args(&command.line);
-    program.env_clear().envs(&command.environment).envs(variables(job));
-    program.envs(signal.map(|file| ("ESDB_ROLLOUT_NO_RESTART_FILE", file.path())));
-    program.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-    Ok((program.spawn()?, output))
-}
-
-/// The timeout in whole seconds, as it is passed to `timeout`.
-fn limit(command: &ConfiguredCommand) -> Duration {
-    Duration::from_secs(command.timeout.as_secs().max(1))
-}
-
-/// Converts a command's exit status into a result, without its output.
-fn result(status: ExitStatus, took: Duration, command: &ConfiguredCommand, was_executable: bool) -> RunResult {
-    let failed = |reason: String| RunResult::new(Some(reason), vec![]);
-    match status.code() {
-        Some(0) => RunResult::default().with_exit_code(Some(0)),
-        // `timeout` exits with 124, or is itself killed when it has to send SIGKILL.
-        Some(124 | 137) | None if took >= limit(command) => {
-            failed(format!("timed out after {} s", limit(command).as_secs()))
-        }
-        Some(126 | 127) if !was_executable => not_started("program not found or not executable".into()),
-        Some(code) => failed(format!("exit code {code}")).with_exit_code(Some(code)),
-        None => failed(status.to_string()),
-    }
-}
-
-fn last_lines(output: &[u8]) -> Vec<String> {
-    let text = String::from_utf8_lossy(output);
-    let lines = text.lines().map(|line| plain(line.trim_end())).filter(|line| !line.is_empty());
-    let mut lines: Vec<String> = lines.map(|line| line.chars().take(LINE).collect()).collect();
-    lines.split_off(lines.len().saturating_sub(LINES))
-}
-
-async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
-    let (signal, was_executable, began) = (NoRestartFile::new(), is_executable(command), Instant::now());
-    let (mut child, output) = match spawn(command, job, signal.as_ref()) {
-        Ok(spawned) => spawned,
-        Err(error) => return not_started(format!("cannot start the `timeout` wrapper: {error}")),
-    };
-    let kept = Arc::new(Mutex::new(Vec::new()));
-    let reading = tokio::spawn(keep(output, kept.clone()));
-    let mut result = match child.wait().await {
-        Ok(status) => result(status, began.elapsed(), command, was_executable),
-        Err(error) => RunResult::new(Some(error.to_string()), vec![]),
-    };
-    if signal.is_some_and(|file| file.path().exists()) {
-        result = result.without_pending_restart();
-    }
-    // A program that the command left behind may keep the pipe open.
-    let _ = tokio::time::timeout(REST_WITHIN, reading).await;
-    if command.keep_output {
-        result.said = last_lines(&kept.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-    result
-}
-
-/// Sends a GET request to a health check URL. Any response other than 2xx is a failure.
-#[cfg(feature = "store")]
-async fn ask(address: &str) -> RunResult {
-    let client = reqwest::Client::builder().timeout(ANSWERS_WITHIN).build();
-    let response = match client {
-        Ok(client) => client.get(address).send().await,
-        Err(error) => Err(error),
-    };
-    match response {
-        Ok(response) if response.status().is_success() => RunResult::default(),
-        Ok(response) => RunResult::new(Some(format!("HTTP {}", response.status())), vec![]),
-        // The URL may contain a secret.
-        Err(error) => RunResult::new(Some(format!("no response: {}", error.without_url())), vec![]),
-    }
-}
-
-#[cfg(not(feature = "store"))]
-async fn ask(_: &str) -> RunResult {
-    RunResult::new(Some("this build has no HTTP client".into()), vec![])
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
     use regex_lite::Regex;
     use uuid::Uuid;
 
@@ -336,10 +151,10 @@ mod tests {
     }
 
     async fn done(script: &str, seconds: u64) -> RunResult {
-        done_by(configured(script, seconds)).await
+        run_configured(configured(script, seconds)).await
     }
 
-    async fn done_by(configured: Configured) -> RunResult {
+    async fn run_configured(configured: Configured) -> RunResult {
         let (run, update) = (run(&[("version", "24.10.14")]), UpdateId(Uuid::from_u128(8)));
         let job =
             Job::new(Uuid::from_u128(7), run, update, "prod".into(), "esdb-1".into(), "i-1".into(), Role::Follower);
@@ -351,9 +166,10 @@ mod tests {
         let done = done("env | grep -v PWD= | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
         assert_eq!(done.failed.as_deref(), Some("exit code 3"));
         let names: Vec<&str> = done.said.iter().map(|line| line.split('=').next().unwrap()).collect();
-        let told = ["ARGUMENT_VERSION", "CLUSTER", "INSTANCE", "NODE", "NO_RESTART_FILE", "ROLE", "RUN_ID", "UPDATE"];
-        let told: Vec<String> = told.iter().map(|name| format!("ESDB_ROLLOUT_{name}")).collect();
-        assert_eq!(names[..8], told, "{names:?}");
+        let expected =
+            ["ARGUMENT_VERSION", "CLUSTER", "INSTANCE", "NODE", "NO_RESTART_FILE", "ROLE", "RUN_ID", "UPDATE"];
+        let expected: Vec<String> = expected.iter().map(|name| format!("ESDB_ROLLOUT_{name}")).collect();
+        assert_eq!(names[..8], expected, "{names:?}");
         assert!(done.said.last().unwrap().starts_with("one") && !done.said.last().unwrap().contains('\u{1b}'));
         assert!(names.iter().all(|name| !name.starts_with("CARGO")), "{names:?}");
     }
@@ -397,7 +213,7 @@ mod tests {
         for program in ["/no/such/program", "no-such-program"] {
             let mut missing = configured("", 60);
             missing.commands.get_mut("upgrade").unwrap().line = vec![program.into()];
-            let done = done_by(missing).await;
+            let done = run_configured(missing).await;
             assert_eq!(
                 (done.failed.as_deref(), done.no_restart_pending),
                 (Some("program not found or not executable"), true)

@@ -10,7 +10,7 @@ const DEFAULT_PORT: u16 = 2113;
 
 /// A node address, and the TLS setting that its URL scheme implies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Written {
+pub(super) struct ParsedAddress {
     pub(super) address: Address,
     /// `true` for `https://`, `false` for `http://`, and `None` without a scheme.
     pub(super) tls: Option<bool>,
@@ -18,25 +18,28 @@ pub(super) struct Written {
 
 /// The reason why a string is not a valid address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NoAddress {
+pub(super) struct InvalidAddress {
     /// A description of the input, without secrets.
     pub(super) found: String,
     pub(super) remedy: &'static str,
 }
 
 /// Parses a list of addresses separated by commas (as in EventStoreDB's settings), semicolons or whitespace.
-pub(super) fn all(text: &str) -> impl Iterator<Item = Result<Written, NoAddress>> {
-    text.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).filter(|part| !part.is_empty()).map(one)
+pub(super) fn parse_list(text: &str) -> impl Iterator<Item = Result<ParsedAddress, InvalidAddress>> {
+    text.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).filter(|part| !part.is_empty()).map(parse)
 }
 
 /// Parses a single address.
-pub(super) fn one(text: &str) -> Result<Written, NoAddress> {
+pub(super) fn parse(text: &str) -> Result<ParsedAddress, InvalidAddress> {
     let text = unquoted(text);
     if text.contains('@') {
         let found = "credentials before the host".to_owned();
-        return Err(NoAddress { found, remedy: "write only host:port, and put the credentials in `credentials_file`" });
+        return Err(InvalidAddress {
+            found,
+            remedy: "write only host:port, and put the credentials in `credentials_file`",
+        });
     }
-    let bad = || NoAddress { found: format!("`{text}`"), remedy: "write host and port" };
+    let bad = || InvalidAddress { found: format!("`{text}`"), remedy: "write host and port" };
     let (tls, authority) = match text.split_once("://") {
         // Without a scheme, text after a slash may be a CIDR prefix length, so it is not dropped as a URL path.
         None => (None, text.strip_suffix('/').unwrap_or(text)),
@@ -50,7 +53,7 @@ pub(super) fn one(text: &str) -> Result<Written, NoAddress> {
         }
     };
     let address = host_and_port(authority).ok_or_else(bad)?;
-    Ok(Written { address, tls })
+    Ok(ParsedAddress { address, tls })
 }
 
 fn host_and_port(text: &str) -> Option<Address> {
@@ -61,8 +64,9 @@ fn host_and_port(text: &str) -> Option<Address> {
         return Some(Address::new(host.to_string(), port));
     }
     // In an IPv6 address without brackets, the last group is the port if the rest is still a valid address.
-    let with_port = text.rsplit_once(':').and_then(|(host, digits)| Some(Address::new(host_of(host)?, port(digits)?)));
-    with_port.or_else(|| Some(Address::new(host_of(text)?, DEFAULT_PORT)))
+    let with_port =
+        text.rsplit_once(':').and_then(|(host, digits)| Some(Address::new(parse_host(host)?, port(digits)?)));
+    with_port.or_else(|| Some(Address::new(parse_host(text)?, DEFAULT_PORT)))
 }
 
 fn port(digits: &str) -> Option<u16> {
@@ -70,7 +74,7 @@ fn port(digits: &str) -> Option<u16> {
 }
 
 /// Validates a host. Names keep their case, because nodes are identified by the exact name that they advertise.
-fn host_of(text: &str) -> Option<String> {
+fn parse_host(text: &str) -> Option<String> {
     let is_name = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "-._".contains(c));
     if is_name { Some(text.to_owned()) } else { text.parse::<Ipv6Addr>().ok().map(|ip| ip.to_string()) }
 }
@@ -96,20 +100,20 @@ mod tests {
             ("fd00::1:2114", "[fd00::1]:2114", None),
         ];
         for (text, address, tls) in table {
-            let found = one(text).unwrap_or_else(|e| panic!("{text}: {e:?}"));
+            let found = parse(text).unwrap_or_else(|e| panic!("{text}: {e:?}"));
             assert_eq!((found.address.to_string().as_str(), found.tls), (address, tls), "{text}");
         }
         for text in
             ["", "a:", "a:0", "a:65536", "a:b", "10.0.1.0/24", "esdb://a:1", "[a]:1", "[::1", "a:1:2", "https://"]
         {
-            assert_eq!(one(text).unwrap_err().found, format!("`{text}`"));
+            assert_eq!(parse(text).unwrap_err().found, format!("`{text}`"));
         }
-        assert!(!one("admin:secret@a:1").unwrap_err().found.contains("secret"));
+        assert!(!parse("admin:secret@a:1").unwrap_err().found.contains("secret"));
     }
 
     #[test]
     fn splits_a_list_of_addresses() {
-        let found = |text: &str| all(text).map(|w| w.unwrap().address.to_string()).collect::<Vec<_>>();
+        let found = |text: &str| parse_list(text).map(|w| w.unwrap().address.to_string()).collect::<Vec<_>>();
         assert_eq!(found("a:1,b:2"), ["a:1", "b:2"]);
         assert_eq!(found(" a, https://b:2/;c\n"), ["a:2113", "b:2", "c:2113"]);
         assert!(found(" , ").is_empty());

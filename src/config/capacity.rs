@@ -29,7 +29,7 @@ mod tests {
     fn a_cluster_has_its_own_limit_or_the_default() {
         let places = |line: &str| {
             let text = format!("[clusters.prod]\nseeds = [\"a:1\"]\n{line}\n");
-            Settings::parse(Path::new("x.toml"), &text).map(|whole| whole.places[&"prod".into()])
+            Settings::parse(Path::new("x.toml"), &text).map(|settings| settings.places[&"prod".into()])
         };
         assert_eq!((places("").unwrap(), places("max_reserved_places = 3").unwrap()), (RESERVED_PLACES, 3));
         let error = places("max_reserved_places = 0").unwrap_err().to_string();

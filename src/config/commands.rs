@@ -7,15 +7,15 @@ use regex_lite::Regex;
 use toml::Value;
 
 pub use super::compat::{CommandsConfig, load_commands as load};
-use super::notify::is_address;
-use super::{ConfigReader, Section, seconds, written};
+pub use super::hooks::Hooks;
+use super::{ConfigReader, Section, non_empty_string, seconds};
 use crate::domain::ids::ClusterName;
 
 /// The default `PATH` of a command. It includes `/usr/local/bin` because the AWS CLI installer puts `aws` there.
-const PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
 
 /// The default timeout of a command.
-const TIMEOUT: Duration = Duration::from_secs(1800);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A `[commands.NAME]` section.
 #[derive(Clone, Debug)]
@@ -69,65 +69,6 @@ pub(super) fn read(
     commands
 }
 
-/// The `[clusters.NAME.hooks]` section: commands or health check URLs that run around each node update.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Hooks {
-    /// Runs before a node is updated.
-    pub before_node: Option<String>,
-    /// Runs when the node is back in service.
-    pub after_node: Option<String>,
-    /// Runs repeatedly while the node is out of service.
-    pub while_out: Option<String>,
-}
-
-impl Hooks {
-    /// Whether `address` is a health check URL that is configured as `before_node` or `while_out`.
-    pub fn asks(&self, address: &str) -> bool {
-        let health_checks = [&self.before_node, &self.while_out];
-        is_address(address) && health_checks.into_iter().flatten().any(|hook| hook == address)
-    }
-}
-
-/// Reads the hooks from a cluster's section.
-pub(super) fn hooks(reader: &mut ConfigReader, cluster: &mut Section) -> Hooks {
-    let Some(mut section) = cluster.table(reader, "hooks") else { return Hooks::default() };
-    let [before_node, after_node, while_out] =
-        ["before_node", "after_node", "while_out"].map(|key| section.string(reader, key));
-    let hooks = Hooks { before_node, after_node, while_out };
-    section.end(reader);
-    hooks
-}
-
-/// Checks that each hook is a health check URL, or a command that takes no arguments and may run on its cluster.
-pub(super) fn check_hooks(
-    reader: &mut ConfigReader,
-    hooks: &BTreeMap<ClusterName, Hooks>,
-    commands: &BTreeMap<String, ConfiguredCommand>,
-) {
-    for (cluster, hooks) in hooks {
-        let Hooks { before_node, after_node, while_out } = hooks;
-        for (key, name) in [("before_node", before_node), ("after_node", after_node), ("while_out", while_out)] {
-            let Some(name) = name.as_ref().filter(|name| !hooks.asks(name)) else { continue };
-            let may_run = |command: &ConfiguredCommand| {
-                command.arguments.is_empty() && (command.clusters.is_empty() || command.clusters.contains(cluster))
-            };
-            if !commands.get(name).is_some_and(may_run) {
-                let expected =
-                    "the name of a command in [commands] that takes no arguments and may run on this cluster";
-                let or = if key == "after_node" { "" } else { "; or a URL, such as https://example.com/ready" };
-                let expected = &format!("{expected}{or}");
-                reader.problem(
-                    &format!("clusters.{cluster}.hooks.{key}"),
-                    expected,
-                    &format!("`{name}`"),
-                    "correct it",
-                );
-            }
-        }
-    }
-}
-
 fn command(
     reader: &mut ConfigReader,
     mut section: Section,
@@ -139,7 +80,7 @@ fn command(
     }
     let line: Option<Vec<String>> = section.take(reader, "command", example, |value| match value {
         Value::String(program) => Some(vec![program.clone()]),
-        list => list.as_array().filter(|list| !list.is_empty())?.iter().map(written).collect(),
+        list => list.as_array().filter(|list| !list.is_empty())?.iter().map(non_empty_string).collect(),
     });
     let restarts = restarts(reader, &mut section);
     let clusters: BTreeSet<ClusterName> =
@@ -161,16 +102,16 @@ fn command(
     }
     let mut environment =
         section.take(reader, "environment", "a string for each variable", string_table).unwrap_or_default();
-    environment.entry("PATH".into()).or_insert_with(|| PATH.into());
-    let timeout = up_to_a_day(reader, &mut section, "timeout_seconds");
+    environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
+    let timeout = bounded_seconds(reader, &mut section, "timeout_seconds");
     let keep_output = section.take(reader, "keep_output", "true or false", Value::as_bool).unwrap_or(true);
     section.end(reader);
-    let timeout = timeout.unwrap_or(TIMEOUT);
+    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
     let (restarts, restart) = restarts?;
     Some(ConfiguredCommand { line: line?, clusters, restarts, arguments, environment, timeout, keep_output, restart })
 }
 
-fn up_to_a_day(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<Duration> {
+fn bounded_seconds(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<Duration> {
     section.take(reader, key, "seconds, from 1 to 86400", |value| {
         seconds(value).filter(|s| (1.0..=86_400.0).contains(s)).map(Duration::from_secs_f64)
     })
@@ -180,7 +121,7 @@ fn up_to_a_day(reader: &mut ConfigReader, section: &mut Section, key: &'static s
 fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<(bool, RestartPolicy)> {
     let one_of = |words: &'static [&'static str]| {
         move |value: &Value| {
-            words.iter().copied().find(|word| written(value).is_some_and(|w| w.eq_ignore_ascii_case(word)))
+            words.iter().copied().find(|word| non_empty_string(value).is_some_and(|w| w.eq_ignore_ascii_case(word)))
         }
     };
     let what = "what the command restarts: \"process\", \"machine\" or \"nothing\"";
@@ -188,7 +129,7 @@ fn restarts(reader: &mut ConfigReader, section: &mut Section) -> Option<(bool, R
         section.missing(reader, "restarts", what);
     }
     let kind = section.take(reader, "restarts", what, one_of(&["process", "machine", "nothing"]));
-    let wait = up_to_a_day(reader, section, "restart_wait_seconds");
+    let wait = bounded_seconds(reader, section, "restart_wait_seconds");
     let on_timeout =
         section.take(reader, "on_restart_timeout", "\"continue\" or \"park\"", one_of(&["continue", "park"]));
     let kind = kind?;
@@ -230,11 +171,11 @@ restarts = "nothing"
 before_node = "check"
 while_out = "https://example.com/ready"
 "#;
-        let whole = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).unwrap();
-        let hooks = &whole.hooks[&"prod".into()];
+        let settings = Settings::parse(Path::new("x.toml"), &format!("{CLUSTER}{text}")).unwrap();
+        let hooks = &settings.hooks[&"prod".into()];
         assert_eq!(hooks.before_node.as_deref(), Some("check"));
         assert!(hooks.asks("https://example.com/ready") && !hooks.asks("check") && !hooks.asks("https://example.com"));
-        let commands = whole.commands;
+        let commands = settings.commands;
         let upgrade = &commands["upgrade"];
         assert_eq!((upgrade.line.len(), upgrade.restarts, upgrade.timeout.as_secs()), (2, true, 60));
         assert!(
@@ -242,7 +183,10 @@ while_out = "https://example.com/ready"
         );
         assert_eq!((upgrade.environment["AWS_REGION"].as_str(), upgrade.keep_output), ("eu-west-1", false));
         let check = &commands["check"];
-        assert_eq!((check.restarts, check.timeout, check.environment["PATH"].as_str()), (false, TIMEOUT, PATH));
+        assert_eq!(
+            (check.restarts, check.timeout, check.environment["PATH"].as_str()),
+            (false, DEFAULT_TIMEOUT, DEFAULT_PATH)
+        );
     }
 
     #[test]

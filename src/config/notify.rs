@@ -225,10 +225,10 @@ fn occasions(reader: &mut ConfigReader, section: &mut Section) -> BTreeSet<Occas
 }
 
 /// The keys that select a transport. Each channel must have exactly one of them.
-const WAYS: [&str; 5] = ["command", "webhook", "slack_url_file", "teams_url_file", "pagerduty_key_file"];
+const TRANSPORT_KEYS: [&str; 5] = ["command", "webhook", "slack_url_file", "teams_url_file", "pagerduty_key_file"];
 
 fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
-    let given: Vec<&str> = WAYS.into_iter().filter(|key| section.table.contains_key(*key)).collect();
+    let given: Vec<&str> = TRANSPORT_KEYS.into_iter().filter(|key| section.table.contains_key(*key)).collect();
     let command = section.take(reader, "command", "a list of strings: the program, then its arguments", |v| {
         let line: Option<Vec<String>> = v.as_array()?.iter().map(|t| t.as_str().map(str::to_owned)).collect();
         line.filter(|line| line.first().is_some_and(|program| !program.is_empty()))
@@ -242,7 +242,7 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
         let path = section.path.clone();
         reader.problem(
             &path,
-            &format!("one of {}", WAYS.join(", ")),
+            &format!("one of {}", TRANSPORT_KEYS.join(", ")),
             &found,
             "use a separate [[notify]] section for each channel",
         );
@@ -277,7 +277,7 @@ mod tests {
 
     fn notify(text: &str) -> Result<Notify, Vec<String>> {
         let read = Settings::parse(Path::new("dir/x.toml"), &format!("{CLUSTERS}{text}"));
-        read.map(|whole| whole.notify).map_err(|e| e.problems.iter().map(ToString::to_string).collect())
+        read.map(|settings| settings.notify).map_err(|e| e.problems.iter().map(ToString::to_string).collect())
     }
 
     #[test]

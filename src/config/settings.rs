@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use toml::Table;
 
 use super::capacity::Places;
-use super::commands::{self, ConfiguredCommand, Hooks};
+use super::commands::{self, ConfiguredCommand};
+use super::hooks::{self, Hooks};
 use super::notify::{self, Notify};
 use super::{
-    Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply, clusters, one_node_an_instance, store,
-    text,
+    Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply_overrides, check_unique_instances,
+    clusters, store, text,
 };
 use crate::domain::ids::ClusterName;
 
@@ -41,16 +42,17 @@ impl Settings {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
             Err(error) => {
                 let remedy = "correct --config or ESDB_ROLLOUT_CONFIG";
-                return Err(ConfigError::no_file(&path, "a readable file", error.to_string(), remedy));
+                return Err(ConfigError::unreadable_file(&path, "a readable file", error.to_string(), remedy));
             }
         };
-        apply(&mut settings.config, overrides)?;
+        apply_overrides(&mut settings.config, overrides)?;
         Ok(settings)
     }
 
     /// Parses the bytes of a configuration file, in any supported encoding.
     pub(super) fn decode(file: &Path, bytes: Vec<u8>) -> Result<Self, ConfigError> {
-        let text = text::decode(bytes).map_err(|found| ConfigError::no_file(file, "text", found, text::REMEDY))?;
+        let text =
+            text::decode(bytes).map_err(|found| ConfigError::unreadable_file(file, "text", found, text::REMEDY))?;
         Self::parse(file, &text)
     }
 
@@ -77,9 +79,9 @@ impl Settings {
         let names = clusters.keys().cloned().collect();
         let notify = notify::read(&mut reader, &mut root, &names);
         let commands = commands::read(&mut reader, &mut root, &names);
-        commands::check_hooks(&mut reader, &hooks, &commands);
+        hooks::validate(&mut reader, &hooks, &commands);
         root.end(&mut reader);
-        one_node_an_instance(&mut reader, &clusters);
+        check_unique_instances(&mut reader, &clusters);
         if !reader.problems.is_empty() {
             return Err(ConfigError { problems: reader.problems });
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::asides::Asides;
+use super::side_events::Asides;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
 use crate::sim::world::SimWorld;
@@ -25,10 +25,10 @@ const DRAIN: &str = "drain";
 const REFILL: &str = "refill";
 
 /// The commands' timeout. They finish instantly, so it is never reached.
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the commands and hooks against the simulated nodes.
-pub(super) struct Rehearsed {
+pub(super) struct SimulatedCommands {
     pub world: SimWorld,
     /// The proxy that the hooks control, if hooks are enabled.
     pub proxy: Option<Proxy>,
@@ -60,7 +60,7 @@ impl Proxy {
     }
 }
 
-impl Rehearsed {
+impl SimulatedCommands {
     /// Summarises the hook runs for the report.
     pub(super) fn remark(&self) -> Option<String> {
         let (runs, drained) = &*self.proxy.as_ref()?.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -75,11 +75,11 @@ impl Rehearsed {
 }
 
 #[async_trait]
-impl Commands for Rehearsed {
+impl Commands for SimulatedCommands {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         match run.command.as_str() {
-            UPGRADE => Ok(Terms::new(LIMIT, true)),
-            DRAIN | REFILL if self.proxy.is_some() => Ok(Terms::new(LIMIT, false)),
+            UPGRADE => Ok(Terms::new(TIMEOUT, true)),
+            DRAIN | REFILL if self.proxy.is_some() => Ok(Terms::new(TIMEOUT, false)),
             _ => Err(unknown_command(run, &[UPGRADE])),
         }
     }
@@ -97,11 +97,11 @@ impl Commands for Rehearsed {
         if let Some(proxy) = self.proxy.as_ref().filter(|_| job.run.command != UPGRADE) {
             return RunResult::new(None, vec![proxy.run_hook(&job.run.command, &job.node)]).with_exit_code(Some(0));
         }
-        let is_there = self.world.with(|world| {
+        let exists = self.world.with(|world| {
             let node = (0..world.node_count()).find(|node| *world.instance_of(*node) == job.instance);
             node.map(|node| world.kill(node)).is_some()
         });
-        let result = if is_there {
+        let result = if exists {
             RunResult::new(None, vec![format!("restarting the server on {}", job.node)]).with_exit_code(Some(0))
         } else {
             RunResult::new(Some(format!("instance {} not found", job.instance)), vec![])

@@ -4,16 +4,16 @@
 //! SDK (if it is built in; see `fleet`) and all timing constants are the real ones. The cluster being updated is also
 //! the event store, and a write probe appends to it throughout.
 
-mod asides;
 mod commands;
 mod compat;
+mod credentials;
+mod external_ec2;
 mod fleet;
-mod follow;
-mod freezing;
+mod freeze;
+mod minimum_waits;
 mod report;
-mod secure;
-mod stage;
-mod waits;
+mod side_events;
+mod simulated_cluster;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -25,16 +25,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-pub use asides::{Aside, Asides};
 pub use commands::UPGRADE;
 pub use compat::{run, run_with};
+pub use credentials::{Folder, Renewal, Secrets, WORKER};
+pub use minimum_waits::Waits;
 pub use report::{NodeReport, RehearsalVerdict, Report, Writes};
-pub use secure::{Folder, Renewal, Secrets, WORKER};
-pub use stage::{
+pub use side_events::{Aside, Asides};
+pub use simulated_cluster::{
     ACCESS_KEY_ID, BadWish, CLUSTER, Ec2Of, NODE_PORT, REGION, SECRET_ACCESS_KEY, START_TYPE, Stage, StageError,
     VERSION, Wishes, world_config,
 };
-pub use waits::Waits;
 
 use crate::aggregate::{History, Operation, Spec};
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
@@ -52,9 +52,9 @@ use crate::update::state::{Body, Recorded, State, WRITE_GAP};
 use crate::update::strategy::{Strategy, wanted_types};
 use crate::update::task::Task;
 use crate::worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_all, read_entries};
-use commands::{Proxy, Rehearsed};
-use freezing::Freezing;
-use report::Measured;
+use commands::{Proxy, SimulatedCommands};
+use freeze::RehearsedFreeze;
+use report::Measurements;
 
 // The released name.
 #[doc(hidden)]
@@ -67,32 +67,32 @@ pub use self::RehearsalVerdict as Verdict;
 /// The stream that the write probe appends to.
 const PROBE_STREAM: &str = "probe";
 /// The interval between reads of the update's stream.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout for the probe's first append. A client normally connects within a second or two.
-const BEGIN_WITHIN: Duration = Duration::from_secs(15);
+const PROBE_START_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a call to the event store is retried during a leader election.
-const STORE_WITHIN: Duration = Duration::from_secs(60);
+const STORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an update may need attention before the rehearsal ends, since no operator will respond. Transient problems
 /// clear within one or two polls.
-const NOBODY_CAME: Duration = Duration::from_secs(10);
+const ATTENTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the worker may take to reach a safe point after the update ends. Releasing the lease is a single append.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait after a transient fault clears. It exceeds the worker's maximum backoff of five minutes.
-const MENDED: Duration = Duration::from_secs(6 * 60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 /// The minimum timeout for an unresponsive node at any speed, because a node that truncates its log starts three times.
-const FIRST_ANSWER_LEAST: Duration = Duration::from_secs(60);
+const MIN_FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The UUID namespace of a rehearsal's ids. Each rehearsal has an empty store, so a seed can always yield the same ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0003);
 
 /// Returns the timeout for an unresponsive node: the default divided by `speed`, but at least a minute.
 pub fn first_answer_timeout(speed: f64) -> Duration {
-    FIRST_ANSWER_TIMEOUT.div_f64(speed.max(1.0)).max(FIRST_ANSWER_LEAST)
+    FIRST_ANSWER_TIMEOUT.div_f64(speed.max(1.0)).max(MIN_FIRST_RESPONSE_TIMEOUT)
 }
 
 /// Returns how long an update may need attention. This is longer with a transient fault, from which it can recover.
-fn patience(faults: &[Fault]) -> Duration {
+fn attention_timeout(faults: &[Fault]) -> Duration {
     let passes = faults.iter().filter_map(Fault::passes_after).max();
-    passes.map_or(NOBODY_CAME, |after| after + MENDED)
+    passes.map_or(ATTENTION_TIMEOUT, |after| after + RECOVERY_TIMEOUT)
 }
 
 /// The parameters of a rehearsal.
@@ -193,7 +193,7 @@ pub enum RehearsalError {
     #[error("the worker died: {0}")]
     WorkerDied(String),
     /// The write probe's first append timed out.
-    #[error("the probe's first append was not acknowledged within {} s", BEGIN_WITHIN.as_secs())]
+    #[error("the probe's first append was not acknowledged within {} s", PROBE_START_TIMEOUT.as_secs())]
     ProbeSilent,
     /// The write probe exited with an error.
     #[error(transparent)]
@@ -213,12 +213,12 @@ pub(crate) async fn rehearse(
     progress: &mut (dyn FnMut(RehearsalProgress<'_>, &History) + Send),
 ) -> Result<Report, RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
-    let result = on_stage(options, spec, beside, &stage, progress).await;
+    let result = run_update(options, spec, beside, &stage, progress).await;
     stage.close().await;
     result
 }
 
-async fn on_stage(
+async fn run_update(
     options: &Options,
     spec: &Spec,
     beside: &Beside,
@@ -230,12 +230,12 @@ async fn on_stage(
     // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe those of an application.
     let log = EventStoreLog::new(stage.store("rehearsal", "admin"))?;
     let mut probe = WriteProbe::start(&stage.store("probe", "app"), StreamName::from(PROBE_STREAM))?;
-    if !probe.has_begun(BEGIN_WITHIN).await {
-        return Err(if probe.is_finished() { ended(probe).await } else { RehearsalError::ProbeSilent });
+    if !probe.has_begun(PROBE_START_TIMEOUT).await {
+        return Err(if probe.is_finished() { probe_error(probe).await } else { RehearsalError::ProbeSilent });
     }
     let writer = |number| Writer {
         worker: WorkerName(format!("rehearsal-{number}")),
-        incarnation: Incarnation(derived(seed, &format!("worker {number}"))),
+        incarnation: Incarnation(seeded_id(seed, &format!("worker {number}"))),
     };
     prepare(&log, stage.secrets().is_some(), &writer(1), clock.wall()).await?;
     let proxy = beside.hooks.then(|| Proxy {
@@ -243,21 +243,21 @@ async fn on_stage(
         asides: beside.asides.clone(),
         state: Mutex::default(),
     });
-    let commands = Arc::new(Rehearsed { world: stage.world.clone(), proxy });
-    let mut worker = Working::start(options, stage, writer(1), &clock, &commands).await?;
-    worker.is_ready(&log, &clock).await;
+    let commands = Arc::new(SimulatedCommands { world: stage.world.clone(), proxy });
+    let mut worker = RunningWorker::start(options, stage, writer(1), &clock, &commands).await?;
+    worker.wait_until_ready(&log, &clock).await;
     let mut history = History::default();
     progress(RehearsalProgress::Ready(stage), &history);
 
-    let patience = patience(&stage.world.with(|w| w.config().faults.clone()));
+    let attention_timeout = attention_timeout(&stage.world.with(|w| w.config().faults.clone()));
     let elections_before = stage.world.with(|w| w.elections());
-    let update = UpdateId(derived(seed, "update"));
-    let began = clock.now();
+    let update = UpdateId(seeded_id(seed, "update"));
+    let started = clock.now();
     request(options, spec, &log, update).await?;
 
     let mut waits_since = None;
     let mut killed = false;
-    let mut freezing = beside.freeze.map(|lasts| Freezing::new(lasts, options.time_limit));
+    let mut freezing = beside.freeze.map(|lasts| RehearsedFreeze::new(lasts, options.time_limit));
     let timed_out = loop {
         match read_entries(&log, update, history.next_revision(), clock.now()).await {
             Ok(entries) => history.extend(entries),
@@ -276,44 +276,44 @@ async fn on_stage(
         let now = clock.now();
         // A write gap stays parked until an operator overrides it, even after the fault clears.
         let needs_override = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
-        let patience = if needs_override { NOBODY_CAME } else { patience };
+        let attention_timeout = if needs_override { ATTENTION_TIMEOUT } else { attention_timeout };
         match Exit::of(state) {
             None => waits_since = None,
-            Some(Exit::Waiting) if now.since(*waits_since.get_or_insert(now)) < patience => {}
+            Some(Exit::Waiting) if now.since(*waits_since.get_or_insert(now)) < attention_timeout => {}
             Some(_) => break false,
         }
-        if now.since(began) >= options.time_limit {
+        if now.since(started) >= options.time_limit {
             break true;
         }
         if probe.is_finished() {
-            return Err(ended(probe).await);
+            return Err(probe_error(probe).await);
         }
         if worker.task.is_finished() {
-            return Err(worker.ended().await);
+            return Err(worker.exit_error().await);
         }
         if options.kill_worker && !killed && has_stopped_an_instance(recorded) {
             killed = true;
             worker.kill().await;
-            worker = Working::start(options, stage, writer(2), &clock, &commands).await?;
+            worker = RunningWorker::start(options, stage, writer(2), &clock, &commands).await?;
             progress(RehearsalProgress::WorkerKilled, &history);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     };
-    let wall = clock.now().since(began);
+    let wall = clock.now().since(started);
     let elections = stage.world.with(|w| w.elections()) - elections_before;
 
     let seen = probe.finish().await?;
     let mut remarks = Vec::new();
     remarks.extend(worker.stop().await?);
     remarks.extend(commands.remark());
-    remarks.extend(freezing.map(Freezing::remark));
+    remarks.extend(freezing.map(RehearsedFreeze::remark));
     let stored = read_back(&log, &StreamName::from(PROBE_STREAM), &*clock).await?;
-    let measured = Measured {
+    let measured = Measurements {
         seed,
         speed: options.wishes.speed,
         elections,
         wall,
-        waits: Waits::of(&changed(options, spec, stage.world.with(|w| w.config().clone())), wall),
+        waits: Waits::of(&affected_world(options, spec, stage.world.with(|w| w.config().clone())), wall),
         writes: Writes::compare(seen, &stored),
         timed_out,
     };
@@ -321,20 +321,20 @@ async fn on_stage(
 }
 
 /// Returns the error of a probe that exited early.
-async fn ended(probe: WriteProbe) -> RehearsalError {
+async fn probe_error(probe: WriteProbe) -> RehearsalError {
     match probe.finish().await {
         Ok(_) => RehearsalError::ProbeSilent,
         Err(error) => RehearsalError::Probe(error),
     }
 }
 
-fn derived(seed: u64, what: &str) -> Uuid {
+fn seeded_id(seed: u64, what: &str) -> Uuid {
     Uuid::new_v5(&NAMESPACE, format!("{seed}\n{what}").as_bytes())
 }
 
 /// Reduces `world` to what the update has to wait for: only the nodes that are resized, and no EC2 transitions if the
 /// operation stops no instance.
-fn changed(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
+fn affected_world(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
     if !spec.operation.stops_the_instance() {
         (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
     }
@@ -403,7 +403,7 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
         by: Some("rehearsal".to_owned()),
         why: None,
     };
-    let id = derived(options.wishes.seed, "request");
+    let id = seeded_id(options.wishes.seed, "request");
     let mut event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
     spec.put(&mut event.data);
     let sent = log.append(&update.stream(), Expected::NoStream, vec![event]).await;
@@ -416,13 +416,13 @@ async fn read_back(
     stream: &StreamName,
     clock: &dyn Clock,
 ) -> Result<Vec<StoredEvent>, RehearsalError> {
-    let began = clock.now();
+    let started = clock.now();
     loop {
         match read_all(log, stream, Revision(0)).await {
             Ok(events) => return Ok(events),
-            Err(error @ ReadError::Unavailable { .. }) if clock.now().since(began) < STORE_WITHIN => {
+            Err(error @ ReadError::Unavailable { .. }) if clock.now().since(started) < STORE_TIMEOUT => {
                 tracing::debug!(%error, "the probe's stream cannot be read now");
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             Err(source) => return Err(RehearsalError::Read { what: "the probe's stream", source }),
         }
@@ -430,21 +430,21 @@ async fn read_back(
 }
 
 /// A handle to a worker task.
-struct Working {
+struct RunningWorker {
     name: WorkerName,
     stop: watch::Sender<Stop>,
     task: JoinHandle<Result<(), WorkerError>>,
 }
 
-impl Working {
+impl RunningWorker {
     /// Starts a worker with its own adapters.
     async fn start(
         options: &Options,
         stage: &Stage,
         writer: Writer,
         clock: &Arc<dyn Clock>,
-        commands: &Arc<Rehearsed>,
-    ) -> Result<Working, RehearsalError> {
+        commands: &Arc<SimulatedCommands>,
+    ) -> Result<RunningWorker, RehearsalError> {
         let admin = HttpAdmin::new(stage.admin(WORKER))?;
         let voters = stage.world.with(|w| w.config().voters);
         let handle = ClusterHandle {
@@ -471,17 +471,17 @@ impl Working {
         let (stop, stopped) = watch::channel(Stop::No);
         let commands: Arc<dyn Commands> = commands.clone();
         let task = tokio::spawn(worker.run_with(commands, StartPoint::Checkpoint, stopped));
-        Ok(Working { name, stop, task })
+        Ok(RunningWorker { name, stop, task })
     }
 
     /// Waits for the worker's first heartbeat, because in production a worker is running long before a request arrives.
-    async fn is_ready(&self, log: &EventStoreLog, clock: &Arc<dyn Clock>) {
-        let began = clock.now();
-        while clock.now().since(began) < STORE_WITHIN && !self.task.is_finished() {
+    async fn wait_until_ready(&self, log: &EventStoreLog, clock: &Arc<dyn Clock>) {
+        let started = clock.now();
+        while clock.now().since(started) < STORE_TIMEOUT && !self.task.is_finished() {
             if matches!(log.read_last(&self.name.stream()).await, Ok(Some(_))) {
                 return;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -498,16 +498,16 @@ impl Working {
     /// Stops the worker at a safe point. Returns a note for the report if it does not reach one in time.
     async fn stop(mut self) -> Result<Option<String>, RehearsalError> {
         self.stop.send_replace(Stop::AtSafePoint);
-        match timeout(STOP_WITHIN, &mut self.task).await {
+        match timeout(STOP_TIMEOUT, &mut self.task).await {
             Ok(Ok(Ok(()))) => Ok(None),
             Ok(Ok(Err(error))) => Err(RehearsalError::Worker(error)),
             Ok(Err(error)) => Err(RehearsalError::WorkerDied(error.to_string())),
-            Err(_) => Ok(Some(format!("the worker did not reach a safe point within {} s", STOP_WITHIN.as_secs()))),
+            Err(_) => Ok(Some(format!("the worker did not reach a safe point within {} s", STOP_TIMEOUT.as_secs()))),
         }
     }
 
     /// Returns the error of a worker that exited early.
-    async fn ended(mut self) -> RehearsalError {
+    async fn exit_error(mut self) -> RehearsalError {
         match (&mut self.task).await {
             Ok(Ok(())) => RehearsalError::WorkerDied("it exited without a stop request".to_owned()),
             Ok(Err(error)) => RehearsalError::Worker(error),
@@ -516,7 +516,7 @@ impl Working {
     }
 }
 
-impl Drop for Working {
+impl Drop for RunningWorker {
     fn drop(&mut self) {
         self.task.abort();
     }

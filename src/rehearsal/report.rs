@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::waits::{Waits, tenths};
+use super::minimum_waits::{Waits, tenths};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::esdb::{PROBE_EVENT, ProbeEvent, Seen};
 use crate::exit::Exit;
@@ -156,7 +156,7 @@ pub struct Report {
 }
 
 /// The measurements from which a [`Report`] is built.
-pub(super) struct Measured {
+pub(super) struct Measurements {
     pub seed: u64,
     pub speed: f64,
     pub elections: u64,
@@ -167,16 +167,16 @@ pub(super) struct Measured {
 }
 
 impl Report {
-    pub(super) fn new(history: &[Recorded], state: &State, measured: Measured, mut remarks: Vec<String>) -> Report {
-        let Measured { seed, speed, elections, wall, waits, writes, timed_out } = measured;
-        let unharmed = writes.lost == 0 && writes.duplicated == 0;
+    pub(super) fn new(history: &[Recorded], state: &State, measured: Measurements, mut remarks: Vec<String>) -> Report {
+        let Measurements { seed, speed, elections, wall, waits, writes, timed_out } = measured;
+        let writes_intact = writes.lost == 0 && writes.duplicated == 0;
         let exit = match Exit::of(state) {
-            Some(Exit::Completed) if !unharmed => Exit::Other,
+            Some(Exit::Completed) if !writes_intact => Exit::Other,
             Some(exit) => exit,
             None if timed_out => Exit::TimedOut,
             None => Exit::Other,
         };
-        if !unharmed {
+        if !writes_intact {
             remarks.push(
                 "acknowledged events were lost or duplicated; this is a bug, please report it with the seed".to_owned(),
             );
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn json_has_the_documented_fields() {
-        let measured = |writes| Measured {
+        let measured = |writes| Measurements {
             seed: 7,
             speed: 10.0,
             elections: 1,
@@ -406,7 +406,7 @@ mod tests {
             crate::update::event::UpdateCompleted { seconds: 1.0, nodes: vec![], elections: 1, not_running: vec![] };
         let state = State { end: Some(End::Completed(completed)), ..State::default() };
         for (numbers, exit) in [(&[0, 1][..], Exit::Completed), (&[0], Exit::Other), (&[0, 1, 1], Exit::Other)] {
-            let measured = Measured {
+            let measured = Measurements {
                 seed: 7,
                 speed: 10.0,
                 elections: 1,

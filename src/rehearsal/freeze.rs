@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::CLUSTER;
-use super::asides::Asides;
+use super::side_events::Asides;
 use crate::cli::store::write_down;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::domain::time::Moment;
@@ -30,7 +30,7 @@ enum FreezeStep {
 }
 
 /// A state machine that freezes and thaws the rehearsal's cluster.
-pub(super) struct Freezing {
+pub(super) struct RehearsedFreeze {
     /// How long the freeze blocks the update.
     lasts: Duration,
     /// The duration of the recorded freeze: the rehearsal's timeout, so that it never expires first.
@@ -38,7 +38,7 @@ pub(super) struct Freezing {
     step: FreezeStep,
 }
 
-impl Freezing {
+impl RehearsedFreeze {
     pub(super) fn new(lasts: Duration, longest: Duration) -> Self {
         Self { lasts, longest, step: FreezeStep::Pending }
     }
@@ -71,7 +71,7 @@ impl Freezing {
                 FreezeStep::Blocking { node: node.clone(), at: *at, since: now }
             }
             FreezeStep::Blocking { node, at, since } if now.since(*since) >= self.lasts => {
-                let others = others_taken(history, node);
+                let others = other_selected_nodes(history, node);
                 match write_down(log, clock, &stream, CLUSTER_THAWED, &Thaw::new(Some(BY.into()), None)).await {
                     Ok(()) => {
                         asides.push(clock.wall(), CLUSTER_THAWED, None, "the update can continue".to_owned());
@@ -101,7 +101,7 @@ impl Freezing {
 }
 
 /// Returns the selected nodes other than `node`.
-fn others_taken(history: &[Recorded], node: &NodeName) -> Vec<String> {
+fn other_selected_nodes(history: &[Recorded], node: &NodeName) -> Vec<String> {
     let selected = history.iter().filter_map(|recorded| match &recorded.body {
         Body::Event(event) => match &**event {
             Event::NodeSelected(selected) if selected.node != *node => Some(selected.node.to_string()),

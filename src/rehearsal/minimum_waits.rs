@@ -62,7 +62,7 @@ pub(super) fn tenths(d: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rehearsal::stage::{Wishes, world_config};
+    use crate::rehearsal::simulated_cluster::{Wishes, world_config};
 
     #[test]
     fn four_nodes_at_speed_ten() {

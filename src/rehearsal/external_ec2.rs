@@ -11,7 +11,7 @@ use super::StageError;
 
 /// The polling interval. It is short, because an emulator may stop an instance instantly, and the worker may start it
 /// again a second later.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Finds each node's instance by its private IP address, and binds the simulated node to it.
 pub(super) async fn instances(world: &SimWorld, fleet: &dyn Fleet) -> Result<Vec<InstanceId>, StageError> {
@@ -43,12 +43,12 @@ pub(super) async fn instances(world: &SimWorld, fleet: &dyn Fleet) -> Result<Vec
 
 /// Polls the instances until the task is dropped, and starts or stops each node's process with its instance.
 pub(super) async fn follow(world: SimWorld, fleet: Box<dyn Fleet>, ids: Vec<InstanceId>) {
-    let mut silent = false;
+    let mut failing = false;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match fleet.describe(&ids).await {
             Ok(found) => {
-                silent = false;
+                failing = false;
                 world.with(|w| {
                     for (n, id) in ids.iter().enumerate() {
                         if let Some(instance) = found.iter().find(|i| i.id == *id) {
@@ -58,10 +58,10 @@ pub(super) async fn follow(world: SimWorld, fleet: Box<dyn Fleet>, ids: Vec<Inst
                 });
             }
             Err(error) => {
-                if !silent {
+                if !failing {
                     tracing::warn!(%error, "cannot describe the instances; the nodes keep their state until EC2 responds");
                 }
-                silent = true;
+                failing = true;
             }
         }
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::follow;
-use super::secure::{Folder, Secrets};
+use super::credentials::{Folder, Secrets};
+use super::external_ec2;
 use crate::domain::ids::{Address, ClusterName, InstanceType};
 use crate::esdb::{AdminConfig, StoreConfig};
 use crate::ports::{Clock, Fleet, FleetError, SystemClock};
@@ -41,9 +41,9 @@ const EC2_START: Duration = Duration::from_secs(25);
 const BOOT: Duration = Duration::from_secs(10);
 /// The write load of other clients, in bytes per second. At speed 1 a node misses 80 MB. A higher speed shortens its
 /// downtime, and so the amount that it must replicate.
-const LOAD: u64 = 1_000_000;
+const WRITE_LOAD: u64 = 1_000_000;
 /// The rate at which a node catches up, in bytes per second.
-const FETCH: u64 = 20_000_000;
+const CATCH_UP_RATE: u64 = 20_000_000;
 /// The initial size of the log, in bytes.
 const INITIAL_LOG: u64 = 200_000_000;
 /// The instance families that the simulated EC2 offers, with their sizes. Requested types are added to these.
@@ -123,7 +123,7 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
             format!("`{}`", wishes.version),
         );
     }
-    let sped = |real: Duration| real.div_f64(wishes.speed);
+    let scaled = |real: Duration| real.div_f64(wishes.speed);
     let mut offered: Vec<(String, String)> = offered().collect();
     let wanted: Vec<InstanceType> =
         wanted_types(wishes.target_type.as_str()).into_iter().map(|(_, wanted)| wanted).collect();
@@ -141,11 +141,11 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
         version: wishes.version.clone(),
         instance_type: START_TYPE.to_owned(),
         offered_types: offered,
-        ec2_stop: sped(EC2_STOP),
-        ec2_start: sped(EC2_START),
-        boot: sped(BOOT),
-        catch_up_bytes_per_second: FETCH,
-        load_bytes_per_second: LOAD,
+        ec2_stop: scaled(EC2_STOP),
+        ec2_start: scaled(EC2_START),
+        boot: scaled(BOOT),
+        catch_up_bytes_per_second: CATCH_UP_RATE,
+        load_bytes_per_second: WRITE_LOAD,
         initial_log_bytes: INITIAL_LOG,
         faults: Vec::new(),
     };
@@ -289,9 +289,9 @@ impl Stage {
                 (wire, REGION.to_owned(), format!("http://{at}"))
             }
             Ec2Of::Foreign { fleet, region, url } => {
-                let ids = follow::instances(&world, &*fleet).await?;
+                let ids = external_ec2::instances(&world, &*fleet).await?;
                 let wire = serve_nodes(world.clone(), options).await.map_err(StageError::Serve)?;
-                follower.spawn(follow::follow(world.clone(), fleet, ids));
+                follower.spawn(external_ec2::follow(world.clone(), fleet, ids));
                 (wire, region, url)
             }
         };

@@ -1,0 +1,170 @@
+//! Runs a configured command as a child process, and captures the end of its output.
+//!
+//! The command inherits none of the worker's environment. It runs under `timeout`, so the command and its children are
+//! terminated on time even if the worker dies.
+
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::net::unix::pipe;
+use tokio::process::Child;
+use tokio::time::Instant;
+
+use crate::config::commands::ConfiguredCommand;
+use crate::views::plain;
+use crate::worker::{Job, RunResult};
+
+/// Seconds between SIGTERM and SIGKILL. The packaged scripts use this time to cancel their work on the node.
+const KILL_GRACE_SECONDS: &str = "10";
+
+/// How many trailing bytes of output are buffered while a command runs.
+const OUTPUT_BUFFER_BYTES: usize = 8192;
+
+/// How many trailing lines of output are recorded, and how many characters of each.
+const MAX_LINES: usize = 10;
+const MAX_LINE_CHARS: usize = 200;
+
+/// How long to wait for more output after a command exits. Its child processes may keep the pipe open.
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn variables(job: &Job) -> Vec<(String, String)> {
+    let address = job.address.as_ref().map(ToString::to_string).unwrap_or_default();
+    let own = [
+        ("RUN_ID", job.id.to_string()),
+        ("UPDATE", job.update.to_string()),
+        ("CLUSTER", job.cluster.to_string()),
+        ("NODE", job.node.to_string()),
+        ("ADDRESS", address),
+        ("INSTANCE", job.instance.to_string()),
+        ("ROLE", job.role.to_string()),
+    ];
+    let arguments = job.run.arguments.iter().map(|(name, value)| (format!("ARGUMENT_{}", name.to_uppercase()), value));
+    let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
+    let all = own.chain(arguments.map(|(name, value)| (name, value.clone())));
+    all.map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
+}
+
+/// Reads `output` to the end, and keeps its last bytes in `kept`.
+async fn buffer_tail(mut output: impl AsyncRead + Unpin, buffer: Arc<Mutex<Vec<u8>>>) {
+    let mut part = [0; 4096];
+    while let Ok(read @ 1..) = output.read(&mut part).await {
+        let mut buffer = buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        buffer.extend_from_slice(&part[..read]);
+        let over = buffer.len().saturating_sub(OUTPUT_BUFFER_BYTES);
+        buffer.drain(..over);
+    }
+}
+
+/// The file that a command creates to signal that no restart is pending.
+///
+/// Its directory is private to one run, so no other run or user can create the file.
+struct NoRestartFile(TempDir);
+
+impl NoRestartFile {
+    /// Returns `None` if no temporary directory can be created. The command then still runs, but cannot signal, so the
+    /// worker waits for its restart.
+    fn new() -> Option<Self> {
+        let directory =
+            tempfile::Builder::new().prefix("esdb-rollout-").permissions(Permissions::from_mode(0o700)).tempdir();
+        let warn = |error: &io::Error| {
+            tracing::warn!(%error, "cannot create a temporary directory, so the command gets no ESDB_ROLLOUT_NO_RESTART_FILE; set TMPDIR to a writable directory");
+        };
+        directory.inspect_err(warn).ok().map(Self)
+    }
+
+    fn path(&self) -> PathBuf {
+        self.0.path().join("no-restart")
+    }
+}
+
+/// The result of a command that could not be started, and so has no restart pending.
+pub(super) fn not_started(reason: String) -> RunResult {
+    RunResult::new(Some(reason), vec![]).without_pending_restart()
+}
+
+/// Whether the program exists and is executable.
+///
+/// Exit codes 126 and 127 do not prove otherwise, because a script may return them after it has scheduled a reboot.
+fn is_executable(command: &ConfiguredCommand) -> bool {
+    let is_executable_file =
+        |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
+    match (command.line.first(), command.environment.get("PATH")) {
+        (Some(program), Some(path)) if !program.contains('/') => {
+            std::env::split_paths(path).any(|directory| is_executable_file(&directory.join(program)))
+        }
+        (program, _) => program.is_some_and(|program| is_executable_file(Path::new(program))),
+    }
+}
+
+/// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
+fn spawn(
+    command: &ConfiguredCommand,
+    job: &Job,
+    signal: Option<&NoRestartFile>,
+) -> io::Result<(Child, pipe::Receiver)> {
+    let (writer, output) = pipe::pipe()?;
+    let writer = writer.into_blocking_fd()?;
+    let mut program = tokio::process::Command::new("timeout");
+    program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
+    program.env_clear().envs(&command.environment).envs(variables(job));
+    program.envs(signal.map(|file| ("ESDB_ROLLOUT_NO_RESTART_FILE", file.path())));
+    program.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+    Ok((program.spawn()?, output))
+}
+
+/// The timeout in whole seconds, as it is passed to `timeout`.
+fn limit(command: &ConfiguredCommand) -> Duration {
+    Duration::from_secs(command.timeout.as_secs().max(1))
+}
+
+/// Converts a command's exit status into a result, without its output.
+fn result(status: ExitStatus, took: Duration, command: &ConfiguredCommand, was_executable: bool) -> RunResult {
+    let failed = |reason: String| RunResult::new(Some(reason), vec![]);
+    match status.code() {
+        Some(0) => RunResult::default().with_exit_code(Some(0)),
+        // `timeout` exits with 124, or is itself killed when it has to send SIGKILL.
+        Some(124 | 137) | None if took >= limit(command) => {
+            failed(format!("timed out after {} s", limit(command).as_secs()))
+        }
+        Some(126 | 127) if !was_executable => not_started("program not found or not executable".into()),
+        Some(code) => failed(format!("exit code {code}")).with_exit_code(Some(code)),
+        None => failed(status.to_string()),
+    }
+}
+
+fn last_lines(output: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(output);
+    let lines = text.lines().map(|line| plain(line.trim_end())).filter(|line| !line.is_empty());
+    let mut lines: Vec<String> = lines.map(|line| line.chars().take(MAX_LINE_CHARS).collect()).collect();
+    lines.split_off(lines.len().saturating_sub(MAX_LINES))
+}
+
+pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
+    let (signal, was_executable, started) = (NoRestartFile::new(), is_executable(command), Instant::now());
+    let (mut child, output) = match spawn(command, job, signal.as_ref()) {
+        Ok(spawned) => spawned,
+        Err(error) => return not_started(format!("cannot start the `timeout` wrapper: {error}")),
+    };
+    let buffer = Arc::new(Mutex::new(Vec::new()));
+    let reading = tokio::spawn(buffer_tail(output, buffer.clone()));
+    let mut result = match child.wait().await {
+        Ok(status) => result(status, started.elapsed(), command, was_executable),
+        Err(error) => RunResult::new(Some(error.to_string()), vec![]),
+    };
+    if signal.is_some_and(|file| file.path().exists()) {
+        result = result.without_pending_restart();
+    }
+    // A program that the command left behind may keep the pipe open.
+    let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;
+    if command.keep_output {
+        result.said = last_lines(&buffer.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+    result
+}
