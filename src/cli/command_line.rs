@@ -1,4 +1,4 @@
-//! The command line: every subcommand with its options, parsed once.
+//! The command line's definition: every subcommand with its options, and the parser that reads it.
 
 use std::ffi::OsString;
 
@@ -17,19 +17,19 @@ use crate::{
 };
 
 pub(super) const AFTER_HELP: &str = "\
-To see a whole update on a simulated cluster, which touches nothing of yours:
+Try an update on a simulated cluster, without touching your infrastructure:
   esdb-rollout rehearse
 
-Once, on the machine that is to do the work:
+Set up, once, on the machine that will run updates:
   esdb-rollout init
   esdb-rollout worker
 
-An update:
+Resize a cluster:
   esdb-rollout plan --cluster prod --target-type m6i.xlarge
   esdb-rollout start --cluster prod --target-type m6i.xlarge --why 'more memory'
-  esdb-rollout watch ID
+  esdb-rollout watch
 
-Without --config it reads ./esdb-rollout.toml, if that is there.";
+Without --config, the configuration is read from ./esdb-rollout.toml if that file exists.";
 
 /// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
 #[derive(Debug, Parser)]
@@ -48,7 +48,7 @@ pub(crate) struct CommandLine {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum CliCommand {
-    /// Show whether an update can begin, and what it would do
+    /// Run the preflight checks and show what an update would do
     #[command(mut_arg("strategy", operation::with_every_strategy))]
     Plan {
         #[command(flatten)]
@@ -58,7 +58,7 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         operation: start::TaskArgs,
     },
-    /// Ask for an update of a cluster
+    /// Start a rolling update of a cluster
     #[command(mut_arg("strategy", operation::with_every_strategy))]
     Start {
         #[command(flatten)]
@@ -66,41 +66,41 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         operation: start::TaskArgs,
     },
-    /// Show where an update is, and what it waits for
+    /// Show the status of an update
     Status(status::StatusArgs),
-    /// Follow an update to its end
+    /// Watch an update until it ends
     Watch(watch::WatchArgs),
-    /// Show every event of an update
+    /// Show the events of an update
     History(history::HistoryArgs),
-    /// List the updates of the clusters, newest first
+    /// List updates, newest first
     List(list::ListArgs),
-    /// Keep the states of updates in the store's own projections
+    /// Manage the optional EventStoreDB projections of update state
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Projections(projections::ProjectionsArgs),
-    /// Pause an update before it stops another node
+    /// Pause an update before the next node
     ///
-    /// Use it to gain time. The node in hand is finished first. `resume` goes on; `cancel` ends the update.
+    /// The current node finishes first. Use `resume` to continue the update, or `cancel` to end it.
     Pause(command::PauseArgs),
-    /// Go on after a pause
+    /// Resume a paused update
     ///
-    /// Use it when `status` says that the update is paused: somebody asked for that, or changed an instance by hand. If it is parked or has
-    /// failed, use `retry`. If it waits for an approval, use `approve`.
+    /// An update is paused by `pause`, or by an external change to an instance. If the update is parked or has failed,
+    /// use `retry`. If it is waiting for approval, use `approve`.
     Resume(command::ResumeArgs),
-    /// End an update early, with every node running
+    /// Cancel an update, leaving every node running
     ///
-    /// Use it when no other node is to be changed. The node in hand is brought back first. Nodes that are done keep the new type; to change those
-    /// back as well, use `rollback`.
+    /// The current node is returned to service first, and no other node is changed. Updated nodes keep their new
+    /// instance type. To restore their previous type as well, use `rollback`.
     Cancel(command::CancelArgs),
-    /// Try again after a failure
+    /// Retry a parked or failed update
     ///
-    /// Use it when an update is parked or has failed, and you have removed the cause. If it is paused, use `resume`. To give up, use `cancel`, or
+    /// Fix the cause of the failure first. If the update is paused, use `resume`. To abandon it, use `cancel` or
     /// `rollback`.
     #[command(after_help = command::RETRY_HELP)]
     Retry(command::AgainArgs),
-    /// Give the nodes that are done their old type back
+    /// Roll back updated nodes to their previous instance type
     ///
-    /// Use it when the new type is not what you want, while the update runs or after it has ended. To end an update and keep what is done, use
-    /// `cancel`.
+    /// Works while the update is running and after it has ended. To end an update and keep the changes made so far,
+    /// use `cancel`.
     #[command(after_help = command::ROLLBACK_HELP)]
     Rollback {
         #[command(flatten)]
@@ -108,9 +108,9 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         when: command::RollbackArgs,
     },
-    /// Grant the approval that an update waits for
+    /// Approve an update that is waiting at an approval gate
     Approve(command::ApproveArgs),
-    /// Do the work: carry out the updates of the configured clusters
+    /// Run a worker, which executes the updates of the configured clusters
     Worker {
         #[command(flatten)]
         args: worker::WorkerArgs,
@@ -118,7 +118,7 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         serve: serve::ServeArgs,
     },
-    /// Prepare a store for updates, once
+    /// Initialise the event store
     Init(init::InitArgs),
     /// Rehearse an update on a simulated cluster and EC2
     #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -129,7 +129,7 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         extras: rehearse::RehearsalExtras,
     },
-    /// Serve a simulated cluster and EC2, to try commands on
+    /// Run a simulated cluster and EC2 to try commands against
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Sim {
         #[command(flatten)]
@@ -139,17 +139,17 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         aws: sim::AwsArgs,
     },
-    /// Take no further node of a cluster until a time that you name
+    /// Block node updates on a cluster until a given time
     Freeze(freeze::FreezeArgs),
-    /// Let nodes of a frozen cluster be taken again
+    /// End a cluster's change freeze
     Thaw(freeze::ThawArgs),
-    /// Look after those who are called when an update needs a person
+    /// Test notification channels
     #[cfg(feature = "store")]
     Notify(notify::NotifyArgs),
-    /// Make a report of an update, as one HTML file
+    /// Write an HTML report of an update
     #[cfg(feature = "store")]
     Report(report::ReportArgs),
-    /// Write to a cluster all the time, as its users do, to see what an update costs them
+    /// Measure the write availability of a cluster
     #[cfg(feature = "store")]
     Probe(probe::ProbeArgs),
 }
@@ -160,7 +160,7 @@ impl CommandLine {
         parsing::finished(Self::command().mut_subcommands(named::options))
     }
 
-    /// Parses the arguments of this process. Prints help or a usage error, and exits, where that is the result.
+    /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
         Self::read_from(std::env::args_os()).unwrap_or_else(|error| error.exit())
     }
@@ -168,7 +168,7 @@ impl CommandLine {
     /// Parses a command line that begins with the program's name.
     ///
     /// # Errors
-    /// A usage error, or the help that was requested.
+    /// Returns a usage error, or the requested help text as an error.
     pub fn read_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
         let matches = definition.try_get_matches_from_mut(line);

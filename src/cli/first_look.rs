@@ -1,4 +1,5 @@
-//! The command line of a build without the AWS crates: a rehearsal, for whoever wants to see the program before the long build.
+//! The command line of a build without the AWS crates. It offers only `rehearse`, so that users can try the program
+//! before they wait for a full build.
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -7,14 +8,14 @@ use crate::cli::worker::LogFormat;
 use crate::cli::{log_lines, note, parsing, rehearse};
 use crate::exit::Exit;
 
-const LEFT_OUT: &str = "\
-built without the AWS client: EC2 is simulated within this process; `cargo run -- rehearse` uses the AWS client too, and builds for longer";
+const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulated in process; `cargo run -- rehearse` \
+                                includes the AWS client, but takes longer to build";
 
 /// Rehearse an update of an EventStoreDB (KurrentDB) cluster, without the AWS client
 #[derive(Debug, Parser)]
 #[command(name = "esdb-rollout", version, max_term_width = 120)]
 pub struct FirstLook {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     verb: FirstLookVerb,
 }
@@ -32,7 +33,7 @@ enum FirstLookVerb {
 }
 
 impl FirstLook {
-    /// Reads the arguments of this process. Help and mistakes are printed, and end it.
+    /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
         let mut command = parsing::finished(Self::command());
         let matches = command.get_matches_mut();
@@ -43,13 +44,13 @@ impl FirstLook {
         line
     }
 
-    /// Does what the command line says.
+    /// Runs the rehearsal.
     ///
     /// # Errors
-    /// As of a rehearsal.
+    /// Fails if an option is invalid or the rehearsal cannot produce a report.
     pub async fn run(self) -> Result<Exit, Failure> {
         let FirstLookVerb::Rehearse { args, extras } = self.verb;
-        note(LEFT_OUT);
+        note(WITHOUT_AWS_NOTE);
         log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
         rehearse::execute(&args, &extras).await
     }

@@ -1,4 +1,4 @@
-//! Follows an update until its verdict stands: what `watch` and `start --wait` share.
+//! Follows an update until it ends or needs attention. `watch` and `start --wait` share this loop.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -25,31 +25,32 @@ use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
 
-/// The stream is read on this often: a fact is shown as soon as a person would notice that it is late.
+/// The interval between reads of the update's stream. It is short enough that users notice no delay.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// After this long without a worker, the person is told.
+/// How long to wait for a worker to pick up the update before printing a warning.
 const WORKER_HEARD_WITHIN: Duration = Duration::from_secs(10);
 
-/// The store may be the cluster in hand, and be without a leader for a while; longer than this is no election.
+/// How long the event store may be unavailable. It may be the cluster being updated, and so briefly have no leader, but
+/// no election takes this long.
 const STORE_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How to follow.
+/// The options of [`follow`].
 #[derive(Clone, Copy, Debug)]
 pub struct Follow {
-    /// Which update.
+    /// The update to follow.
     pub update: UpdateId,
-    /// For how long at most.
+    /// The maximum time to follow it.
     pub timeout: Option<Duration>,
-    /// Whether to go on while it waits for a person.
+    /// Whether to keep following while the update needs attention.
     pub stay: bool,
-    /// How the end is printed.
+    /// The format of the final status.
     pub output: Output,
-    /// Whether events are the command's data (and go to stdout), or by the way (and go to stderr).
+    /// Whether events are printed to stdout as the command's output, instead of to stderr as progress.
     pub events_are_data: bool,
 }
 
-/// Follows an update to its verdict, prints where it is then, and gives the exit code.
+/// Follows an update until it ends or needs attention, prints its final status, and returns its exit code.
 pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
     let began = clock.now();
     let mut interrupt = signal(SignalKind::interrupt())
@@ -89,7 +90,8 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         let is_heard = followed.state().holder.is_some() || turn.waits() || turn.is_unknown;
         if unheard.is_news(is_heard, clock.now()) {
             display.note(&format!(
-                "no worker has taken it for {} s; see that one runs (`esdb-rollout worker`), with this store and this cluster in its configuration",
+                "no worker has picked up the update after {} s; check that a worker is configured for this event store \
+                 and cluster, or start one: esdb-rollout worker",
                 WORKER_HEARD_WITHIN.as_secs()
             ));
         }
@@ -102,12 +104,12 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         match followed.catch_up(log, clock).await {
             Ok(_) => {
                 if away.back() {
-                    display.note("the store answers again");
+                    display.note("the event store is available again");
                 }
             }
             Err(error) => {
                 away.lost(error, asked, clock.now(), &display)?;
-                // Those of its nodes that answer tell which do not.
+                // Without a leader, the nodes that still respond can report which nodes are down.
                 let heard = read_without_leader(log, clock, how.update, away.lasts(clock.now())).await;
                 if let Some((.., heard)) = heard {
                     let account = followed.account(&heard, clock);
@@ -122,21 +124,21 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     heard.held_back = turn.held_back(log, clock, &followed).await;
     show_account(&followed.account(&heard, clock), how.output)?;
     if exit == Exit::Interrupted {
-        note(&format!("the update goes on without you; to follow it again: esdb-rollout watch {}", how.update));
+        note(&format!("the update continues; to watch it again: esdb-rollout watch {}", how.update));
     } else if exit == Exit::TimedOut {
         note(&format!(
-            "--timeout has passed, and the update goes on; to follow it again: esdb-rollout watch {}",
+            "--timeout expired, and the update continues; to watch it again: esdb-rollout watch {}",
             how.update
         ));
     } else if exit == Exit::Other {
         note(
-            "its history cannot be read any further. Perhaps a newer version of this program wrote it: look with that one",
+            "cannot read the rest of the update's history; if a newer version of esdb-rollout wrote it, use that version",
         );
     }
     Ok(exit)
 }
 
-/// Prints where an update is, and what the trouble is.
+/// Prints an update's status, including any problem that needs attention.
 pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
     match output {
         Output::Table => print(&account.to_string()),
@@ -144,17 +146,17 @@ pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Listens to the worker that holds the update.
+/// Monitors the heartbeats of the update's lease holder.
 #[derive(Default)]
 struct HolderListener {
     pulse: Option<Pulse>,
     looked: Option<Moment>,
-    /// The trouble that was heard and told last, by its code.
+    /// The code of the last observed problem that was printed.
     told: Option<String>,
 }
 
 impl HolderListener {
-    /// What is heard of it.
+    /// Returns the lease holder's health, reading its heartbeat at most once per heartbeat interval.
     async fn listen(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Tracked) -> Heard {
         let now = clock.now();
         let holder = followed.state().holder.as_ref().filter(|_| followed.state().end.is_none());
@@ -176,28 +178,29 @@ impl HolderListener {
         heard
     }
 
-    /// What is said of a trouble that stands in no event: once, and when the worker is heard again or another one has taken over.
+    /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
+    /// the problem appears, and one when the worker responds again or another worker takes over.
     fn news(&mut self, account: &Account) -> Option<String> {
         let heard = account.trouble.as_ref().filter(|trouble| trouble.is_heard());
         let was = std::mem::replace(&mut self.told, heard.map(|trouble| trouble.why.code.clone()));
         match (heard, was) {
             (Some(trouble), was) if was.as_ref() != Some(&trouble.why.code) => Some(plain(&trouble.line())),
             (None, Some(was)) if was != STORE_AWAY && account.progress.verdict == "running" => {
-                Some("its worker is heard again".to_owned())
+                Some("the worker is responding again".to_owned())
             }
             (_, _) => None,
         }
     }
 }
 
-/// For how long nothing has shown that a worker is there: not while one ends the update that this one waits for.
+/// Tracks how long there has been no sign of a worker. A worker that is ending the superseded update counts as a sign.
 struct Unheard {
     since: Moment,
     told: bool,
 }
 
 impl Unheard {
-    /// Whether that is to be told now: once.
+    /// Returns `true` once, when the warning is due.
     fn is_news(&mut self, is_heard: bool, now: Moment) -> bool {
         if is_heard {
             self.since = now;
@@ -208,13 +211,13 @@ impl Unheard {
     }
 }
 
-/// What a request waits for that supersedes another update.
+/// Tracks what a superseding request is waiting for.
 #[derive(Default)]
 struct AwaitedTurn {
     seen: Option<Why>,
-    /// Whether the last look was in vain.
+    /// Whether the last read failed.
     is_unknown: bool,
-    /// The words of what was last told: numbers change all the time.
+    /// The last printed message without its numbers, which change on every poll.
     told: Vec<String>,
 }
 
@@ -224,8 +227,8 @@ impl AwaitedTurn {
         self.is_unknown = looked.is_err();
         match looked {
             Ok(why) => self.seen = why,
-            // The update's own stream is read as well: there it is told for how long the store has been away.
-            Err(error) => tracing::debug!(%error, "what it waits for cannot be read"),
+            // The main loop reads the update's own stream, and reports the outage from there.
+            Err(error) => tracing::debug!(%error, "cannot read what the update is waiting for"),
         }
         self.seen.clone()
     }
@@ -246,7 +249,7 @@ impl AwaitedTurn {
     }
 }
 
-/// The store's silence, as this process experiences it.
+/// Tracks how long this process has been unable to reach the event store.
 #[derive(Default)]
 struct Away {
     since: Option<Moment>,
@@ -268,23 +271,23 @@ impl Away {
         match self.since {
             None => {
                 self.since = Some(asked);
-                display.note(&format!("{error}; still trying"));
+                display.note(&format!("{error}; retrying"));
                 Ok(())
             }
             Some(since) if now.since(since) < STORE_PATIENCE => Ok(()),
             Some(since) => {
-                let what = format!("the store has not answered for {} s", now.since(since).as_secs());
+                let what = format!("the event store has been unavailable for {} s", now.since(since).as_secs());
                 Err(Failure::from(error).during(what))
             }
         }
     }
 }
 
-/// Where the events and the state of the nodes are shown meanwhile.
+/// Displays progress while the update runs.
 enum UpdateDisplay {
-    /// One line for the whole, one for what it waits for, and one a node, kept up to date.
+    /// A live terminal display: a headline, the reason for waiting, and one line per node.
     Live { area: MultiProgress, whole: ProgressBar, waiting: ProgressBar, nodes: BTreeMap<NodeName, ProgressBar> },
-    /// One line an event.
+    /// One line per event.
     Lines { data: bool },
 }
 
@@ -300,7 +303,7 @@ impl UpdateDisplay {
             let area = MultiProgress::new();
             let whole = area.add(bar("{spinner} {wide_msg}"));
             whole.enable_steady_tick(Duration::from_millis(120));
-            // What to do may take more than one line, and is read to its end.
+            // `msg` instead of `wide_msg`, because a remedy may span several lines and must not be truncated.
             let waiting = area.add(bar("  {msg}"));
             Self::Live { area, whole, waiting, nodes: BTreeMap::new() }
         } else {
@@ -344,7 +347,7 @@ impl UpdateDisplay {
 
     fn note(&self, text: &str) {
         match self {
-            // An error here means that the terminal has gone, and with it whoever could be told.
+            // An error means that the terminal is gone, so there is nowhere to report it.
             Self::Live { area, .. } => drop(area.println(text)),
             Self::Lines { .. } => note(text),
         }
@@ -365,10 +368,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_that_ends_the_update_before_is_no_missing_worker() {
+    fn the_no_worker_warning_waits_for_the_superseded_update_to_end() {
         let at = |seconds| Moment(Duration::from_secs(seconds));
         let mut unheard = Unheard { since: at(0), told: false };
-        // The other one ends for ten minutes; a moment later this one is taken, or nobody is there.
+        // The superseded update takes ten minutes to end. Only then does the timeout start.
         assert!((1..600).all(|second| !unheard.is_news(true, at(second))));
         assert!((600..609).all(|second| !unheard.is_news(false, at(second))));
         let told: Vec<u64> = (609..700).filter(|second| unheard.is_news(false, at(*second))).collect();

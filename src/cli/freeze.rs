@@ -1,4 +1,4 @@
-//! `freeze` and `thaw`: for a while no further node of a cluster is taken, whatever update asks for that.
+//! `freeze` and `thaw`: set and end a change freeze, which blocks every update of a cluster before its next node.
 
 use clap::Args;
 use jiff::Timestamp;
@@ -16,22 +16,22 @@ use crate::worker::{Freeze, Thaw, frozen};
 /// Options of `freeze`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A node that is in hand is finished. After it no other is taken, in updates that run already and in new ones. They wait, and go on by themselves
-when the time has come. What you ask for to get out of an update goes ahead: `cancel` and `rollback`.
+The current node finishes first. After that, running and new updates wait, and continue automatically when the freeze
+ends. `cancel` and `rollback` are not blocked.
 
-Freeze a frozen cluster again to change the time.
+To change the end time, run `freeze` again.
 
 Examples:
   esdb-rollout freeze --until 2026-12-28T08:00:00Z --why 'Christmas sales'
   esdb-rollout thaw --cluster prod")]
 pub struct FreezeArgs {
-    /// The cluster; may be left out where the configuration has only one
+    /// Cluster to freeze [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Until when, such as 2026-12-28T08:00:00Z
+    /// End of the freeze, such as 2026-12-28T08:00:00Z
     #[arg(long, value_name = "TIME", value_parser = moment)]
     pub until: Timestamp,
-    /// Who and why.
+    /// The author and reason to record.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
@@ -39,19 +39,19 @@ pub struct FreezeArgs {
 /// Options of `thaw`.
 #[derive(Args, Debug)]
 pub struct ThawArgs {
-    /// The cluster; may be left out where the configuration has only one
+    /// Cluster to thaw [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Who and why.
+    /// The author and reason to record.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
 
-/// Freezes a cluster.
+/// Sets a change freeze on a cluster, replacing any active one.
 pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
     if args.until <= clock.wall() {
-        return Err(Failure::usage(format!("--until {} lies in the past; name a time to come", args.until)));
+        return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
     }
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
     set_freeze(log, clock, &cluster, &freeze).await?;
@@ -59,7 +59,7 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
     Ok(Exit::Completed)
 }
 
-/// Ends that before its time.
+/// Ends a cluster's change freeze early.
 pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
     if frozen(log, &cluster, clock.wall()).await?.is_none() {
@@ -68,6 +68,6 @@ pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &d
     }
     let thaw = Thaw::new(args.asked.by, args.asked.why);
     lift_freeze(log, clock, &cluster, &thaw).await?;
-    note(&format!("updates of {cluster} take nodes again"));
+    note(&format!("{cluster} is no longer frozen; its updates continue automatically"));
     Ok(Exit::Completed)
 }

@@ -1,5 +1,5 @@
-//! What a client hears beside an update's history: whether the worker that holds it lives, what keeps it from being taken, and whether the store is
-//! away.
+//! Observations that a client adds to an update's history: whether the lease holder is alive, why the update has not
+//! started, and whether the event store is unavailable.
 
 use std::time::Duration;
 
@@ -20,80 +20,82 @@ use crate::views::trouble::{Account, Heard, STORE_AWAY_AFTER};
 use crate::views::{plain, short_seconds};
 use crate::worker::{events_of_aws, listen, read_without_leader};
 
-/// Rest between two looks of [`silence`].
+/// The interval between heartbeat reads while a worker may be unresponsive.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The heartbeats of the worker that holds an update, as one client sees them.
+/// A heartbeat monitor for the worker that holds an update's lease.
 #[derive(Debug)]
 pub struct Pulse(Hearing);
 
 impl Pulse {
-    /// Begins to listen.
+    /// Starts monitoring `holder`.
     pub fn of(holder: &Holder, now: Moment) -> Self {
         Self(Hearing::of(holder, now))
     }
 
-    /// Whether it is this holder's.
+    /// Whether this monitors the given incarnation of the lease holder.
     pub fn is_of(&self, holder: &Holder) -> bool {
         self.0.incarnation() == holder.incarnation
     }
 
-    /// Reads the last heartbeat.
+    /// Reads the latest heartbeat.
     pub async fn look(&mut self, log: &dyn EventLog, clock: &dyn Clock) {
         listen(&mut self.0, log, clock).await;
     }
 
-    /// For how many seconds it has been silent, if that is longer than a worker that lives is.
+    /// Returns the seconds since the last heartbeat, if that is too long for a healthy worker.
     pub fn silent(&self, now: Moment) -> Option<f64> {
         self.0.silent(now)
     }
 
-    /// The same, and whether it ends again and again.
+    /// Returns the worker's health: whether it is unresponsive, and whether it is restarting repeatedly.
     pub fn heard(&self, now: Moment) -> Heard {
         self.0.heard(now)
     }
 }
 
-/// What is heard of the worker that holds an update. Takes some seconds where it looks silent.
+/// Checks the health of an update's lease holder. This takes several seconds if the worker appears unresponsive.
 pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Heard {
     of_workers(log, clock, &[state]).await.pop().unwrap_or_default()
 }
 
-/// An update, with all that one who asks once hears of it.
+/// An update together with the observations made when it was read.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct HeardUpdate {
-    /// The update.
+    /// The update's history and state.
     pub followed: Followed,
-    /// What was heard beside its history.
+    /// The observations that are not in the update's history.
     pub heard: Heard,
-    /// Whether the store has a leader. Where it has none, this is what those of its nodes hold that answer.
+    /// Whether the event store has a leader. If not, the history was read from the nodes that still respond.
     pub is_led: bool,
     pub(crate) tracked: Tracked,
 }
 
 impl HeardUpdate {
-    /// How it is told of.
+    /// Returns the update's status for display.
     pub fn account(&self, clock: &dyn Clock) -> Account {
         self.tracked.account(&self.heard, clock)
     }
 
-    /// Says that the store has no leader, where that is so.
+    /// Checks that the update was read from the event store's leader.
     ///
     /// # Errors
-    /// It has none.
+    /// Fails with [`Exit::Unreachable`] if the event store has no leader.
     pub fn says_whether_led(&self) -> Result<(), Failure> {
         if self.is_led {
             return Ok(());
         }
         let away = short_seconds(self.heard.store_away.unwrap_or_default());
         Err(Failure::unreachable(format!(
-            "the store has no leader, and has taken nothing for {away}; this is what those of its nodes hold that answer"
+            "the event store has no leader and has accepted no writes for {away}; this status was read from the nodes \
+             that still respond"
         )))
     }
 }
 
-/// Asks the store's leader; and its nodes, where it has had none for longer than an election takes.
+/// Reads an update and its observations from the event store's leader. If there has been no leader for longer than an
+/// election takes, reads them from the remaining nodes.
 pub async fn told(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -137,7 +139,7 @@ async fn told_by_leader(
     Ok(HeardUpdate { followed, heard, is_led: true, tracked })
 }
 
-/// Notes what AWS will do to the machines of clusters, and what moves a node away before.
+/// Prints the EC2 scheduled events of the clusters' instances, each with the command that avoids it.
 pub(super) async fn note_events_of_aws(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -149,25 +151,25 @@ pub(super) async fn note_events_of_aws(
             Ok(events) => {
                 for event in events {
                     let (what, command) = (event.what(now), event.command(cluster));
-                    note(&plain(&format!("{cluster}: {what}; to move the node to another host before: {command}")));
+                    note(&plain(&format!("{cluster}: {what}; to move the node to another host first: {command}")));
                 }
             }
-            Err(error) => tracing::debug!(%error, "what AWS will do cannot be read"),
+            Err(error) => tracing::debug!(%error, "cannot read the EC2 scheduled events"),
         }
     }
 }
 
-/// For how many seconds the worker that holds an update has been silent, if it is. Takes some seconds where it looks so.
+/// Returns how many seconds the lease holder has been unresponsive, if it is. Confirming that takes several seconds.
 pub async fn silence(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Option<f64> {
     of_worker(log, clock, state).await.silent
 }
 
-/// The same of several updates, which are listened to at once.
+/// Like [`silence`], for several updates in one wait.
 pub async fn silences(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Option<f64>> {
     of_workers(log, clock, states).await.into_iter().map(|heard| heard.silent).collect()
 }
 
-/// What is heard of the workers that hold several updates, which are listened to at once.
+/// Like [`of_worker`], for several updates in one wait.
 pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Heard> {
     let held =
         |state: &&State| state.holder.as_ref().filter(|_| state.end.is_none()).map(|h| Hearing::of(h, clock.now()));

@@ -1,4 +1,4 @@
-//! `history`: every event of an update, as stored.
+//! `history`: prints every event of an update.
 
 use clap::Args;
 use serde_json::json;
@@ -18,16 +18,16 @@ use crate::worker::read_all;
 /// Options of `history`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
---output json prints one event a line, as stored: {\"revision\", \"at\", \"type\", \"data\", \"metadata\"}.
+--output json prints one event per line, as stored: {\"revision\", \"at\", \"type\", \"data\", \"metadata\"}.
 
 Examples:
   esdb-rollout history ID
   esdb-rollout history ID --output json | jq 'select(.type == \"CaughtUp\")'")]
 pub struct HistoryArgs {
-    /// The update
+    /// Update id
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
@@ -56,7 +56,7 @@ pub async fn run(args: HistoryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     Ok(Exit::Completed)
 }
 
-/// An event as one line of JSON.
+/// Formats a stored event as one line of JSON.
 pub fn json_line(event: &StoredEvent, clock: &dyn Clock) -> String {
     json!({
         "revision": event.revision,
@@ -100,6 +100,6 @@ mod tests {
         );
         let without = StoredEvent { metadata: Value::Null, ..event };
         let line: Value = serde_json::from_str(&json_line(&without, &clock)).unwrap();
-        assert_eq!(line["at"], "2026-01-01T00:00:02Z", "else the store's time");
+        assert_eq!(line["at"], "2026-01-01T00:00:02Z", "falls back to the event store's timestamp");
     }
 }

@@ -1,4 +1,4 @@
-//! `init`: prepares a store. Sets the checkpoint from which commands are obeyed, once.
+//! `init`: initialises an event store by writing the checkpoint after which workers process requests.
 
 use std::path::PathBuf;
 
@@ -15,38 +15,39 @@ use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
 use crate::views::columns;
 use crate::worker::checkpoint;
 
-/// Conflicts after which `init` gives up: nobody else writes there but another `init`, or a worker that found a checkpoint.
+/// How many write conflicts `init` retries. Only another `init`, or a worker that found a checkpoint, can cause one.
 const CONFLICTS_MAX: u32 = 5;
 
 /// Options of `init`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Workers obey what is asked for after this. What was asked for before is never obeyed: it is listed, so that you can `start` again what is still
-wanted. To run it twice does no harm.
+Workers process only the requests that are made after `init`. Earlier requests are ignored and listed, so that you can
+`start` again the ones that you still want. Running `init` again is safe.
 
-If the store has users, the worker must be allowed to read $all, which only $admins may at first. --worker-user allows it to the worker's user.
-That takes an admin's credentials (--credentials-file), for this one command: the configuration needs none.
+If the event store requires authentication, the worker's user needs permission to read $all, which by default only
+$admins have. --worker-user grants it. That requires admin credentials (--credentials-file) for this command only; the
+configuration does not need them.
 
 Examples:
   esdb-rollout init --dry-run
   esdb-rollout init
   esdb-rollout init --worker-user rollout --credentials-file admin.cred")]
 pub struct InitArgs {
-    /// Show what it would do, and change nothing
+    /// Show the changes without making them
     #[arg(long)]
     pub dry_run: bool,
-    /// How many events to search for requests that were never obeyed
+    /// Number of recent events to search for unprocessed requests
     #[arg(long, value_name = "EVENTS", default_value_t = 50_000)]
     pub look_back: usize,
-    /// Allow this user of the store to read $all (adds it to `$r` in the `$acl` of $all)
+    /// Allow this event store user to read $all (adds it to `$r` in the `$acl` of $all)
     #[arg(long, value_name = "USER")]
     pub worker_user: Option<String>,
-    /// File with `user:password` for this command, instead of the configured one
+    /// File with `user:password` to use for this command instead of the configured credentials
     #[arg(long, value_name = "FILE")]
     pub credentials_file: Option<PathBuf>,
 }
 
-/// Prepares the store.
+/// Initialises the event store, unless it already has a checkpoint.
 pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let stream = StreamName::from(CHECKPOINT_STREAM);
     if let Some(user) = &args.worker_user {
@@ -56,13 +57,15 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
     let fresh = loop {
         let (revision, existing) = checkpoint(log).await?;
         if let Some(position) = existing {
-            print(&format!("the store was prepared before, at {position}; nothing to do"))?;
+            print(&format!(
+                "the event store is already initialised, with its checkpoint at {position}; nothing to do"
+            ))?;
             break false;
         }
         let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
         if args.dry_run {
             print(&format!(
-                "would set the checkpoint at {position}, the end of the log: workers obey what is asked for after it"
+                "would set the checkpoint at {position}, the end of the log; workers would process requests made after it"
             ))?;
             break true;
         }
@@ -73,7 +76,7 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
         match log.append(&stream, Expected::after(revision), vec![event]).await {
             Ok(_) => {
                 print(&format!(
-                    "the checkpoint is set at {position}, the end of the log: workers obey what is asked for from now on"
+                    "the checkpoint is set at {position}, the end of the log; workers process requests made from now on"
                 ))?;
                 break true;
             }
@@ -88,68 +91,71 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
     Ok(Exit::Completed)
 }
 
-/// Lets the worker's user read the whole log.
+/// Grants the worker's user permission to read `$all`.
 async fn let_read_all(user: &str, dry_run: bool, log: &dyn EventLog) -> Result<(), Failure> {
     let plain = |c: char| !c.is_whitespace() && !c.is_control();
     if user.is_empty() || user.starts_with('$') || !user.chars().all(plain) {
         let found = user.escape_default();
-        return Err(Failure::usage(format!("--worker-user: `{found}` is no login name; give the name of one user")));
+        return Err(Failure::usage(format!(
+            "--worker-user: `{found}` is not a valid login name; specify a single user"
+        )));
     }
     let known = log.has_user(user).await;
     if known == Some(false) {
         return Err(Failure::refused(format!(
-            "--worker-user: the store has no user {user}; correct the name, or create the user first (docs/install.md)"
+            "--worker-user: the event store has no user {user}; correct the name, or create the user first (docs/install.md)"
         )));
     }
     if dry_run {
-        return print(&format!("would allow user {user} to read $all, if it may not yet ($acl of $all)"));
+        return print(&format!("would allow user {user} to read $all, unless it already can ($acl of $all)"));
     }
     let done = log.let_read_all(user).await;
     if done.is_ok() && known.is_none() {
-        note(&format!("the store does not say whether it has a user {user}; check that the name is right"));
+        note(&format!("cannot verify that user {user} exists in the event store; check the name"));
     }
     match done {
-        Ok(true) => print(&format!("user {user} may read $all from now on ($acl of $all)")),
-        Ok(false) => print(&format!("user {user} may read $all already; nothing to do")),
+        Ok(true) => print(&format!("user {user} can now read $all ($acl of $all)")),
+        Ok(false) => print(&format!("user {user} can already read $all; nothing to do")),
         Err(error @ AppendError::Denied { .. }) => Err(Failure::other(anyhow::anyhow!(
-            "{error}; only $admins may allow it: give an admin's credentials with --credentials-file"
+            "{error}; only $admins can grant this permission, so pass admin credentials with --credentials-file"
         ))
         .during(format!("allowing user {user} to read $all"))),
         Err(error) => Err(Failure::from(error).during(format!("allowing user {user} to read $all"))),
     }
 }
 
-/// What to do about a user who may not read the whole log, which the worker needs to.
+/// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
 pub(super) fn may_not_read_all(error: ReadError) -> Failure {
     match error {
         ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
-            "{error}; the worker's user must be allowed to read $all, once, by an admin: \
+            "{error}; an admin must grant the worker's user permission to read $all: \
              `esdb-rollout init --worker-user USER --credentials-file ADMIN.cred`"
         )),
         ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
     }
 }
 
-/// Only the last checkpoint means anything.
+/// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
 async fn keep_one(dry_run: bool, stream: &StreamName, log: &dyn EventLog) -> Result<(), Failure> {
     if dry_run {
-        return print(&format!("would have the store keep one event of {stream} ($maxCount 1)"));
+        return print(&format!("would limit {stream} to one event ($maxCount 1)"));
     }
     let wrote = log
         .set_max_count(stream, 1)
         .await
         .map_err(|e| Failure::from(e).during(format!("setting $maxCount of {stream}")))?;
-    if wrote { print(&format!("the store keeps one event of {stream} ($maxCount 1)")) } else { Ok(()) }
+    if wrote { print(&format!("limited {stream} to one event ($maxCount 1)")) } else { Ok(()) }
 }
 
-/// Requests that stand in the log and that no worker will see, because the checkpoint is after them. A courtesy: what cannot be found is said, and
-/// fails nothing.
+/// Lists the requests that no worker will process because they precede the checkpoint.
+///
+/// This is best effort: a read error is printed, but does not fail `init`.
 async fn list_unanswered(look_back: usize, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
     let (events, looked_at) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
         Ok(found) => found,
         Err(error) => {
             note(&format!(
-                "requests that were never obeyed cannot be listed: {error}; `esdb-rollout start` again what is still wanted"
+                "cannot list unprocessed requests: {error}; resubmit any that you still want with `esdb-rollout start`"
             ));
             return Ok(());
         }
@@ -181,12 +187,12 @@ async fn list_unanswered(look_back: usize, log: &dyn EventLog, clock: &dyn Clock
             request.and_then(|r| r.by.clone()).unwrap_or_default(),
         ]);
     }
-    note(&format!("requests that were never obeyed, in the last {looked_at} events: {} found", rows.len()));
+    note(&format!("unprocessed requests in the last {looked_at} events: {} found", rows.len()));
     if rows.is_empty() {
         return Ok(());
     }
-    rows.insert(0, ["UNANSWERED", "REQUESTED", "CLUSTER", "TARGET", "BY"].map(String::from).to_vec());
+    rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "TARGET", "BY"].map(String::from).to_vec());
     print(&columns(&rows))?;
-    note("no worker will obey these; `esdb-rollout start` again what is still wanted");
+    note("workers ignore these requests; resubmit any that you still want with `esdb-rollout start`");
     Ok(())
 }

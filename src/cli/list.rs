@@ -1,4 +1,4 @@
-//! `list`: the updates of the clusters.
+//! `list`: prints the updates of the configured clusters, newest first.
 
 use async_trait::async_trait;
 use clap::Args;
@@ -25,36 +25,37 @@ use crate::worker::{heir, read_all};
 /// Options of `list`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Below the table it says which updates need a person, and why.
+Updates that need attention are listed below the table, with the reason.
 
-Requests that no worker has taken yet are shown if the user may read $all. So are those that were refused at once, because another update was active,
-as long as they are among the last 10000 events of the store; `status ID` shows older ones.
+If the user can read $all, the list includes requests that no worker has picked up yet. It also includes requests that
+were rejected because another update was active, if they are among the event store's last 10000 events. Use `status ID`
+for older ones.
 
---output json prints one update a line, as `status --output json` does.
+--output json prints one update per line, in the format of `status --output json`.
 
 Examples:
   esdb-rollout list
   esdb-rollout list --cluster prod --limit 3 --output json")]
 pub struct ListArgs {
-    /// The cluster [default: all that are configured]
+    /// Cluster to list [default: all configured clusters]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Show at most this many of each cluster
+    /// Maximum number of updates per cluster
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub limit: usize,
-    /// Changes nothing: the streams are always read
+    /// No effect; the update streams are always read directly
     #[arg(long, hide = true)]
     pub no_projections: bool,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// The states of updates that a projection keeps. `list` takes them, and asks them nothing.
+/// A source of update states from a projection. It remains for compatibility: `list` accepts one but never calls it.
 #[doc(hidden)]
 #[async_trait]
 pub trait UpdateStates: Send + Sync {
-    /// The state of an update; none if the projection has none, or cannot be asked.
+    /// Returns an update's state, or `None` if the projection has none or is unavailable.
     async fn state(&self, update: UpdateId) -> Option<Value>;
 }
 
@@ -70,7 +71,7 @@ pub async fn run(
         Some(name) => vec![cluster_named(name, config)],
         None if config.clusters.is_empty() => {
             return Err(Failure::usage(
-                "no cluster is configured; add --cluster NAME, or name a configuration file with --config",
+                "no cluster is configured; add --cluster NAME, or specify a configuration file with --config",
             ));
         }
         None => config.clusters.keys().cloned().collect(),
@@ -116,17 +117,17 @@ pub async fn run(
     Ok(if listed.lacks_some { Exit::Other } else { Exit::Completed })
 }
 
-/// The updates that were read.
+/// The updates that have been read for the list.
 #[derive(Default)]
 struct Listed {
     updates: Vec<Tracked>,
-    /// Whether the store does not let some be read.
+    /// Whether the event store denied or refused any read.
     lacks_some: bool,
 }
 
 impl Listed {
-    /// Adds those of a cluster, the newest first: requests that no worker has taken, the one that waits for the active one to end, and those that were
-    /// admitted.
+    /// Adds a cluster's updates, newest first: unassigned requests, then the request that supersedes the active update,
+    /// then the admitted updates.
     async fn add(
         &mut self,
         cluster: &ClusterName,
@@ -153,7 +154,7 @@ impl Listed {
             match read {
                 Ok(tracked) => self.updates.push(tracked),
                 Err(error) => {
-                    let is_active = if active == Some(update) { ", the active one" } else { "" };
+                    let is_active = if active == Some(update) { " (active)" } else { "" };
                     self.lacks(error, format!("update {update} of {cluster}{is_active}"))?;
                 }
             }
@@ -166,7 +167,7 @@ impl Listed {
         skip_unreadable(error, what, note)
     }
 
-    /// How they are told of, with what is heard of their workers.
+    /// Returns the status of each update, including the health of its lease holder.
     async fn accounts(&self, log: &dyn EventLog, clock: &dyn Clock) -> Result<Vec<Account>, Failure> {
         let states: Vec<&State> = self.updates.iter().map(|followed| followed.state()).collect();
         let heard = of_workers(log, clock, &states).await;
@@ -179,7 +180,7 @@ impl Listed {
     }
 }
 
-/// Puts an update among those of its cluster, before the first one that was asked for earlier.
+/// Inserts an update among those of its cluster, keeping them ordered newest first.
 fn insert(update: Account, found: &mut Vec<Account>) {
     let of_its = |other: &Account| other.progress.cluster == update.progress.cluster;
     let is_earlier = |other: &Account| other.progress.requested_at < update.progress.requested_at;
@@ -190,7 +191,8 @@ fn insert(update: Account, found: &mut Vec<Account>) {
 }
 
 fn rows(found: &[Account]) -> Vec<Vec<String>> {
-    let titles = ["ID", "CLUSTER", "VERDICT", "REQUESTED", "TOOK", "BY", "WHAT", "WHY"].map(String::from).to_vec();
+    let titles =
+        ["ID", "CLUSTER", "VERDICT", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"].map(String::from).to_vec();
     let row = |Account { progress: p, .. }: &Account| {
         vec![
             p.update.to_string(),

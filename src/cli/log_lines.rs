@@ -1,4 +1,4 @@
-//! Log lines: which are written, and how.
+//! Logging setup: the default filters, and output as text, as JSON or for the systemd journal.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -12,53 +12,55 @@ use tracing_subscriber::fmt::MakeWriter;
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 
-/// Of commands that end: what the libraries say of their tries would drown what the command says.
+/// The default filter for client commands. The libraries' retry messages would drown out the command's own output.
 pub const OF_COMMANDS: &str = "esdb_rollout=error";
 
-/// Of a worker. The store's client library is left out: it calls each lost connection an error, and what that means for an update is logged
-/// here.
+/// The default filter for a worker. It excludes the EventStoreDB client, which logs every lost connection as an error.
+/// The worker itself logs what a lost connection means for an update.
 pub const OF_WORKERS: &str = "info,eventstore=off";
 
-/// Begins to write log lines to stderr: those that `RUST_LOG` names, or else the default.
+/// Starts logging to stderr, with the filter in `RUST_LOG` or else `default`.
 ///
 /// # Errors
-/// `RUST_LOG` is no filter.
+/// Fails if `RUST_LOG` is not a valid filter, or if logging is already set up.
 pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
     let asked = std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty());
     let filter = match &asked {
         Some(text) => EnvFilter::try_new(text).map_err(|e| {
-            Failure::usage(format!("RUST_LOG: `{text}` is no filter ({e}); write one such as info,esdb_rollout=debug"))
+            Failure::usage(format!("RUST_LOG: invalid filter `{text}` ({e}); use one such as info,esdb_rollout=debug"))
         })?,
         None => EnvFilter::new(default),
     };
-    // Where a line comes from helps those alone who filter by it.
+    // The target is only useful to users who filter by it.
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(asked.is_some());
     let set = match format {
         LogFormat::Json => lines.json().with_target(true).with_writer(io::stderr).try_init(),
         LogFormat::Text if is_journal() => lines.without_time().with_ansi(false).with_writer(Journal).try_init(),
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).with_writer(io::stderr).try_init(),
     };
-    set.map_err(|e| Failure::other(anyhow::anyhow!("log lines cannot be written: {e}")))
+    set.map_err(|e| Failure::other(anyhow::anyhow!("cannot set up logging: {e}")))
 }
 
-/// Whether stderr is systemd's journal: it names the file in the environment, which processes that write elsewhere may have inherited.
+/// Whether stderr is the systemd journal. `JOURNAL_STREAM` may be inherited by a process whose stderr is redirected, so
+/// its device and inode are compared with those of stderr.
 fn is_journal() -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from).and_then(|file| file.metadata());
     stderr.is_ok_and(|file| journal == format!("{}:{}", file.dev(), file.ino()))
 }
 
-/// What stands before the error with which a command ends: its priority, where the journal reads it.
+/// Returns the prefix for a fatal error message: the error priority if stderr is the journal, and otherwise nothing.
 pub fn mark_of_errors() -> &'static str {
     if is_journal() { PRIORITY_OF_ERRORS } else { "" }
 }
 
 const PRIORITY_OF_ERRORS: &str = "<3>";
 
-/// Writes lines as the journal takes them: it has a time of its own, and `journalctl -p warning` finds them by the number before them.
+/// Prefixes each log line with its syslog priority, so that `journalctl -p warning` can filter them. The journal adds
+/// its own timestamps.
 struct Journal;
 
-/// A line of one priority.
+/// A writer for one log line, holding its priority prefix.
 struct JournalLine(&'static str);
 
 impl<'a> MakeWriter<'a> for Journal {
@@ -79,7 +81,7 @@ impl<'a> MakeWriter<'a> for Journal {
 }
 
 impl Write for JournalLine {
-    /// A line comes whole.
+    /// The subscriber passes a whole line in each call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         io::stderr().lock().write_all(&[self.0.as_bytes(), line].concat())?;
         Ok(line.len())

@@ -1,7 +1,7 @@
-//! The command line: one file a subcommand, and the composition root ([`wire`]), which alone names the adapters.
+//! The command line: one module per subcommand, and the composition root ([`wire`]), which creates the adapters.
 //!
-//! Data goes to stdout, everything else to stderr. Commands other than `worker` and `init` are clients: they need the store and
-//! nothing else.
+//! Data goes to stdout, and everything else to stderr. Most subcommands are clients that need only the event store.
+//! `worker` and `plan` also call the nodes and EC2, and `probe` writes to the cluster.
 
 pub mod command;
 mod command_line;
@@ -60,16 +60,17 @@ use clap::{Args, ValueEnum};
 use crate::cli::failure::Failure;
 use crate::config::{Overrides, Settings, text};
 
-/// Above the options of every command, in help texts.
-const EVERYWHERE: &str = "Options of every command";
+/// The heading of the global options in `--help`.
+const EVERYWHERE: &str = "Global options";
 
-/// Options of every command.
+/// The options that apply to every subcommand.
 #[derive(Args, Clone)]
 pub struct Global {
-    /// Configuration file [default: ./esdb-rollout.toml, if it is there]
+    /// Configuration file [default: ./esdb-rollout.toml, if it exists]
     #[arg(long, global = true, value_name = "FILE", env = "ESDB_ROLLOUT_CONFIG", help_heading = EVERYWHERE)]
     pub config: Option<PathBuf>,
-    /// Connection string of the store, instead of the configured one. Set its user with ESDB_ROLLOUT_STORE_USER and _PASSWORD
+    /// Event store connection string, overriding the configuration. Set credentials with ESDB_ROLLOUT_STORE_USER and
+    /// ESDB_ROLLOUT_STORE_PASSWORD
     #[arg(long, global = true, value_name = "ESDB://…", env = "ESDB_ROLLOUT_STORE", hide_env_values = true, help_heading = EVERYWHERE)]
     pub store: Option<String>,
 }
@@ -81,17 +82,17 @@ impl std::fmt::Debug for Global {
     }
 }
 
-/// How data is printed.
+/// The output format of a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// One object on one line.
+    /// JSON, one object per line.
     Json,
 }
 
-/// A duration: `90`, `90s`, `15m`, `2h`.
+/// Parses a duration such as `90`, `90s`, `15m` or `2h`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = match text.strip_suffix(['s', 'm', 'h']) {
         Some(number) => (number, &text[number.len()..]),
@@ -105,13 +106,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let seconds = f64::from_str(number).ok().map(|n| n * factor).filter(|s| s.is_finite() && (0.0..1e9).contains(s));
     seconds
         .map(Duration::from_secs_f64)
-        .ok_or_else(|| "write seconds, or a number with s, m or h, such as 90, 15m or 2h".into())
+        .ok_or_else(|| "expected seconds, or a number with s, m or h, such as 90, 15m or 2h".into())
 }
 
-/// Prints data to stdout, with a line's end after it.
+/// Prints data to stdout, followed by exactly one newline.
 ///
 /// # Errors
-/// Whoever read it has gone, which is no fault ([`Failure::BrokenPipe`]), or stdout cannot be written.
+/// Returns [`Failure::BrokenPipe`] if the reader has closed the pipe, or another failure if stdout cannot be written.
 pub fn print(text: &str) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     stdout
@@ -127,13 +128,13 @@ pub fn print(text: &str) -> Result<(), Failure> {
         })
 }
 
-/// Says something on stderr. If nobody can read it there, there is nobody to tell.
+/// Prints a message to stderr. Write errors are ignored, because there is nowhere to report them.
 pub fn note(text: &str) {
     let mut stderr = std::io::stderr().lock();
     let _ = writeln!(stderr, "{text}");
 }
 
-/// Loads the settings that the options and the environment name.
+/// Loads the settings from the file and overrides that the options and the environment specify.
 pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
     let overrides = Overrides {
         file: global.config.clone(),
@@ -144,7 +145,8 @@ pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
     let has_quotes = |value: &Option<String>| value.as_deref().is_some_and(|v| text::unquoted(v) != v.trim());
     if has_quotes(&overrides.store_password) && !has_quotes(&overrides.store_user) {
         note(
-            "ESDB_ROLLOUT_STORE_PASSWORD has quotes around it, which count as part of the password; if they do not belong to it, take them away",
+            "ESDB_ROLLOUT_STORE_PASSWORD is enclosed in quotes, which count as part of the password; remove them if that \
+             is not intended",
         );
     }
     Settings::load(&overrides).map_err(Failure::from)

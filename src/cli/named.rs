@@ -1,4 +1,4 @@
-//! Which update a command is about, where its id is not typed out: it may be cut short, as git takes it, and left out where one update runs.
+//! Resolves an abbreviated or omitted update id. As in git, a unique prefix of an id is enough.
 
 use std::collections::BTreeSet;
 
@@ -20,32 +20,32 @@ use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog};
 use crate::views::trouble::Heard;
 
-/// Subcommands that are about one update.
+/// The subcommands that take an update id.
 const ABOUT_ONE: [&str; 10] =
     ["status", "watch", "history", "report", "pause", "resume", "cancel", "retry", "rollback", "approve"];
 
-/// Stands for an id that is not typed.
+/// The placeholder that clap uses as the default value of an omitted id.
 const THE_ONLY: &str = "ONLY";
 
-/// Signs of an id that are enough to look for it.
+/// The minimum length of an id prefix.
 const SIGNS_MIN: usize = 4;
 
-/// What a command line has in the place of a whole id.
+/// An abbreviated or omitted update id, which must be looked up in the event store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ShortId {
-    /// How the id begins.
+    /// A prefix of the id.
     Begins(String),
-    /// Nothing: the only update that is under way.
+    /// No id: selects the only update in progress.
     TheOnly,
 }
 
-/// An update's id, which may be cut short. What is to be found out later has the id of no update until then.
+/// Parses an id argument. A prefix or an omitted id yields the nil id, which is replaced after the lookup.
 fn typed(text: &str) -> Result<UpdateId, String> {
     if text == THE_ONLY || beginning(text).is_some() { Ok(UpdateId(Uuid::nil())) } else { update_id(text) }
 }
 
-/// The beginning of an id, as ids are written.
+/// Returns the normalised prefix if `text` is part of an id, but not a complete id.
 fn beginning(text: &str) -> Option<String> {
     let text = text.trim().trim_end_matches('…').to_lowercase();
     let text = text.strip_prefix(&UPDATE_PREFIX.to_lowercase()).unwrap_or(&text);
@@ -53,25 +53,25 @@ fn beginning(text: &str) -> Option<String> {
     (is_part && Uuid::parse_str(text).is_err()).then(|| text.to_owned())
 }
 
-/// A subcommand that takes such ids.
+/// Makes a subcommand accept abbreviated and omitted ids.
 pub(super) fn options(verb: clap::Command) -> clap::Command {
     let id = Arg::new("id").value_name("ID").value_parser(typed);
     match verb.get_name() {
         "start" | "plan" => verb.mut_arg("supersede", |option| option.value_parser(typed)),
         "status" => verb.mut_arg("id", |_| {
-            let help = "The update, or how its id begins [default: the active or the last one of the cluster]";
+            let help = "Update id or a unique prefix [default: the cluster's active or latest update]";
             id.conflicts_with("cluster").help(help)
         }),
-        // Made anew: that it is required cannot be taken back.
+        // The argument is replaced, because the derived one cannot be made optional.
         name if ABOUT_ONE.contains(&name) => verb.mut_arg("id", |_| {
-            let help = "The update, or how its id begins [default: the only one under way]";
+            let help = "Update id or a unique prefix [default: the only update in progress]";
             id.default_value(THE_ONLY).hide_default_value(true).help(help)
         }),
         _ => verb,
     }
 }
 
-/// What the arguments of a subcommand have in the place of a whole id.
+/// Returns the lookup that the command line needs, or `None` if it has a complete id or needs none.
 pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
     let (name, options) = line.subcommand()?;
     let id = match name {
@@ -87,7 +87,7 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
     }
 }
 
-/// A status without a name is of the only cluster that is configured; of several, it is of the only update under way.
+/// Returns the lookup that `status` needs when it names neither an update nor one of several configured clusters.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) fn implied(command: &CliCommand, config: &Config) -> Option<ShortId> {
     let CliCommand::Status(args) = command else { return None };
@@ -98,7 +98,7 @@ pub(super) fn implied_by_status(args: &StatusArgs, config: &Config) -> Option<Sh
     (args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1).then_some(ShortId::TheOnly)
 }
 
-/// Puts the update that was found in the place of its short id.
+/// Replaces the command's abbreviated or omitted id with `update`.
 #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
 pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
     match command {
@@ -119,10 +119,10 @@ pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
 }
 
 impl ShortId {
-    /// Finds out which update is meant.
+    /// Looks up the update, and prints its id to stderr.
     ///
     /// # Errors
-    /// None is, or several may be: they are named.
+    /// Fails if no update matches, or if several do. The error lists them.
     pub async fn find(&self, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
         let clusters: Vec<ClusterName> = config.clusters.keys().cloned().collect();
         let mut asked: BTreeSet<UpdateId> = BTreeSet::new();
@@ -161,23 +161,23 @@ impl ShortId {
         let told: Vec<String> = found.iter().map(|followed| line(followed, clock)).collect();
         Err(match (self, told.is_empty()) {
             (ShortId::Begins(beginning), true) => {
-                Failure::usage(format!("no update's id begins with {beginning}; `esdb-rollout list` shows the updates"))
+                Failure::usage(format!("no update id starts with {beginning}; to list updates: esdb-rollout list"))
             }
             (ShortId::TheOnly, true) if clusters.is_empty() => {
-                Failure::usage("no update is named, and no cluster is configured; name the update by its id")
+                Failure::usage("no cluster is configured; specify the update's id")
             }
             (ShortId::TheOnly, true) => {
-                Failure::usage("no update is under way; name one by its id, which `esdb-rollout list` shows")
+                Failure::usage("no update is in progress; specify an id from `esdb-rollout list`")
             }
             (_, false) => Failure::usage(format!(
-                "several updates may be meant; type more of the id of one:\n{}",
+                "several updates match; specify one by its id or a unique prefix:\n{}",
                 told.join("\n")
             )),
         })
     }
 }
 
-/// An update among others.
+/// Formats one candidate for the error about an ambiguous id.
 fn line(followed: &Tracked, clock: &dyn Clock) -> String {
     let progress = followed.account(&Heard::default(), clock).progress;
     let cluster = progress.cluster.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_may_be_cut_short_or_left_out() {
+    fn an_id_may_be_abbreviated_or_omitted() {
         let begins = |text: &str| Ok(Some(ShortId::Begins(text.to_owned())));
         assert_eq!(named(&["pause", ID]), Ok(None));
         assert_eq!(named(&["pause", "6f1c2a34"]), begins("6f1c2a34"));
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(named(&["start", "--target-type", "t", "--supersede", "6f1c2a34"]), begins("6f1c2a34"));
         assert_eq!(named(&["rollback", "--why", "slow"]), Ok(Some(ShortId::TheOnly)));
         assert_eq!(named(&["resume", "--after-failures"]), Ok(None));
-        assert_eq!(named(&["status"]), Ok(None), "the last one will do");
+        assert_eq!(named(&["status"]), Ok(None), "status finds its own default");
         assert!(named(&["status", "6f1c2a34", "--cluster", "prod"]).is_err());
         for text in ["prod", "6f1", ""] {
             assert!(named(&["cancel", text]).is_err(), "{text}");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn each_command_is_about_the_update_that_was_found() {
+    fn every_command_receives_the_resolved_id() {
         let update = UpdateId(Uuid::from_u128(7));
         for verb in ABOUT_ONE.into_iter().filter(|verb| *verb != "report" || cfg!(feature = "store")) {
             let mut command = CommandLine::read_from(["esdb-rollout", verb, "6f1c2a34"]).unwrap().command;

@@ -1,4 +1,4 @@
-//! `notify`: looks after those who are told of updates.
+//! `notify test`: sends a test message to the notification channels, from the workers if possible.
 
 use std::collections::BTreeSet;
 
@@ -18,44 +18,45 @@ use crate::views::columns;
 /// Options of `notify`.
 #[derive(Args, Debug)]
 pub struct NotifyArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub verb: NotifyVerb,
 }
 
-/// What to do.
+/// The subcommands of `notify`.
 #[derive(Debug, Subcommand)]
 pub enum NotifyVerb {
-    /// Send a test message to each receiver, and show what each answered
+    /// Send a test message to each notification channel and show the responses
     Test(TestArgs),
 }
 
 /// Options of `notify test`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Every worker that runs sends the message, since a service may do less than you may in a shell. Where none answers, this command sends it, and says so. A
-worker uses the configuration that it was started with: after a change, restart it first.
+Each running worker sends the message, because a service may have fewer permissions than your shell. If no worker
+responds, this command sends the message itself and reports that. A worker uses the configuration that it started with,
+so restart it after a change.
 
-PagerDuty gets an incident of the severity `info`, which is resolved at once. The address of [heartbeat] is called as well, by workers alone. Its name here
-is `heartbeat`.
+PagerDuty receives an incident with severity `info`, which is resolved immediately. Workers also request the [heartbeat]
+URL, which is listed as the channel `heartbeat`; this command never requests it.
 
 Exit codes:
-  0 every receiver took it          2 usage or configuration
-  1 a receiver did not take it
+  0 all channels accepted the message   2 usage or configuration error
+  1 a delivery failed
 
 Examples:
   esdb-rollout notify test
   esdb-rollout notify test slack")]
 pub struct TestArgs {
-    /// Names of receivers [default: all]
-    #[arg(value_name = "RECEIVER")]
+    /// Channels to test [default: all]
+    #[arg(value_name = "CHANNEL")]
     pub receivers: Vec<String>,
-    /// How it is printed; json: one receiver a line
+    /// Output format; json prints one channel per line
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// Does what the options say.
+/// Tests the selected channels and prints the results.
 pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn Clock) -> Result<Exit, Failure> {
     let NotifyVerb::Test(args) = &args.verb;
     let Settings { config, notify, .. } = settings;
@@ -64,11 +65,11 @@ pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
     let names: Vec<&str> = all.iter().map(|to| to.name.as_str()).chain(heartbeat).collect();
     if names.is_empty() {
         return Err(Failure::usage(
-            "nobody is told of updates: add [[notify]] to the configuration file, as docs/notify.md shows",
+            "no notification channel is configured; add [[notify]] to the configuration file (see docs/notify.md)",
         ));
     }
     if let Some(unknown) = args.receivers.iter().find(|name| !names.contains(&name.as_str())) {
-        return Err(Failure::usage(format!("there is no receiver `{unknown}`: give some of {}", names.join(", "))));
+        return Err(Failure::usage(format!("unknown channel `{unknown}`; choose from {}", names.join(", "))));
     }
     let is_wanted = |name: &str| args.receivers.is_empty() || args.receivers.iter().any(|wanted| wanted == name);
     let wanted: Vec<&str> = names.iter().copied().filter(|name| is_wanted(name)).collect();
@@ -82,9 +83,9 @@ pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
         outcomes.extend(join_all(here.into_iter().map(|to| try_out(to, &clusters, None, clock.wall()))).await);
     }
     if is_unheard && all.iter().all(|to| to.name != HEARTBEAT) {
-        // From here it would keep the alarm of a dead worker silent.
+        // A heartbeat from this command would suppress the alert for a dead worker.
         note(
-            "The address of [heartbeat] was not called: only a worker gives a sign of life. Start a worker, and test again.",
+            "The [heartbeat] URL was not tested, because only a worker may request it. Start a worker and test again.",
         );
         if outcomes.is_empty() {
             return Ok(Exit::Other);
@@ -93,17 +94,15 @@ pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
     outcomes.sort_by_key(|outcome| names.iter().position(|name| *name == outcome.receiver));
     show(&outcomes, args.output)?;
     if outcomes.iter().any(|outcome| !outcome.taken && outcome.worker.is_some()) {
-        note(
-            "A worker uses the configuration that it was started with. If you have changed it since, restart the worker.",
-        );
+        note("A worker uses the configuration that it started with. If you have changed it since, restart the worker.");
     }
     Ok(if outcomes.iter().all(|outcome| outcome.taken) { Exit::Completed } else { Exit::Other })
 }
 
-/// The workers that answered, and what came of each message.
+/// The workers that responded, and the outcome of each delivery.
 type Answered = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
-/// Lets the workers that run send the message.
+/// Requests that the running workers send the test message.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 async fn by_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Result<Answered, String> {
     use crate::codec::Writer;
@@ -115,24 +114,26 @@ async fn by_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Resu
     crate::notify::ask_workers(&log, clock, &writer, wanted.iter().map(|name| (*name).to_owned()).collect()).await
 }
 
-/// What needs no EC2 has no workers.
+/// A build without the EC2 adapter has no workers.
 #[cfg(not(all(feature = "esdb", feature = "ec2")))]
 async fn by_workers(_: &Config, _: &dyn Clock, _: &[&str]) -> Result<Answered, String> {
     Ok(Answered::default())
 }
 
-/// Why this command sends what workers were to send.
+/// Explains why this command sends the message instead of a worker.
 fn why_here(asked: &Result<Answered, String>, left: &[&str]) -> String {
     let left = left.join(", ");
-    let here = format!("So this command calls {left} itself, which does not show whether a worker can.");
+    let here = format!("Sending to {left} from this command instead, which does not prove that a worker can.");
     match asked {
-        Err(error) => format!("No worker can be asked: {error}\n{here}"),
+        Err(error) => format!("Cannot contact the workers: {error}\n{here}"),
         Ok((workers, _)) if workers.is_empty() => {
-            format!("No worker answered. {here} Start a worker, and test again.")
+            format!("No worker responded. {here} Start a worker and test again.")
         }
         Ok((workers, _)) => {
             let workers = workers.iter().map(WorkerName::as_str).collect::<Vec<_>>().join(", ");
-            format!("{workers} did not know {left} when it was started. {here} Restart the worker, and test again.")
+            format!(
+                "The configuration loaded by {workers} does not include {left}. {here} Restart the worker and test again."
+            )
         }
     }
 }
@@ -142,7 +143,7 @@ fn show(outcomes: &[TrialOutcome], output: Output) -> Result<(), Failure> {
         let lines: Result<Vec<String>, _> = outcomes.iter().map(serde_json::to_string).collect();
         return print(&lines.map_err(Failure::other)?.join("\n"));
     }
-    let mut rows = vec![["RECEIVER", "TAKEN", "SENT BY", "ANSWER"].map(String::from).to_vec()];
+    let mut rows = vec![["CHANNEL", "DELIVERED", "SENT BY", "RESPONSE"].map(String::from).to_vec()];
     for TrialOutcome { receiver, taken, answer, worker, .. } in outcomes {
         let by = worker.as_ref().map_or("this command".to_owned(), ToString::to_string);
         rows.push(vec![receiver.clone(), if *taken { "yes" } else { "NO" }.to_owned(), by, answer.clone()]);

@@ -1,4 +1,4 @@
-//! What clap does not do by itself: tolerant values, empty options, hints for unknown subcommands, and wrapped help.
+//! Extensions to clap: lenient values, errors for empty options, hints for unknown subcommands, and reflowed help.
 
 use clap::builder::{OsStr, Resettable, StyledStr};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -7,18 +7,18 @@ use clap::{Arg, ArgMatches};
 
 use crate::config::text::unquoted;
 
-/// A command line that takes what people type, and whose help fits the terminal.
+/// Applies lenient parsing and reflowed help to a command and its subcommands.
 pub(super) fn finished(command: clap::Command) -> clap::Command {
     wrapped_once(tolerant(command))
 }
 
-/// A command and its subcommands, which take words in any case, and variables of the environment as they were meant.
+/// Makes option values case-insensitive and cleans up environment variables, in all subcommands.
 fn tolerant(command: clap::Command) -> clap::Command {
     let in_any_case = |option: Arg| if option.get_action().takes_values() { option.ignore_case(true) } else { option };
     command.mut_args(|option| as_meant_in_the_environment(in_any_case(option))).mut_subcommands(tolerant)
 }
 
-/// An option whose variable may be set to nothing, or have quotes around its value: not everything that reads a file of variables takes them away.
+/// Treats an option's empty environment variable as unset, and strips quotes that an environment file left in it.
 fn as_meant_in_the_environment(option: Arg) -> Arg {
     let Some(value) = option.get_env().and_then(std::env::var_os) else { return option };
     match value.to_str().map(|value| (value, unquoted(value))) {
@@ -32,7 +32,8 @@ fn as_meant_in_the_environment(option: Arg) -> Arg {
     }
 }
 
-/// Options that say nothing are mistakes: they come from variables that are not set, and to go on without them would do something else.
+/// Rejects empty option values. They usually come from an unset shell variable, and ignoring the option would change
+/// what the command does.
 pub(super) fn nothing_is_empty(command: &clap::Command, line: &ArgMatches) -> Result<(), clap::Error> {
     for option in command.get_arguments().filter(|option| !["by", "why"].contains(&option.get_id().as_str())) {
         let id = option.get_id().as_str();
@@ -40,8 +41,9 @@ pub(super) fn nothing_is_empty(command: &clap::Command, line: &ArgMatches) -> Re
         let mut values = line.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy().into_owned());
         if typed && values.any(|value| value.trim().is_empty()) {
             let name = option.get_long().map_or_else(|| id.to_uppercase(), |long| format!("--{long}"));
-            let text =
-                format!("an empty value for {name}; if a variable such as $TYPE was to fill it, that one is not set");
+            let text = format!(
+                "empty value for {name}; if it comes from a shell variable such as $TYPE, check that it is set"
+            );
             return Err(clap::Error::raw(ErrorKind::InvalidValue, text));
         }
     }
@@ -51,68 +53,69 @@ pub(super) fn nothing_is_empty(command: &clap::Command, line: &ArgMatches) -> Re
     }
 }
 
-/// What other programs call what this one does, and what does it here.
+/// Subcommand names that users know from other tools, each with a hint to the equivalent here.
 const OTHER_WORDS: &[(&[&str], &str)] = &[
     (
         &["stop", "halt", "hold", "suspend"],
-        "`pause` stops no further node until you say `resume`; `freeze` does so for a whole cluster; `cancel` ends the update, and keeps what is done",
+        "`pause` stops an update before its next node until `resume`; `freeze` does so for a whole cluster; `cancel` \
+         ends the update and keeps its changes",
     ),
     (
         &["abort", "end", "kill", "terminate", "delete", "remove", "rm"],
-        "`cancel` ends an update, with every node running; `rollback` also gives the nodes that are done their old type back",
+        "`cancel` ends an update with every node running; `rollback` also restores the previous instance types",
     ),
-    (&["run", "exec", "patch"], "`start --run NAME` runs a command of the worker's configuration for each node"),
-    (&["undo", "revert", "restore", "back"], "`rollback` gives the nodes that are done their old type back"),
+    (&["run", "exec", "patch"], "`start --run NAME` runs a command from the worker's configuration for each node"),
+    (&["undo", "revert", "restore", "back"], "`rollback` restores the previous instance type of updated nodes"),
     (
         &["resize", "scale", "update", "upgrade", "change", "begin", "create", "apply", "deploy"],
-        "`start --target-type TYPE` asks for an update",
+        "`start --target-type TYPE` starts a resize",
     ),
     (
         &["restart", "reboot"],
-        "`start --strategy Ec2InstanceReboot` reboots every node, one at a time; with Ec2InstanceRestart each moves to another host",
+        "`start --strategy reboot` reboots the nodes one at a time; `--strategy restart` moves each to another host",
     ),
     (
         &["scavenge", "compact", "vacuum", "clean"],
-        "`start --strategy Scavenge` has every node scavenge, one at a time, the leader last",
+        "`start --strategy scavenge` scavenges the nodes one at a time, the leader last",
     ),
-    (&["continue", "unpause", "proceed"], "`resume` goes on after a pause, and `retry` after a failure"),
-    (&["confirm", "accept", "grant"], "`approve` grants the approval that an update waits for"),
-    (&["show", "info", "state"], "`status` shows where an update is"),
+    (&["continue", "unpause", "proceed"], "`resume` continues a paused update; `retry` continues a failed one"),
+    (&["confirm", "accept", "grant"], "`approve` lets an update pass an approval gate"),
+    (&["show", "info", "state"], "`status` shows the status of an update"),
     (&["ls", "updates"], "`list` shows the updates"),
     (&["log", "logs", "events"], "`history` shows every event of an update"),
-    (&["follow", "tail", "wait"], "`watch` follows an update to its end"),
-    (&["check", "preview", "dry-run", "diff"], "`plan` shows whether an update can begin, and what it would do"),
-    (&["serve", "server", "daemon", "agent"], "`worker` does the work"),
-    (&["setup", "install", "prepare"], "`init` prepares a store for updates"),
+    (&["follow", "tail", "wait"], "`watch` follows an update until it ends"),
+    (&["check", "preview", "dry-run", "diff"], "`plan` runs the preflight checks and shows what an update would do"),
+    (&["serve", "server", "daemon", "agent"], "`worker` runs the process that executes updates"),
+    (&["setup", "install", "prepare"], "`init` initialises the event store"),
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     (
         &["demo", "simulate", "try"],
-        "`rehearse` plays an update on a simulated cluster; `sim` serves one, to try commands on",
+        "`rehearse` runs an update on a simulated cluster; `sim` serves such a cluster to try commands against",
     ),
 ];
 
-/// Names the subcommand that does what an unknown one says. One that looks alike may do the opposite.
+/// Replaces clap's suggestion for an unknown subcommand with a hint by meaning, because a subcommand with a similar
+/// spelling may do the opposite.
 pub(super) fn with_the_verb_that_was_meant(command: &clap::Command, mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let typed = typed.trim().to_lowercase();
     let is_known = command.find_subcommand(&typed).is_some();
     let told =
         OTHER_WORDS.iter().find(|(words, _)| words.contains(&typed.as_str())).map(|(_, told)| (*told).to_owned());
-    if let Some(told) = is_known.then(|| format!("write `{typed}`")).or(told) {
+    if let Some(told) = is_known.then(|| format!("use `{typed}`")).or(told) {
         error.remove(ContextKind::SuggestedSubcommand);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![told.into()]));
     }
     error
 }
 
-/// The help texts of a command and its subcommands as paragraphs, which clap wraps at the terminal's width: in the source they are wrapped
-/// by hand.
+/// Removes the source's manual line breaks from the help texts, so that clap can wrap them to the terminal's width.
 fn wrapped_once(command: clap::Command) -> clap::Command {
     let text = command.get_after_help().map(|text| StyledStr::from(paragraphs(&text.to_string())));
     command.after_help(Resettable::from(text)).mut_subcommands(wrapped_once)
 }
 
-/// Joins the lines of each paragraph. Lines that are indented are tables and examples, and stay as they are.
+/// Joins the lines of each paragraph. Indented lines are tables or examples, and are left unchanged.
 fn paragraphs(text: &str) -> String {
     let mut joined = String::with_capacity(text.len());
     let mut goes_on = false;
@@ -132,13 +135,13 @@ mod tests {
     use super::*;
     use crate::cli::command_line::CommandLine;
 
-    /// Each subcommand, those below others as well.
+    /// Returns all subcommands, including nested ones.
     fn all(command: &clap::Command) -> Vec<clap::Command> {
         command.get_subcommands().flat_map(|c| std::iter::once(c.clone()).chain(all(c))).collect()
     }
 
     #[test]
-    fn what_other_programs_call_it_leads_to_the_verb_that_does_it() {
+    fn a_subcommand_from_another_tool_gets_a_hint() {
         let said = |line: &[&str]| CommandLine::read_from(["esdb-rollout"].iter().chain(line)).unwrap_err().to_string();
         for (typed, meant) in [
             ("stop", "`pause`"),
@@ -160,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_that_a_variable_left_empty_is_a_mistake() {
+    fn an_empty_option_value_is_an_error() {
         for line in [
             ["start", "--target-type", ""],
             ["start", "--nodes", "a, "],
@@ -168,7 +171,7 @@ mod tests {
             ["list", "--cluster", ""],
         ] {
             let error = CommandLine::read_from(["esdb-rollout"].iter().chain(&line)).unwrap_err();
-            assert!(error.to_string().contains(&format!("an empty value for {}; if a variable", line[1])), "{error}");
+            assert!(error.to_string().contains(&format!("empty value for {}; if it comes from", line[1])), "{error}");
             assert_eq!(error.exit_code(), 2);
         }
         assert!(CommandLine::read_from(["x", "start", "--target-type", "t", "--why", ""]).is_ok());

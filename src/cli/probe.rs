@@ -1,4 +1,4 @@
-//! `probe`: writes to a cluster all the time, as its users do, and tells what became of that.
+//! `probe`: measures a cluster's write availability by writing to it continuously, as an application does.
 
 use std::io::IsTerminal;
 use std::sync::Arc;
@@ -22,40 +22,40 @@ use crate::ports::{Clock, EventLog};
 use crate::views::plain;
 use crate::worker::{PROBE_REPORTED, Probe, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 
-/// From one live line to the next.
+/// The refresh interval of the live status line.
 const SHOWN_EVERY: Duration = Duration::from_millis(500);
 
-/// Time for the last report.
+/// The timeout for sending the final report.
 const LAST_WORD_WITHIN: Duration = Duration::from_secs(10);
 
 /// Options of `probe`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Run it where the clients of the cluster are, before an update and until after it. It writes ten small events a second to a stream of its own, which
-keeps the last 1000, and reads them back. What it saw is printed at the end, and told to the update that is under way, if that was started with
---probe or --max-write-gap.
+Run this where the cluster's clients run, from before an update until after it. It writes ten small events per second to
+its own stream, which keeps the last 1000, and reads them back. The results are printed at the end. They are also
+reported to the running update, if that was started with --probe or --max-write-gap.
 
-It ends with 1 where an acknowledged event is missing or doubled, and with 9 where no write was acknowledged.
+The exit code is 1 if an acknowledged event is missing or duplicated, and 9 if no write was acknowledged.
 
 Examples:
   esdb-rollout probe --cluster prod
   esdb-rollout probe --for 10m --output json")]
 pub struct ProbeArgs {
-    /// The cluster; may be left out where the configuration has only one
+    /// Cluster to write to [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Name of this probe, which no other may have [default: the host's name]
+    /// Unique name of this probe [default: the host name]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// End after this long, such as 90, 15m or 2h [default: at Ctrl-C]
+    /// Stop after this duration, such as 90, 15m or 2h [default: run until Ctrl-C]
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     pub time: Option<Duration>,
-    /// How the end is printed
+    /// Output format of the results
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// Tells the store what a probe sees.
+/// Periodically appends the probe's measurements to the event store, where a running update reads them.
 struct Reporter {
     store: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
@@ -63,7 +63,7 @@ struct Reporter {
     name: String,
     probe: Arc<Probe>,
     untold: ProbedWrites,
-    /// Whether the last report was taken.
+    /// Whether the last report was written. A warning is printed only for the first failure in a row.
     is_heard: bool,
 }
 
@@ -92,18 +92,18 @@ impl Reporter {
 
     fn says_no(&mut self, error: &str) {
         if std::mem::take(&mut self.is_heard) {
-            note(&plain(&format!("no update hears of this now, and it is told later: {error}")));
+            note(&plain(&format!("cannot report the probe's results to the event store, retrying: {error}")));
         }
     }
 }
 
-/// What was seen, in a line.
+/// Summarises the measurements in one line.
 fn line(seen: &ProbedWrites) -> String {
     let calls = count(usize::try_from(seen.errors).unwrap_or(usize::MAX), "failed call");
     format!("{seen}; {} acknowledged, {calls}", seen.acknowledged)
 }
 
-/// Writes to a cluster until it is told to stop.
+/// Writes to a cluster until `--for` expires or a signal arrives, then prints the results.
 pub async fn run(
     args: &ProbeArgs,
     cluster: ClusterName,
@@ -145,16 +145,16 @@ pub async fn run(
     let (seen, trouble) = (probe.seen(), probe.trouble());
     stop.send_replace(true);
     if timeout(LAST_WORD_WITHIN, telling).await.is_err() {
-        note("the store does not take the last report, so that an update under way may wait for this probe");
+        note("timed out writing the final report to the event store; a running update may wait for this probe");
     }
     match args.output {
         Output::Table => print(&line(&seen))?,
         Output::Json => print(&serde_json::to_string(&seen).map_err(Failure::other)?)?,
     }
     if seen.acknowledged == 0 {
-        let why = trouble.unwrap_or_else(|| "it has not answered yet".into());
+        let why = trouble.unwrap_or_else(|| "no response yet".into());
         return Err(Failure::unreachable(format!(
-            "the cluster took no write: {why}; check its seeds and the user's rights"
+            "the cluster acknowledged no write: {why}; check its seeds and the user's permissions"
         )));
     }
     Ok(if seen.harm().is_some() { Exit::Other } else { Exit::Completed })

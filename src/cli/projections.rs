@@ -1,4 +1,4 @@
-//! `projections`: the files of `projections/` in the store's own engine.
+//! `projections`: deploys the JavaScript files in `projections/` to the event store, and shows their status.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -9,14 +9,14 @@ use crate::esdb::{ProjectionStatus, Projections, ProjectionsError, ProjectionsLe
 use crate::exit::Exit;
 use crate::views::{columns, plain};
 
-/// A projection that this program brings along.
+/// A projection that is bundled with this program.
 struct Ours {
     name: &'static str,
     text: &'static str,
     emit: bool,
 }
 
-/// The projection that keeps the state of every update.
+/// The name of the projection that keeps the state of every update.
 pub const UPDATE_STATE: &str = "esdb-rollout-update-state";
 
 const OURS: [Ours; 2] = [
@@ -28,40 +28,40 @@ const OURS: [Ours; 2] = [
     },
 ];
 
-/// The system projection whose streams ours read.
+/// The system projection whose streams the bundled projections read.
 const BY_CATEGORY: &str = "$by_category";
 
 /// Options of `projections`.
 #[derive(Args, Debug)]
 pub struct ProjectionsArgs {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: ProjectionsCommand,
 }
 
-/// What to do with the projections.
+/// The subcommands of `projections`.
 #[derive(Debug, Subcommand)]
 pub enum ProjectionsCommand {
-    /// Create the projections in the store, or update them
+    /// Create or update the projections in the event store
     #[command(after_help = "\
-They are for you and your own programs: esdb-rollout needs neither. esdb-rollout-update-state keeps the state of every update.
-esdb-rollout-cluster-updates keeps the active update and the last result of every cluster, and links its requests, acceptances and ends into the
-stream clusterUpdates-CLUSTER.
+The projections are for your own tools; esdb-rollout needs neither of them. esdb-rollout-update-state keeps the state of
+every update. esdb-rollout-cluster-updates keeps each cluster's active update and last result, and links its request,
+acceptance and end events into the stream clusterUpdates-CLUSTER.
 
-A projection that is up to date is left alone. One of an older version is changed and begins anew: the links that it wrote before then stand
-twice.
+An up-to-date projection is left unchanged. An older one is updated and reset, which duplicates the links that it had
+already written.
 
-Both need the system projection $by_category. This command does not start it, since that is much work for a store with many events; it says if it
-does not run. The user must be in $admins or $ops.")]
+Both need the system projection $by_category. This command warns if that is not running, but does not start it, because
+doing so puts heavy load on a large event store. The user must be in $admins or $ops.")]
     Deploy(OutputArgs),
-    /// Show whether the projections run, and why one has failed; exit code 1 if one is faulted or missing
+    /// Show the status of the projections; exits with 1 if one is faulted or missing
     Status(OutputArgs),
 }
 
-/// How the command prints.
+/// The output options of the `projections` subcommands.
 #[derive(Args, Debug)]
 pub struct OutputArgs {
-    /// How it is printed; json: one projection a line
+    /// Output format; json prints one projection per line
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
@@ -76,14 +76,14 @@ impl From<ProjectionsError> for Failure {
     }
 }
 
-/// One line of what is printed.
+/// One projection in the output.
 struct Row {
     name: &'static str,
     action: Option<&'static str>,
     status: Option<ProjectionStatus>,
 }
 
-/// Does what the command says.
+/// Runs `projections deploy` or `projections status`.
 pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Exit, Failure> {
     let leader = projections.leader().await?;
     match &args.command {
@@ -112,13 +112,13 @@ pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Ex
     }
 }
 
-/// Brings one projection up to date, and says what that took.
+/// Brings one projection up to date, and returns the action that this required.
 async fn deploy(leader: &ProjectionsLeader, ours: &Ours) -> Result<&'static str, Failure> {
     let Ours { name, text, emit } = *ours;
     let Some(found) = leader.text(name).await? else {
         leader.create(name, text).await?;
         if emit {
-            // One that was just created may not emit, and is faulted by the first event that lets it.
+            // A new projection is not allowed to emit, and would fault on the first event for which it tries to.
             leader.update(name, text, true).await?;
             leader.enable(name).await?;
         }
@@ -126,8 +126,8 @@ async fn deploy(leader: &ProjectionsLeader, ours: &Ours) -> Result<&'static str,
     };
     if found.text != text {
         leader.disable(name).await?;
-        // Should this end before the reset that follows: no state of the old text may pass for one of the new. A text that cannot be
-        // loaded has none.
+        // Reset before updating too, so that if this command is interrupted, state from the old code cannot be mistaken
+        // for state from the new code. A projection whose code cannot be loaded has no state.
         if leader.status(name).await?.is_some_and(|status| !status.is_faulted()) {
             leader.reset(name).await?;
         }
@@ -143,8 +143,8 @@ async fn deploy(leader: &ProjectionsLeader, ours: &Ours) -> Result<&'static str,
     }
     match leader.status(name).await? {
         Some(status) if status.is_stopped() || status.is_faulted() => {
-            // Perhaps somebody stopped it, perhaps a deployment ended after its text was changed and before the states of the old one were
-            // forgotten. What writes nothing loses nothing by beginning anew.
+            // Either an operator stopped it, or a deployment was interrupted between updating the code and resetting the
+            // state. A projection that emits nothing can safely be reset to cover the second case.
             if status.is_stopped() && !emit {
                 leader.reset(name).await?;
             }
@@ -159,10 +159,10 @@ fn tell_about_categories(status: Option<&ProjectionStatus>) {
     if status.is_some_and(ProjectionStatus::is_running) {
         return;
     }
-    let found = status.map_or("not there", |s| s.status.as_str());
+    let found = status.map_or("missing", |s| s.status.as_str());
     note(&format!(
-        "{BY_CATEGORY} is {}, so the projections see no new event; start it in the server's user interface, or start the nodes with \
-         StartStandardProjections=true",
+        "{BY_CATEGORY} is {}, so the projections receive no new events; start it in the server's admin UI, or start \
+         the nodes with StartStandardProjections=true",
         plain(found)
     ));
 }

@@ -1,4 +1,4 @@
-//! `rehearse`: a whole update on a simulated cluster and EC2.
+//! `rehearse`: runs a complete update on a simulated cluster and EC2, and prints its history and a report.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -36,61 +36,61 @@ use crate::views::{columns, plain};
 #[derive(Args, Debug)]
 #[command(after_help = after_help())]
 pub struct RehearseArgs {
-    /// Number from which the simulated world is made: the same seed gives the same world [default: a random one, which is printed]
+    /// Seed for the simulator; the same seed gives the same cluster [default: random, and printed]
     #[arg(long)]
     pub seed: Option<u64>,
-    /// How many times faster than in reality instances stop and start, and nodes boot and catch up
+    /// Speed-up of EC2 transitions, boot and catch-up relative to real time
     #[arg(long, default_value_t = 10.0)]
     pub speed: f64,
-    /// Voting nodes
+    /// Number of voting nodes
     #[arg(long, default_value_t = 3)]
     pub nodes: usize,
-    /// Read-only replicas
+    /// Number of read-only replicas
     #[arg(long, default_value_t = 1)]
     pub replicas: usize,
-    /// What is done to each node
+    /// Operation to apply to each node
     #[arg(long, value_enum, default_value_t)]
     pub strategy: StrategyName,
-    /// The wanted instance type
-    #[arg(long, default_value = "m6i.xlarge", help = format!("The wanted instance type, or several, such as m6i.xlarge,esdb-4=m6i.2xlarge; the nodes have {START_TYPE} [default: m6i.xlarge]"), hide_default_value = true)]
+    /// The target instance type, or several in the syntax of `start --target-type`.
+    #[arg(long, default_value = "m6i.xlarge", help = format!("Target instance type, or per-node types such as m6i.xlarge,esdb-4=m6i.2xlarge; the nodes start as {START_TYPE} [default: m6i.xlarge]"), hide_default_value = true)]
     pub target_type: String,
-    /// Types to try, in order, where the wanted one will not start
+    /// Instance types to try, in order, if the target type fails to start
     #[arg(long, visible_alias = "fallback-type", value_name = "TYPE,…", value_delimiter = ',')]
     pub fallback_types: Vec<String>,
-    /// What to do after a failure [default: rollBackNode]
+    /// Action to take after a failure [default: rollBackNode]
     #[arg(long, value_parser = word::<OnFailure>(&["rollBackNode", "rollBackAll", "hold"]))]
     pub on_failure: Option<OnFailure>,
-    /// What to do with a node that stays silent while its instance runs [default: hold]
+    /// Action to take if a node stays unresponsive while its instance is running [default: hold]
     #[arg(long, value_parser = word::<OnSilentNode>(&["hold", "reboot"]))]
     pub on_silent_node: Option<OnSilentNode>,
-    /// A fault to play, or `list`; may be repeated
+    /// Fault to inject, or `list` to describe them all; repeatable
     #[arg(long, value_name = "NAME")]
     pub fault: Vec<String>,
-    /// Kill the worker when the first instance is stopped: another takes the update over
+    /// Kill the worker when the first instance stops, so that another worker takes over
     #[arg(long)]
     pub kill_worker: bool,
-    /// Use TLS, and users with few rights
+    /// Enable TLS and users with minimal permissions
     #[arg(long)]
     pub tls: bool,
-    /// Server version to simulate
+    /// EventStoreDB version to simulate
     #[arg(long, default_value = VERSION)]
     pub server_version: String,
-    /// Give up after this long: 90, 15m, 2h
+    /// Time out after this duration, such as 90, 15m or 2h
     #[arg(long, value_parser = duration, default_value = "15m")]
     pub timeout: Duration,
-    /// How the report is printed
+    /// Output format of the report
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// What is done to each node.
+/// The two strategies that [`RehearseArgs`] can hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum StrategyName {
-    /// Stop, change the type, start.
+    /// Resize: stop the instance, change its type, and start it.
     #[default]
     #[value(name = "Ec2InstanceTypeUpdate")]
     InstanceType,
-    /// Stop, start.
+    /// Restart: stop the instance and start it.
     #[value(name = "Ec2InstanceRestart")]
     Restart,
 }
@@ -104,7 +104,7 @@ impl From<StrategyName> for Strategy {
     }
 }
 
-/// The operation that is rehearsed, and what happens beside it.
+/// The operation, hook and freeze options of `rehearse`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RehearsalExtras {
@@ -117,10 +117,10 @@ pub struct RehearsalExtras {
     /// Take no further node after a write waited for longer than this, as `start --max-write-gap` does
     #[arg(long, value_name = "TIME", value_parser = gap)]
     max_write_gap: Option<Duration>,
-    /// Run a command before and after each node, which takes it out of a proxy and puts it back
+    /// Run hooks that drain each node from a simulated proxy before its update, and undrain it afterwards
     #[arg(long)]
     hooks: bool,
-    /// Freeze the cluster while its first node is in hand, and thaw it when the update has waited for this long
+    /// Freeze the cluster during the first node update, and thaw it after the update has waited this long
     #[arg(long, value_name = "TIME", value_parser = duration)]
     freeze: Option<Duration>,
     /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
@@ -133,7 +133,7 @@ impl RehearsalExtras {
         self.named = named_operation(options);
     }
 
-    /// The spec that `start` makes of the same options.
+    /// Builds the spec that `start` would build from the same options.
     fn spec(&self, strategy: StrategyName) -> Result<Spec, Failure> {
         let Self { run, hold_capacity, max_write_gap, named, .. } = self.clone();
         let options = TaskArgs { run, hold_capacity, max_write_gap, named, ..TaskArgs::default() };
@@ -141,7 +141,7 @@ impl RehearsalExtras {
     }
 }
 
-/// Extends `--strategy` by the strategies that are no [`StrategyName`].
+/// Extends `--strategy` to the operations that [`StrategyName`] cannot hold.
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     strategy.value_parser(strategy_parser(StrategyName::InstanceType, StrategyName::Restart))
 }
@@ -149,27 +149,28 @@ pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
 fn after_help() -> String {
     format!(
         "\
-It touches nothing of yours: cluster and EC2 are simulated, and listen on this machine alone. The worker is the real one, and keeps the update's
-events in the very cluster that it updates. A client writes to that cluster all the time; at the end every write that was acknowledged must be
-there, once.
+Your infrastructure is not touched: the cluster and EC2 are simulated, and listen only on this machine. The worker is
+the real one, and stores the update's events in the cluster that it is updating. A probe writes to that cluster
+throughout, and at the end every acknowledged write must be present exactly once.
 
-With --tls the nodes speak TLS, with certificates made for this run, and each client has a user of its own, with as few rights as it needs.
+With --tls, the nodes use certificates generated for this run, and each client has its own user with minimal
+permissions.
 
-Faults for --fault, which `--fault list` explains: {}.
+Faults (see `--fault list`): {}.
 
---output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), seed, speed, events,
-elections, wallSeconds, timesUnavoidable, waits {{unavoidableSeconds, gatesSeconds, ratio}}, writes {{acknowledged, lost, duplicated,
-longestGapMs}}, and nodes, in the order in which they were updated: name, roleAtSelection, fromType, toType, seconds {{prepare, stop, modify, start,
-rejoin, catchUp, total}}, result (updated, rolledBack, failed, pending).
+--output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), seed,
+speed, events, elections, wallSeconds, timesUnavoidable, waits {{unavoidableSeconds, gatesSeconds, ratio}}, writes
+{{acknowledged, lost, duplicated, longestGapMs}}, and nodes in update order: name, roleAtSelection, fromType, toType,
+seconds {{prepare, stop, modify, start, rejoin, catchUp, total}}, result (updated, rolledBack, failed, pending).
 
 {}
-A lost or doubled write ends with 1, whatever became of the update.
+If a write was lost or duplicated, an update that completed exits with 1.
 
 Examples:
   esdb-rollout rehearse
   esdb-rollout rehearse --tls
   esdb-rollout rehearse --nodes 5 --replicas 0 --target-type r6i.xlarge
-  esdb-rollout rehearse --strategy Scavenge
+  esdb-rollout rehearse --strategy scavenge
   esdb-rollout rehearse --run upgrade
   esdb-rollout rehearse --hooks
   esdb-rollout rehearse --freeze 10s
@@ -182,19 +183,19 @@ Examples:
     )
 }
 
-/// The faults, a line each: how an update ends with it, and what it does.
+/// Formats the table for `--fault list`: each fault, the update's expected outcome, and a description.
 pub(super) fn faults() -> String {
     let rows = Fault::NAMES.iter().map(|(name, what)| [*name, Fault::ends(name), *what]);
-    let rows = [["FAULT", "THE UPDATE IS", "WHAT HAPPENS"]].into_iter().chain(rows);
+    let rows = [["FAULT", "OUTCOME", "DESCRIPTION"]].into_iter().chain(rows);
     columns(&rows.map(|row| row.map(str::to_owned).to_vec()).collect::<Vec<_>>())
 }
 
-/// The names of the faults, for help texts.
+/// Lists the fault names for `--help`.
 pub(super) fn fault_names() -> String {
     Fault::NAMES.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
 }
 
-/// The names of faults as they are now; of one that was given up it is said which says the same.
+/// Replaces retired fault names with their current names, and prints a note for each.
 pub(super) fn known_faults(names: &[String]) -> Vec<String> {
     let known = |name: &String| match Fault::renamed(name) {
         Some(now) => {
@@ -206,12 +207,12 @@ pub(super) fn known_faults(names: &[String]) -> Vec<String> {
     names.iter().map(known).collect()
 }
 
-/// A seed that is short enough to be typed.
+/// Returns a random seed that is short enough to type.
 pub(super) fn fresh_seed() -> u64 {
     fresh_id().as_u64_pair().1 % 1_000_000
 }
 
-/// Rehearses an update, and prints what came of it.
+/// Rehearses an update and prints the report.
 pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print(&faults())?;
@@ -261,14 +262,14 @@ fn failure(error: RehearsalError) -> Failure {
     }
 }
 
-/// What is shown meanwhile: the history on stdout where people read it, and on a terminal a line for each node, kept up to date.
+/// Displays progress: the history on stdout in table format, and a live line per node if stderr is a terminal.
 struct RehearsalDisplay {
     /// Whether the history is printed.
     lines: bool,
     shown: usize,
     asides: Asides,
     live: Option<Live>,
-    /// The first line that could not be printed, and why.
+    /// The first error from writing to stdout. It is returned after the rehearsal.
     broken: Option<Failure>,
 }
 
@@ -301,8 +302,8 @@ impl RehearsalDisplay {
             RehearsalProgress::Ready(stage) => {
                 self.say(&opening(stage, options));
                 match page(stage) {
-                    Ok(link) => self.say(&format!("watch it in a browser, and steer it there: {link}")),
-                    Err(error) => self.say(&format!("there is no page to watch it on: {error}")),
+                    Ok(link) => self.say(&format!("watch and control the update in a browser: {link}")),
+                    Err(error) => self.say(&format!("cannot serve the web page: {error}")),
                 }
             }
             RehearsalProgress::Looked(look) => {
@@ -315,20 +316,20 @@ impl RehearsalDisplay {
                     live.show_nodes(&look, history);
                 }
             }
-            RehearsalProgress::WorkerKilled => self.say("the worker was killed, and another one was started"),
+            RehearsalProgress::WorkerKilled => self.say("killed the worker and started another"),
         }
     }
 
-    /// What happened up to a moment, and is no event of the update.
+    /// Prints the side events (hook runs and the freeze) up to `moment`.
     fn asides_until(&mut self, moment: jiff::Timestamp) {
         for Aside { at, name, node, told, .. } in self.asides.take_until(moment) {
             let (at, node) = (at.strftime("%H:%M:%SZ"), node.as_ref().map_or("", NodeName::as_str));
-            // In the columns of the history, without a revision.
+            // Aligned with the history's columns. A side event has no revision.
             self.line(&format!("{at}  {:>4}  {name:<28}  {node:<10}  {told}", "-"));
         }
     }
 
-    /// A line of data.
+    /// Prints a line of the history to stdout.
     fn line(&mut self, text: &str) {
         if !self.lines {
             return;
@@ -343,7 +344,7 @@ impl RehearsalDisplay {
         }
     }
 
-    /// A word by the way.
+    /// Prints a message to stderr without corrupting the live display.
     fn say(&self, text: &str) {
         match &self.live {
             Some(live) => live.area.suspend(|| note(text)),
@@ -357,7 +358,7 @@ impl RehearsalDisplay {
             whole.finish_and_clear();
             writes.finish_and_clear();
             nodes.values().for_each(ProgressBar::finish_and_clear);
-            // An error here means that the terminal has gone.
+            // An error means that the terminal is gone, so there is nowhere to report it.
             drop(area.clear());
         }
     }
@@ -379,7 +380,7 @@ impl Live {
     }
 }
 
-/// Serves the page of a worker for as long as the rehearsal lasts. Gives the link to it.
+/// Serves the worker's web page for the duration of the rehearsal, and returns its URL.
 fn page(stage: &Stage) -> anyhow::Result<String> {
     let admin: Arc<dyn ClusterAdmin> = Arc::new(HttpAdmin::new(stage.admin(WORKER))?);
     let sights = Sights {
@@ -399,7 +400,7 @@ fn opening(stage: &Stage, options: &Options) -> String {
     let silent = first_answer_timeout(*speed);
     let shortened = if silent < FIRST_ANSWER_TIMEOUT {
         format!(
-            "; a node counts as silent after {} s here, and after {} s in production (first_answer_timeout_seconds)",
+            "; a node counts as unresponsive after {} s here, and after {} s in production (first_answer_timeout_seconds)",
             silent.as_secs(),
             FIRST_ANSWER_TIMEOUT.as_secs()
         )

@@ -1,4 +1,4 @@
-//! `report`: an update as one HTML file, to attach to a ticket.
+//! `report`: writes an update as a self-contained HTML file, for example to attach to a ticket.
 
 use std::io::IsTerminal;
 
@@ -17,15 +17,15 @@ use crate::report::render;
 /// Options of `report`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The file says what was changed, by whom and why, whether it went well, and what is left to do; then each node, decisions, checks and every event.
-It loads nothing, so it can be mailed, attached to a ticket and printed.
+The report shows what was changed, by whom and why, the outcome, and any remaining actions. It then lists the nodes,
+decisions, checks and events. It loads no external resources, so it can be emailed, attached to a ticket or printed.
 
-Times are UTC. The update's beginning and end are also told by this machine's time zone, or the one that TZ names.
+Times are in UTC. The start and end are also shown in this machine's time zone, or the one set in TZ.
 
 Example:
   esdb-rollout report ID > update.html")]
 pub struct ReportArgs {
-    /// The update
+    /// Update id
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
 }
@@ -33,8 +33,7 @@ pub struct ReportArgs {
 /// Prints the report of an update.
 pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     if std::io::stdout().is_terminal() {
-        let text =
-            format!("a report is a file for a browser; write it to one: esdb-rollout report {} > update.html", args.id);
+        let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
         return Err(Failure::usage(text));
     }
     let told = told(log, clock, config, args.id).await?;

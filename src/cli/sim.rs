@@ -1,4 +1,4 @@
-//! `sim`: a simulated cluster and EC2, served until it is told to stop.
+//! `sim`: serves a simulated cluster and EC2 until it is interrupted.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -21,86 +21,86 @@ use crate::rehearsal::{
 };
 use crate::sim::wire::Hardening;
 
-// As it was released.
+// The released name.
 #[doc(hidden)]
 pub use self::AddedSimArgs as AddedArgs;
 
-/// So long before AWS announces it.
+/// How far ahead a simulated instance retirement is scheduled.
 const NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Options of `sim`.
 #[derive(Args, Debug)]
 #[command(after_help = after_help())]
 pub struct SimArgs {
-    /// Seed of the simulated world [default: a random one, which is printed]
+    /// Seed for the simulator [default: random, and printed]
     #[arg(long)]
     pub seed: Option<u64>,
-    /// How much quicker than real EC2 transitions, boot and catch-up are
+    /// Speed-up of EC2 transitions, boot and catch-up relative to real time
     #[arg(long, default_value_t = 10.0)]
     pub speed: f64,
-    /// Voting nodes
+    /// Number of voting nodes
     #[arg(long, default_value_t = 3)]
     pub nodes: usize,
-    /// Read-only replicas
+    /// Number of read-only replicas
     #[arg(long, default_value_t = 1)]
     pub replicas: usize,
-    /// Server version to simulate
+    /// EventStoreDB version to simulate
     #[arg(long, default_value = VERSION)]
     pub server_version: String,
-    /// Address of the first node; the others follow, one address each
+    /// IP address of the first node; the other nodes use the following addresses
     #[arg(long, default_value_t = Ipv4Addr::new(127, 0, 10, 1))]
     pub base_ip: Ipv4Addr,
     /// Port of the nodes
     #[arg(long, default_value_t = NODE_PORT)]
     pub port: u16,
-    /// Address of EC2
+    /// IP address of the simulated EC2 endpoint
     #[arg(long, default_value_t = Ipv4Addr::new(127, 0, 10, 100))]
     pub ec2_ip: Ipv4Addr,
-    /// Port of EC2
+    /// Port of the simulated EC2 endpoint
     #[arg(long, default_value_t = 4566)]
     pub ec2_port: u16,
-    /// Let the nodes follow the instances of this EC2 (moto, LocalStack), found by the nodes' addresses, and serve none
+    /// Use an external EC2 emulator (moto, LocalStack); nodes are matched to its instances by IP address
     #[arg(long, value_name = "URL", conflicts_with_all = ["ec2_ip", "ec2_port"])]
     pub ec2_endpoint: Option<String>,
     /// Region of the instances at --ec2-endpoint
     #[arg(long, value_name = "REGION", default_value = REGION, requires = "ec2_endpoint")]
     pub ec2_region: String,
-    /// A fault to play, or `list`; may be repeated
+    /// Fault to inject, or `list` to describe them all; repeatable
     #[arg(long, value_name = "NAME")]
     pub fault: Vec<String>,
-    /// Type of which starts fail, for faults that name no type themselves
+    /// Instance type that fails to start, for faults that do not specify one
     #[arg(long, default_value = "m6i.xlarge")]
     pub target_type: String,
-    /// Serve streams over plain HTTP as well, for curl: /streams/NAME in JSON
+    /// Also serve streams as JSON over HTTP at /streams/NAME, for curl
     #[arg(long)]
     pub enable_atom_pub_over_http: bool,
-    /// Serve TLS with certificates of a CA made for this run, and know users: admin, ops, worker (in $ops) and app (without groups)
+    /// Enable TLS with a temporary CA, and create the users admin, ops, worker (in $ops) and app (no groups)
     #[arg(long)]
     pub tls: bool,
-    /// Folder for the CA's certificate and the users' credentials [default: a temporary one, which goes with the cluster]
+    /// Directory for the CA certificate and credentials files [default: temporary, removed on exit]
     #[arg(long, value_name = "FOLDER", requires = "tls")]
     pub tls_folder: Option<PathBuf>,
-    /// User that the configuration names: admin, ops, worker or app
+    /// User in the generated configuration: admin, ops, worker or app
     #[arg(long, value_name = "USER", default_value = WORKER, requires = "tls", value_parser = stage_user)]
     pub tls_user: String,
-    /// Write the configuration there as well
+    /// Also write the generated configuration to this file
     #[arg(long, value_name = "FILE")]
     pub write_config: Option<PathBuf>,
 }
 
-/// How the simulated nodes are secured.
+/// The node hardening options of `sim`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct AddedSimArgs {
-    /// Harden the nodes: they name their members to users alone, and have no admin page
+    /// Harden the nodes: require authentication for gossip, and disable the admin UI
     #[arg(long, requires = "tls")]
     pub hardened: bool,
 }
 
-/// What the simulated AWS announces.
+/// The scheduled event options of `sim`.
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct AwsArgs {
-    /// AWS announces that it retires the machine of a node in a week: the node's number, from 1
+    /// Schedule an EC2 instance retirement, one week ahead, for the node with this number (from 1)
     #[arg(long, value_name = "NUMBER", conflicts_with = "ec2_endpoint")]
     pub retire: Option<usize>,
 }
@@ -108,13 +108,15 @@ pub struct AwsArgs {
 fn after_help() -> String {
     format!(
         "\
-Prints, once it serves, a configuration file and the environment for the other commands, and goes on until Ctrl-C or SIGTERM. Each node
-refuses connections while its instance is not running, and comes back with its data. Nothing is kept.
+Once the cluster is up, prints a configuration file and environment variables for the other commands, then runs until
+Ctrl-C or SIGTERM. A node refuses connections while its instance is stopped, and keeps its data across restarts. All
+data is discarded on exit.
 
-With --tls the nodes answer each user as a secure 23.10.5 does: priorities, resignations and statistics are for $ops and $admins, $all is for
-$admins until somebody else is let. Keys never leave the process; passwords are new each time.
+With --tls, the nodes enforce the permissions of a secure 23.10.5 server: priorities, resignations and statistics need
+$ops or $admins, and reading $all needs $admins unless it is granted to another user. Private keys never leave the
+process, and passwords are generated for each run.
 
-Faults for --fault, which `--fault list` explains: {}.
+Faults (see `--fault list`): {}.
 
 Examples:
   esdb-rollout sim --write-config sim.toml
@@ -124,7 +126,7 @@ then, in another terminal:
   esdb-rollout --config sim.toml worker
 and in a third:
   esdb-rollout --config sim.toml start --target-type m6i.xlarge --wait
-With TLS and users, a worker of few rights:
+With TLS, and a worker with minimal permissions:
   esdb-rollout sim --tls --tls-folder sim-tls --write-config sim.toml
   esdb-rollout --config sim.toml init --worker-user worker \\
     --credentials-file sim-tls/sim-admin.cred",
@@ -132,7 +134,7 @@ With TLS and users, a worker of few rights:
     )
 }
 
-/// Serves a simulated cluster until it is told to stop.
+/// Serves a simulated cluster until SIGTERM or SIGINT.
 pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print(&faults())?;
@@ -163,7 +165,7 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     let stage = Stage::open_hardened_at(&wishes, addresses, ec2, hardening).await.map_err(|error| match error {
         StageError::Wish(wish) => Failure::usage(wish),
         StageError::Instances(text) => Failure::usage(text),
-        StageError::Ec2(error) => Failure::unreachable(error).during("the instances of --ec2-endpoint"),
+        StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
         other @ StageError::Serve(_) => Failure::other(other),
     })?;
     if let Some(number) = aws.retire {
@@ -182,12 +184,12 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
-    note("the simulated cluster ends");
+    note("stopping the simulated cluster");
     stage.close().await;
     Ok(Exit::Completed)
 }
 
-/// AWS announces that it retires the machine of this node.
+/// Schedules an instance retirement for the node with this one-based number.
 fn retire(stage: &Stage, number: usize) -> Result<(), Failure> {
     let event = ScheduledEvent {
         code: "instance-retirement".to_owned(),
@@ -198,21 +200,21 @@ fn retire(stage: &Stage, number: usize) -> Result<(), Failure> {
         let count = world.node_count();
         let instance = number.checked_sub(1).and_then(|n| world.facts_mut().instances.get_mut(n));
         let instance = instance.ok_or_else(|| {
-            Failure::usage(format!("--retire: there is no node {number}; name one from 1 to {count}"))
+            Failure::usage(format!("--retire: there is no node {number}; specify a number from 1 to {count}"))
         })?;
         instance.events.push(event);
         Ok(())
     })
 }
 
-/// Somebody else's EC2.
+/// Connects to an external EC2 emulator.
 async fn foreign(url: &str, region: &str) -> Result<Ec2Of, Failure> {
     let config = AwsConfig { region: Some(region.to_owned()), endpoint: Some(url.to_owned()), ..AwsConfig::default() };
     let fleet = Ec2Fleet::connect(config).await.map_err(Failure::usage)?;
     Ok(Ec2Of::Foreign { fleet: Box::new(fleet), region: region.to_owned(), url: url.to_owned() })
 }
 
-/// A user that a secure stage has.
+/// Validates the value of `--tls-user`.
 fn stage_user(name: &str) -> Result<String, String> {
     if Secrets::has_user(name) {
         Ok(name.to_owned())
@@ -221,7 +223,7 @@ fn stage_user(name: &str) -> Result<String, String> {
     }
 }
 
-/// One address a node, from `first` on.
+/// Returns `count` consecutive addresses, starting at `first`.
 fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, Failure> {
     let nth = |n: usize| {
         let ip = u32::try_from(n).ok().and_then(|n| first.to_bits().checked_add(n)).map(Ipv4Addr::from_bits)?;
@@ -238,9 +240,9 @@ fn described(stage: &Stage, wishes: &Wishes, config: &str) -> String {
     let secure = stage.secrets().map_or_else(String::new, |secrets| {
         let users: Vec<&str> = secrets.users().collect();
         let folder = secrets.folder().display();
-        let fate = if secrets.is_temporary() { ", which goes with it" } else { "" };
+        let fate = if secrets.is_temporary() { " (removed on exit)" } else { "" };
         format!(
-            "# It speaks TLS and has the users {}; their files are in {folder}{fate}. Once, as an admin:\n\
+            "# TLS is enabled, with the users {}. Their files are in {folder}{fate}. Run once, as admin:\n\
              #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
             users.join(", "),
             secrets.credentials_file("admin").display()
@@ -249,7 +251,11 @@ fn described(stage: &Stage, wishes: &Wishes, config: &str) -> String {
     format!(
         "# A simulated cluster `{CLUSTER}`: {voters} voting and {replicas} read-only nodes, seed {seed}, speed {speed}.\n# EC2{}:\n{}\n\
          {secure}\n{config}",
-        if stage.ec2_is_ours() { format!(" has them on {START_TYPE} and takes any access key") } else { String::new() },
+        if stage.ec2_is_ours() {
+            format!(" runs them on {START_TYPE} and accepts any access key")
+        } else {
+            String::new()
+        },
         environment.join("\n")
     )
 }
@@ -259,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_have_addresses_of_their_own() {
+    fn nodes_get_consecutive_addresses() {
         let found = addresses(Ipv4Addr::new(127, 0, 10, 254), 2113, 3).unwrap();
         let found: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(found, ["127.0.10.254:2113", "127.0.10.255:2113", "127.0.11.0:2113"]);

@@ -1,4 +1,4 @@
-//! `status`: where an update is.
+//! `status`: prints the current status of an update.
 
 use clap::{Args, ValueEnum};
 
@@ -15,15 +15,15 @@ use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::views::article::status_document;
 
-/// How a status is printed.
+/// The output format of `status`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum StatusOutput {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// One object on one line.
+    /// JSON, one object on one line.
     Json,
-    /// The article's status document.
+    /// The status document from the article named below.
     Article,
 }
 
@@ -32,10 +32,11 @@ pub enum StatusOutput {
 #[command(after_help = format!("\
 {JSON_HELP}
 
---output article prints the status document of the article \"Scaling up/down EventStoreDB without downtime\", field for field. UpdateStrategy
-names the real operation; Run, Scavenge, HoldCapacity and Probe are added where the update uses them, so that `start --from` continues the same one.
+--output article prints the status document from the article \"Scaling up/down EventStoreDB without downtime\", with the
+same fields. UpdateStrategy names the actual operation. Run, Scavenge, HoldCapacity and Probe are added if the update
+uses them, so that `start --from` continues the same operation.
 
-With --exit-code it ends with 1 while the update runs, and else with the update's code.
+With --exit-code, the exit code is 1 while the update is running, and otherwise the update's own code.
 
 {}
 
@@ -43,21 +44,21 @@ Examples:
   esdb-rollout status ID
   esdb-rollout status --cluster prod --output json", exit::HELP))]
 pub struct StatusArgs {
-    /// The update [default: the active or the last one of the cluster]
+    /// Update id [default: the cluster's active or latest update]
     #[arg(value_name = "ID", value_parser = update_id, conflicts_with = "cluster")]
     pub id: Option<UpdateId>,
-    /// The cluster [default: the only one configured]
+    /// Cluster to show [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: StatusOutput,
-    /// End with the exit code of the update
+    /// Exit with the update's exit code
     #[arg(long)]
     pub exit_code: bool,
 }
 
-/// Prints where an update is.
+/// Prints the status of an update.
 pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let told = told(log, clock, config, meant(&args, config, log, clock).await?).await?;
     let state = &told.followed.state;
@@ -78,7 +79,7 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
     Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 
-/// The update that is asked for.
+/// Returns the given id, or else the cluster's active update, newest unassigned request or latest update, in that order.
 async fn meant(args: &StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
     if let Some(id) = args.id {
         return Ok(id);
@@ -97,7 +98,8 @@ async fn meant(args: &StatusArgs, config: &Config, log: &dyn EventLog, clock: &d
     };
     admissions.active.or(waits.map(|w| w.update)).or(admissions.ever.last().copied()).ok_or_else(|| {
         Failure::other(anyhow::anyhow!(
-            "cluster {cluster} has had no update in this store; check the name and the store, or ask for one with `esdb-rollout start`"
+            "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
+             start an update: esdb-rollout start"
         ))
     })
 }

@@ -1,4 +1,4 @@
-//! `watch`: follows an update to its end.
+//! `watch`: follows an update until it ends or needs attention.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::ports::{Clock, EventLog};
 /// Options of `watch`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-On a terminal it shows a line for each node, and keeps it up to date. Elsewhere it prints a line for each event. Ctrl-C ends the watching, not the
-update. It ends by itself when the update has ended or needs a person.
+On a terminal, shows a live status line for each node. Otherwise, prints one line per event. Exits when the update ends
+or needs attention. Ctrl-C stops watching, but does not stop the update.
 
 {JSON_HELP}
 
@@ -25,30 +25,32 @@ Examples:
   esdb-rollout watch ID
   esdb-rollout watch ID --timeout 2h --output json", exit::HELP))]
 pub struct WatchArgs {
-    /// The update
+    /// Update id
     #[arg(value_name = "ID", value_parser = update_id)]
     pub id: UpdateId,
-    /// Stop watching after this long, such as 90, 15m or 2h
+    /// Stop watching after this duration, such as 90, 15m or 2h
     #[arg(long, value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// Keep watching when the update needs a person, instead of ending with 7
+    /// Keep watching when the update needs attention, instead of exiting with 7
     #[arg(long)]
     pub stay: bool,
-    /// How the end is printed
+    /// Output format of the final status
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
-/// The fields of `--output json`, for help texts.
+/// The description of `--output json` in `--help`.
 pub const JSON_HELP: &str = "\
---output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update, cluster,
-strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker, paused, cancelling, inHand, nodes,
-elections, notRunning; and if they apply, holdCapacity, probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone,
-unmeasuredSeconds, workerSilentSeconds (its worker does not answer, so nobody acts), waiting {code, detail, numbers, remedy}, waivers[] {check,
-node, by, why, until}, code, remedy, reasons. Each of nodes has name, roleAtSelection, plannedRole, fromType, toType, type, instance, address, phase,
-result (pending, skipped, updated, rolledBack, failed), leftIn, seconds {prepare, stop, modify, start, rejoin, catchUp, total}.";
+--output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update,
+cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker,
+paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
+probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, unmeasuredSeconds,
+workerSilentSeconds (the worker is unresponsive, so the update is stalled), waiting {code, detail, numbers, remedy},
+waivers[] {check, node, by, why, until}, code, remedy and reasons. Each entry of nodes has name, roleAtSelection,
+plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
+leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}.";
 
-/// Follows an update to its end.
+/// Follows an update until it ends or needs attention, and returns its exit code.
 pub async fn run(args: WatchArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let WatchArgs { id, timeout, stay, output } = args;
     follow(log, clock, Follow { update: id, timeout, stay, output, events_are_data: true }).await

@@ -1,4 +1,4 @@
-//! The composition root: adapters, worker and commands, made of the configuration. Nothing else names an adapter.
+//! The composition root: builds the adapters and the worker from the configuration, and dispatches each subcommand.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,10 +30,11 @@ use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::observed::Policy;
 use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
 
-/// For so long a worker that has ended tells people of what it did last.
+/// How long a stopping worker waits for its pending notifications to be delivered.
 const TOLD_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Parses the arguments of this process, and returns the work that they request. Help and usage errors are printed, and end the process.
+/// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
+/// the message and exits.
 pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
     execute(CommandLine::read())
 }
@@ -45,7 +46,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
-    // A simulation uses nothing of the user's, so a mistake in their configuration must not stop it.
+    // A simulation does not use the configuration, so an error in it must not stop the simulation.
     let is_simulated = matches!(command, CliCommand::Rehearse { .. } | CliCommand::Sim { .. });
     let mut settings = if is_simulated { Settings::default() } else { settings(&global)? };
     if let CliCommand::Init(init::InitArgs { credentials_file: Some(path), .. }) = &command
@@ -54,7 +55,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         store.login = Some(LoginSource::File(path.clone()));
     }
     let (config, clock) = (&settings.config, SystemClock::start());
-    // One connection, made only for the subcommands that use it.
+    // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
     if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
@@ -128,7 +129,7 @@ async fn work(
     if let Some((listen, access)) = served {
         worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
     }
-    // Beside its work, which waits for nobody who is told of it.
+    // Notifications run in their own task, so that a slow channel never delays an update.
     let (end, ending) = tokio::sync::watch::channel(false);
     let notifier = notifier(settings.notify.clone(), &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
@@ -136,7 +137,7 @@ async fn work(
     let ended = worker::execute(args, worker, commands).await;
     end.send_replace(true);
     if let Ok(Exit::Completed) = ended {
-        // What is not told by then is told by the next worker.
+        // The next worker delivers any notifications that are still pending.
         let _ = tokio::time::timeout(TOLD_WITHIN, telling).await;
     }
     ended
@@ -146,7 +147,7 @@ async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClo
     let name = cluster_or_only(args.cluster.as_deref(), config)?;
     let Some(cluster) = config.clusters.get(&name) else {
         return Err(Failure::usage(format!(
-            "there is no cluster {name} in the configuration; correct --cluster, or add [clusters.{name}] with `seeds`"
+            "cluster {name} is not configured; correct --cluster, or add [clusters.{name}] with `seeds`"
         )));
     };
     let (client, store) = (Arc::new(client(cluster)?), Arc::new(store(config, "esdb-rollout probe")?));
@@ -161,7 +162,7 @@ fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failu
 fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, Failure> {
     let Some(store) = &config.store else {
         return Err(Failure::usage(
-            "no store is named; add [store] with `connection` to the configuration file, or --store esdb://HOST:2113",
+            "no event store is configured; add [store] with `connection` to the configuration file, or pass --store esdb://HOST:2113",
         ));
     };
     Ok(StoreConfig {
@@ -172,15 +173,15 @@ fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, F
     })
 }
 
-/// The store.
+/// Creates a client for the configured event store.
 pub fn store(config: &Config, connection_name: &str) -> Result<EventStoreLog, Failure> {
     let made = EventStoreLog::new(store_config(config, connection_name)?);
-    made.map_err(|e| Failure::usage(e).during("the store"))
+    made.map_err(|e| Failure::usage(e).during("the event store"))
 }
 
-/// A client of a cluster, as those have one who write to it.
+/// Creates a client that connects to a cluster as an application does, for the write probe.
 fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
-    // The client library cannot take IPv6 addresses for several hosts: the first of them names the others.
+    // The client library cannot parse several IPv6 hosts, so the other nodes are discovered from the first seed.
     let has_v6 = cluster.seeds.iter().any(|seed| seed.host.contains(':'));
     let seeds: Vec<String> =
         cluster.seeds.iter().take(if has_v6 { 1 } else { usize::MAX }).map(ToString::to_string).collect();
@@ -194,7 +195,7 @@ fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
     made.map_err(Failure::usage)
 }
 
-/// The same of each cluster.
+/// Creates a [`client`] for each configured cluster.
 fn clients(config: &Config) -> Result<BTreeMap<ClusterName, Arc<dyn EventLog>>, Failure> {
     let made = config.clusters.iter().map(|(name, cluster)| {
         let made = client(cluster).map(|client| (name.clone(), Arc::new(client) as Arc<dyn EventLog>));
@@ -205,10 +206,10 @@ fn clients(config: &Config) -> Result<BTreeMap<ClusterName, Arc<dyn EventLog>>, 
 
 fn store_projections(config: &Config) -> Result<Projections, Failure> {
     let made = Projections::new(&store_config(config, "")?);
-    made.map_err(|e| Failure::usage(e).during("the store"))
+    made.map_err(|e| Failure::usage(e).during("the event store"))
 }
 
-/// A worker for every cluster of the configuration.
+/// Builds a worker that manages every configured cluster.
 pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemClock) -> Result<Worker, Failure> {
     let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
@@ -216,7 +217,7 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
             "no cluster is configured; add [clusters.NAME] with `seeds` to the configuration file",
         ));
     }
-    // The server lists connections by this name, and takes ASCII only.
+    // The server shows this name in its connection list, and accepts only ASCII.
     let plain: String = name.as_str().chars().filter(|c| c.is_ascii_graphic()).collect();
     let log: Arc<dyn EventLog> = Arc::new(store(config, &format!("esdb-rollout worker {plain}"))?);
     let own = OwnInstance { configured: args.own_instance.clone(), ..OwnInstance::default() };
@@ -224,7 +225,7 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
     for (cluster, configured) in &config.clusters {
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
         let fleet = fleet(configured).await.map_err(no_fleet).map_err(during)?;
-        // Beside the worker: it only warns, and a node may be down that a worker before this one had in hand.
+        // This check only warns, so it runs in the background: a previous worker may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
         let own = own.among(&fleet).await;
         clusters.insert(cluster.clone(), handle(configured, fleet.running_on(own)).map_err(during)?);
@@ -234,7 +235,7 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
     Ok(Worker { writer, clusters, log, clock: Arc::new(clock), limits })
 }
 
-/// Who tells people of what a worker does.
+/// Builds the notifier for a worker's clusters.
 fn notifier(notify: Notify, worker: &Worker) -> Result<Notifier, Failure> {
     Ok(Notifier {
         writer: worker.writer.clone(),
@@ -246,7 +247,7 @@ fn notifier(notify: Notify, worker: &Worker) -> Result<Notifier, Failure> {
     })
 }
 
-/// The instance that this process runs on: as configured, else as found once.
+/// Identifies the EC2 instance that this process runs on, from `--own-instance` or else by a one-time detection.
 #[derive(Default)]
 struct OwnInstance {
     configured: Option<InstanceId>,
@@ -265,14 +266,14 @@ impl OwnInstance {
             let found = own_machine().await;
             match &found {
                 OwnMachine { instance: Some(own), .. } => {
-                    tracing::info!(instance = %own, "this worker runs on an instance of EC2, which it will never stop");
+                    tracing::info!(instance = %own, "this worker runs on an EC2 instance, and will never stop that instance");
                 }
                 OwnMachine { is_of_ec2: true, .. } => tracing::warn!(
-                    "this worker runs on an instance of EC2 and cannot find out which; if it is in a container, name the instance with \
-                     --own-instance, so that it never stops its own machine"
+                    "this worker runs on an EC2 instance but cannot identify it; in a container, set --own-instance so \
+                     that the worker never stops its own instance"
                 ),
                 OwnMachine { .. } => {
-                    tracing::info!("this worker does not seem to run on an instance of EC2");
+                    tracing::info!("this worker does not appear to run on an EC2 instance");
                 }
             }
             found
@@ -281,7 +282,7 @@ impl OwnInstance {
     }
 }
 
-/// The instances of a cluster. Only what is configured is looked at here, and the region looked for; nobody is called yet.
+/// Creates the EC2 client for a cluster. This validates the configuration and resolves the region, but does not call EC2.
 async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     let aws = &cluster.aws;
     Ec2Fleet::connect(AwsConfig {
@@ -293,8 +294,8 @@ async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     .await
 }
 
-/// What a worker cannot begin without. Only what stays wrong is a usage error, after which nobody starts it again: as a machine boots, its
-/// metadata service may answer too late.
+/// Converts a failure to create the EC2 client. Only a permanent error is a usage error, after which systemd does not
+/// restart the worker: while a machine boots, its metadata service may simply respond too late.
 fn no_fleet(error: FleetError) -> Failure {
     if error.class == CallClass::Terminal { Failure::usage(error.message) } else { Failure::unreachable(error.message) }
 }
@@ -303,13 +304,13 @@ async fn warn_if_denied(cluster: ClusterName, fleet: Ec2Fleet) {
     if let Err(error) = fleet.check_credentials().await {
         tracing::warn!(
             %cluster, %error,
-            "EC2 does not describe this cluster's instances, so new updates are refused (ec2Denied) and running ones wait; check the \
-             worker's credentials and the policy of its role"
+            "cannot describe this cluster's instances, so new updates are refused (ec2Denied) and running ones wait; \
+             check the worker's AWS credentials and IAM policy"
         );
     }
 }
 
-/// Where the nodes of the other clusters listen, as far as the configuration says.
+/// Returns the configured node addresses of all other clusters.
 fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
     let addresses = |cluster: &Cluster| {
         let named = cluster.nodes.values().filter_map(|node| node.address.clone());
@@ -350,7 +351,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_metadata_service_is_not_asked_where_ec2_is_another_or_the_instance_is_named() {
+    async fn instance_detection_is_skipped_with_a_custom_endpoint_or_own_instance() {
         let aws = AwsConfig {
             region: Some("eu-west-1".into()),
             endpoint: Some("http://127.0.0.1:1".into()),

@@ -1,4 +1,4 @@
-//! `worker`: does the work, until it is asked to stop.
+//! `worker`: runs a worker process, and shuts it down safely on a signal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,60 +22,61 @@ use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError, rea
 /// Options of `worker`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-It carries out the updates of every cluster in its configuration, until it is told to stop. Run two, on different machines that are none of the
-cluster's: if one dies, the other takes over after 20 s.
+The worker executes the updates of every cluster in its configuration until it is stopped. Run two workers, on separate
+machines outside the cluster: if one dies, the other takes over after 20 s.
 
-To stop it, send SIGTERM or press Ctrl-C, once. It first brings back the node that is down, if there is one, and another worker takes over at once. A
-second signal ends it immediately, and leaves that node down until a worker runs again. So does a machine that shuts down in the meantime: stop the
-worker before you reboot its machine.
+To stop a worker, send SIGTERM or press Ctrl-C once. It first returns any stopped node to service, and another worker
+then takes over immediately. A second signal exits at once, and leaves that node down until a worker runs again. The
+same happens if the machine shuts down first, so stop the worker before you reboot its machine.
 
-One update runs at a time, over all clusters. `[store] max_concurrent_updates` allows more, and --max-concurrent-updates allows this worker more. The
-others wait, the oldest first. With --stop-after-failures N no new update begins after N failures in a row, until one completes or somebody
-runs `esdb-rollout resume --after-failures`. An update that has begun is always finished.
+By default, one update runs at a time across all clusters, and the others are queued, oldest first. Raise the overall
+limit with `[store] max_concurrent_updates`, and this worker's limit with --max-concurrent-updates. With
+--stop-after-failures N, no new update starts after N consecutive failures until an update completes or you run
+`esdb-rollout resume --after-failures`. An update that has started always runs to its end.
 
-Log lines go to stderr. RUST_LOG filters them.
+Logs go to stderr. Use RUST_LOG to filter them.
 
 Examples:
   esdb-rollout worker --log-format json
   RUST_LOG=info,esdb_rollout=debug esdb-rollout worker --name blue")]
 pub struct WorkerArgs {
-    /// Name of this worker, which no other may have [default: the host's name]
+    /// Unique name of this worker [default: the host name]
     #[arg(long, env = "ESDB_ROLLOUT_WORKER_NAME")]
     pub name: Option<String>,
-    /// How many updates this worker does at a time
+    /// Maximum number of updates that this worker runs at once
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = at_least_one, env = "ESDB_ROLLOUT_MAX_CONCURRENT_UPDATES")]
     pub max_concurrent_updates: usize,
-    /// After N failed updates in a row (1 to 20), begin no new one until somebody has looked [default: go on]
+    /// Start no new update after N consecutive failures (1 to 20) [default: no limit]
     #[arg(long, value_name = "N", value_parser = up_to_twenty)]
     pub stop_after_failures: Option<usize>,
-    /// The EC2 instance that this worker runs on, so that it never stops that one; needed in a container [default: it finds out]
+    /// EC2 instance that this worker runs on and must never stop; required in a container [default: detected]
     #[arg(long, value_name = "ID", value_parser = instance_id, env = "ESDB_ROLLOUT_OWN_INSTANCE")]
     pub own_instance: Option<InstanceId>,
-    /// Run without `init`: obey every request that was ever made in this store
+    /// Run without `init`, and process every request that was ever made in this event store
     #[arg(long)]
     pub from_beginning: bool,
-    /// How log lines are written
+    /// Log format
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,
 }
 
-/// How log lines are written.
+/// The format of a worker's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One object a line.
+    /// JSON, one object per line.
     Json,
 }
 
 impl WorkerArgs {
-    /// The worker's name.
+    /// Returns the value of `--name`, or else the host name.
     pub fn worker_name(&self) -> WorkerName {
         self.name.as_deref().map_or_else(default_worker_name, WorkerName::from)
     }
 
-    /// How much it does at a time.
+    /// Returns the worker's concurrency and failure limits.
     pub fn limits(&self, config: &Config) -> Limits {
         Limits {
             own: self.max_concurrent_updates,
@@ -87,18 +88,18 @@ impl WorkerArgs {
 
 fn instance_id(text: &str) -> Result<InstanceId, String> {
     let id = Some(text).filter(|id| id.len() > 2 && id.starts_with("i-"));
-    id.map(InstanceId::from).ok_or_else(|| "an instance id looks like i-0123456789abcdef0".to_owned())
+    id.map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| "write a whole number from 1".to_owned())
+    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| "expected a positive integer".to_owned())
 }
 
 fn up_to_twenty(text: &str) -> Result<usize, String> {
-    at_least_one(text).ok().filter(|n| *n <= 20).ok_or_else(|| "write a whole number from 1 to 20".to_owned())
+    at_least_one(text).ok().filter(|n| *n <= 20).ok_or_else(|| "expected an integer from 1 to 20".to_owned())
 }
 
-/// Runs a worker until it is asked to stop.
+/// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
 pub(super) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
     let start = if args.from_beginning { StartPoint::CheckpointOrBeginning } else { StartPoint::Checkpoint };
     let listen =
@@ -131,31 +132,32 @@ pub(super) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
         if asked {
             tracing::warn!(
                 signal = signalled,
-                "ends at once, as asked twice; a node that is down stays down until a worker runs again"
+                "second signal received, exiting immediately; a stopped node stays down until a worker runs again"
             );
             running.abort();
             return Ok(Exit::Other);
         }
         asked = true;
         note(
-            "stopping, once no node is down because of it; a second signal ends it at once, and leaves such a node down",
+            "stopping once every node that this worker stopped is back in service; a second signal exits immediately \
+             and leaves such a node down",
         );
         stop.send_replace(Stop::AtSafePoint);
         tokio::spawn(hands.clone().say_what_it_waits_for());
     }
 }
 
-/// What helps after a fault of ours.
-const START_AGAIN: &str = "the worker died by a fault of its own; start it again, and it goes on where it was";
+/// The remedy for an internal error.
+const START_AGAIN: &str = "the worker crashed with an internal error; restart it, and it continues where it stopped";
 
 fn result(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Result<Exit, Failure> {
     match ended {
         Ok(Ok(())) => {
-            tracing::info!("stopped; no node is down because of this worker");
+            tracing::info!("stopped; this worker left no node down");
             Ok(Exit::Completed)
         }
         Ok(Err(error @ WorkerError::Store(_))) => {
-            Err(Failure::unreachable(format!("{error}; check the store, and the rights of its user")))
+            Err(Failure::unreachable(format!("{error}; check the event store and its user's permissions")))
         }
         Ok(Err(WorkerError::MayNotReadAll(error))) => Err(may_not_read_all(error)),
         Ok(Err(error @ WorkerError::NoHeartbeat(_))) => Err(Failure::unreachable(error)),
@@ -165,10 +167,10 @@ fn result(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Res
     }
 }
 
-/// Time to find out what to say while a worker ends: two calls to the store at their slowest. It does not hold up the end for more.
+/// The timeout for finding busy nodes during shutdown. It allows two event store calls at their slowest.
 const SAID_WITHIN: Duration = Duration::from_secs(10);
 
-/// Where a worker that ends looks for nodes that are out of service.
+/// Finds the nodes that are out of service, for the messages that a worker prints during shutdown.
 #[derive(Clone)]
 struct HeldUpdates {
     worker: WorkerName,
@@ -182,39 +184,41 @@ struct BusyNode {
     cluster: ClusterName,
     holder: WorkerName,
     node: NodeName,
-    /// What it is doing, after "is".
+    /// The node's current step, worded to follow "is".
     step: String,
-    /// Whether it serves, and continues its task without a worker.
+    /// Whether the node is in service, and continues its task without a worker.
     serves: bool,
 }
 
 impl HeldUpdates {
-    /// Says which node it brings back first.
+    /// Prints the nodes that this worker must return to service before it stops.
     async fn say_what_it_waits_for(self) {
         for BusyNode { cluster, holder, node, step, serves } in self.busy_nodes().await {
             if holder == self.worker && !serves {
                 note(&format!(
-                    "waiting for {node} of cluster {cluster}, which is {step}; if this machine goes down first, the node is left to the next worker"
+                    "waiting for {node} of cluster {cluster}, which is {step}; if this machine shuts down first, the \
+                     next worker must recover the node"
                 ));
             }
         }
     }
 
-    /// Names the nodes that others have in hand: whoever had one may have died, and this one may have been the last that could bring it back.
+    /// Warns about the nodes that are still busy. Their lease holder may have died, and this worker may have been the
+    /// last one that could recover them.
     async fn say_who_is_left(&self) {
         for BusyNode { cluster, holder, node, step, serves } in self.busy_nodes().await {
             if serves {
-                tracing::warn!(%cluster, %node, "the node continues its scavenge; a pause, a cancel or a closed window stops it only while a worker runs");
+                tracing::warn!(%cluster, %node, "the scavenge continues on this node; without a running worker, a pause, cancel or closed maintenance window cannot stop it");
                 continue;
             }
             tracing::warn!(
                 %cluster, %node, %step, %holder,
-                "a node is down in an update of another worker, and stays down unless a worker runs; check that one does, or start one"
+                "a node is down in another worker's update, and stays down unless a worker is running; check that one is, or start one"
             );
         }
     }
 
-    /// The busy nodes of all clusters, as far as the store says so in time.
+    /// Returns the busy nodes of all clusters. Logs a warning and returns none if the event store fails or times out.
     async fn busy_nodes(&self) -> Vec<BusyNode> {
         let look = async {
             let mut found = Vec::new();
@@ -240,8 +244,8 @@ impl HeldUpdates {
         };
         match tokio::time::timeout(SAID_WITHIN, look).await {
             Ok(Ok(found)) => return found,
-            Ok(Err(error)) => tracing::warn!(%error, "cannot find out which nodes are down"),
-            Err(_) => tracing::warn!("cannot find out which nodes are down: the store does not answer in time"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot determine which nodes are down"),
+            Err(_) => tracing::warn!("cannot determine which nodes are down: the event store timed out"),
         }
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! `plan` as a person runs it: the AWS SDK and the nodes' HTTP against a simulated cluster on loopback ports, spoilt or not.
+//! The `plan` command end to end: the AWS SDK and HTTP clients against healthy and misconfigured simulated clusters.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,13 +13,13 @@ use tokio::time::timeout;
 
 use crate::support::{Cluster, config};
 
-/// Longest that one command may take.
+/// The timeout for one command.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Stage {
     cluster: Cluster,
     dir: TempDir,
-    /// An update begins only where a worker runs.
+    /// A plan is ready only while a worker is running.
     worker: Option<Child>,
 }
 
@@ -84,7 +84,7 @@ impl Stage {
     }
 }
 
-/// Codes of the checks that have not passed, those for the record aside, with outcome and severity.
+/// Returns the code, outcome and severity of each check that did not pass, except informational ones.
 fn objections(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
     let checks = plan["checks"].as_array().expect("checks").iter();
     let told = checks.map(|c| {
@@ -95,7 +95,7 @@ fn objections(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_is_shown_and_nothing_is_done() {
+async fn a_plan_is_shown_and_changes_nothing() {
     let mut stage = Stage::new().await;
     let (code, plan) = stage.plan(&["--target-type", "r6i.large", "--strict"]).await;
     assert_eq!(objections(&plan), BTreeSet::new());
@@ -108,7 +108,7 @@ async fn a_plan_is_shown_and_nothing_is_done() {
     assert!(of("toType").iter().all(|t| t == "r6i.large"));
     let digest = plan["digest"].as_str().unwrap();
 
-    // For people, with the digest to ask with.
+    // The text output includes the `start` command with the digest.
     let (code, table, _) = stage.run(&["plan", "--target-type", "r6i.large", "--plan-digest", digest]).await;
     assert_eq!(code, 0, "{table}");
     for line in [
@@ -122,7 +122,7 @@ async fn a_plan_is_shown_and_nothing_is_done() {
     let (code, other) = stage.plan(&["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]).await;
     assert_eq!((code, other["reasons"][0]["code"].as_str()), (3, Some("planDigestDiffers")));
 
-    // Every unknown key of the configuration is named.
+    // Every unknown configuration key is reported.
     let text = stage.configuration().replace("tls = false", "tls = false\nvoterz = 3") + "\n[clustrs]\nx = 1\n";
     std::fs::write(stage.file(), text).unwrap();
     let (code, _, stderr) = stage.run(&["plan", "--target-type", "r6i.large"]).await;
@@ -130,7 +130,7 @@ async fn a_plan_is_shown_and_nothing_is_done() {
     assert!(stderr.contains("voterz") && stderr.contains("clustrs"), "{stderr}");
     assert_eq!(stage.cluster.world.with(|w| (w.elections(), w.instance_type(3).to_owned())), (0, "m6i.xlarge".into()));
 
-    // Without a worker it would not begin.
+    // Without a worker, the plan is refused.
     std::fs::write(stage.file(), stage.configuration()).unwrap();
     stage.worker.take().unwrap().kill().await.unwrap();
     let (code, alone) = stage.plan(&["--target-type", "R6I.large "]).await;
@@ -140,7 +140,7 @@ async fn a_plan_is_shown_and_nothing_is_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_is_seen_over_the_wire_and_can_be_waived() {
+async fn preflight_checks_detect_misconfigured_instances() {
     let stage = Stage::new().await;
     stage.cluster.world.with(|w| {
         let facts = w.facts_mut();
@@ -216,7 +216,7 @@ async fn what_is_wrong_is_seen_over_the_wire_and_can_be_waived() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_may_not_be_asked_is_unknown_and_a_waiver_makes_ready() {
+async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     let stage = Stage::new().await;
     stage.cluster.world.with(|w| {
         for action in ["DescribeInstanceAttribute", "DescribeInstanceStatus", "DescribeVolumes"] {
@@ -238,9 +238,9 @@ async fn what_may_not_be_asked_is_unknown_and_a_waiver_makes_ready() {
     assert!(found["found"].as_str().unwrap().contains("UnauthorizedOperation"), "{found}");
 
     assert_eq!(stage.plan(&[&waive[..], &["--strict"]].concat()).await.0, 3, "warnings are not ready with --strict");
-    assert_eq!(stage.plan(&line).await.0, 3, "nothing is waived by itself");
+    assert_eq!(stage.plan(&line).await.0, 3, "nothing is waived by default");
 
-    // Asked for in the same words, the waiver stands behind the request, in one append.
+    // With the same options, `start` appends the waiver directly after the request.
     let start = [&["start"], &waive[..], &["--plan-digest", plan["digest"].as_str().unwrap()]].concat();
     let (code, id, stderr) = stage.run(&start).await;
     assert_eq!(code, 0, "{stderr}");
@@ -313,7 +313,7 @@ async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     stage.cluster.wire.shutdown().await;
 }
 
-/// What a worker says, and its exit code, with nothing around it and no region but in these settings.
+/// Runs a worker in an empty environment, with no region except from these arguments. Returns its exit code and stderr.
 async fn worker_without_a_region(aws: &str, region: Option<&str>) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("esdb-rollout.toml");
@@ -328,16 +328,16 @@ async fn worker_without_a_region(aws: &str, region: Option<&str>) -> (Option<i32
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// A machine that boots: no region is configured, and its metadata service does not answer yet.
+/// Simulates a booting machine: no region is configured, and the metadata service is not available yet.
 #[tokio::test]
-async fn a_worker_that_is_told_no_region_is_to_be_started_again() {
+async fn a_worker_without_a_region_exits_with_a_retryable_code() {
     let (code, said) = worker_without_a_region("", None).await;
     assert_eq!(code, Some(9), "{said}");
     assert!(said.contains("cluster prod") && said.contains("AWS_REGION"), "{said}");
 }
 
 #[tokio::test]
-async fn a_region_that_is_none_stops_a_worker_for_good_and_names_the_one_that_was_meant() {
+async fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
     for (aws, region, told) in [
         ("aws = { region = \"eu_west_1\" }\n", None, "write eu-west-1 in the cluster's `aws` section"),
         ("", Some("eu-west-1a"), "write eu-west-1 in AWS_REGION"),

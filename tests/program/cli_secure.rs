@@ -1,4 +1,4 @@
-//! The commands against `sim --tls`: prepared by an admin, refused to a user of no rights, and never telling a password.
+//! The commands against `sim --tls`: setup by an admin, refusal of a user without permissions, and no leaked passwords.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use crate::processes::stage::{Process, net};
 
 struct Stage {
     dir: TempDir,
-    /// What every command said, for the secrets that must not be in it.
+    /// The output of every command, which is searched for leaked passwords.
     said: String,
     _sim: Process,
 }
@@ -36,7 +36,7 @@ impl Stage {
             .unwrap();
         let mut stage = Stage { dir, said: String::new(), _sim: Process(sim) };
         for _ in 0..300 {
-            // A stream that does not exist can be read as soon as there is a leader, by any user.
+            // `list` succeeds as soon as there is a leader, because any user can read a stream that does not exist.
             if stage.path("sim.toml").exists() && stage.run(&["list"]).0 == 0 {
                 return stage;
             }
@@ -53,7 +53,7 @@ impl Stage {
         std::fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    /// Waits until a process has written this to its log.
+    /// Waits until the log file contains `what`.
     fn until_said(&self, log: &str, what: &str) {
         for _ in 0..300 {
             if self.text(log).contains(what) {
@@ -61,7 +61,7 @@ impl Stage {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("not said: {what}\n{}", self.text(log));
+        panic!("not logged: {what}\n{}", self.text(log));
     }
 
     fn command(&self, config: &Path) -> Command {
@@ -71,7 +71,7 @@ impl Stage {
         command
     }
 
-    /// Runs a command; gives its exit code, stdout and stderr.
+    /// Runs a command, and returns its exit code, stdout and stderr.
     fn run(&mut self, line: &[&str]) -> (i32, String, String) {
         let output = self.command(&self.path("sim.toml")).args(line).output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -81,7 +81,7 @@ impl Stage {
         (output.status.code().unwrap_or(-1), stdout, stderr)
     }
 
-    /// A configuration in which the cluster is reached as another user, or with another password.
+    /// Writes a configuration that uses other credentials for the cluster, and returns its path.
     fn config_as(&self, credentials: &Path) -> PathBuf {
         let text = self.text("sim.toml");
         let (store, cluster) = text.split_once("[clusters.").unwrap();
@@ -95,16 +95,16 @@ impl Stage {
 }
 
 #[test]
-fn what_a_user_may_not_is_said_and_nothing_is_stopped() {
+fn missing_permissions_are_reported_and_no_node_is_stopped() {
     let mut stage = Stage::new();
     let passwords: Vec<String> = ["admin", "ops", "worker", "app"]
         .iter()
         .map(|user| stage.text(&format!("tls/sim-{user}.cred")).trim_end().split_once(':').unwrap().1.to_owned())
         .collect();
-    assert!(passwords.iter().all(|p| p.len() >= 32), "passwords that nobody guesses");
+    assert!(passwords.iter().all(|p| p.len() >= 32), "the passwords are random");
     let admin = stage.path("tls/sim-admin.cred").display().to_string();
 
-    // The worker's user may not read $all until an admin lets it.
+    // The worker's user cannot read $all until an admin grants it.
     let (code, _, stderr) = stage.run(&["init"]);
     assert!(code == 1 && stderr.contains("--worker-user"), "{code} {stderr}");
     let mut early = stage.command(&stage.path("sim.toml"));
@@ -121,15 +121,15 @@ fn what_a_user_may_not_is_said_and_nothing_is_stopped() {
     let (code, stdout, stderr) = stage.run(&[&let_read[..], &["--dry-run"]].concat());
     assert!(code == 0 && stdout.contains("would allow user worker to read $all"), "{stdout}{stderr}");
     let (code, stdout, stderr) = stage.run(&let_read);
-    assert!(code == 0 && stdout.contains("user worker may read $all from now on"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("user worker can now read $all"), "{stdout}{stderr}");
     let (code, stdout, stderr) = stage.run(&let_read);
     assert!(code == 0 && stdout.contains("already"), "{stdout}{stderr}");
     stage.until_said("early", "begins");
     drop(early);
     let (code, stdout, stderr) = stage.run(&["init"]);
-    assert!(code == 0 && stdout.contains("was prepared before"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("is already initialised"), "{stdout}{stderr}");
 
-    // A user of the cluster who is no operator, and a wrong password: refused before anything is touched.
+    // A user outside $ops and a wrong password are both refused before any node is touched.
     let wrong = stage.path("tls/wrong.cred");
     std::fs::write(&wrong, "worker:Wr0ng-secret\n").unwrap();
     for (credentials, why) in [
@@ -160,6 +160,6 @@ fn what_a_user_may_not_is_said_and_nothing_is_stopped() {
     }
     stage.said.push_str(&(stage.text("sim.out") + &stage.text("sim.log")));
     for secret in passwords.iter().map(String::as_str).chain(["Wr0ng-secret"]) {
-        assert!(!stage.said.contains(secret), "a password was said");
+        assert!(!stage.said.contains(secret), "a password was printed");
     }
 }

@@ -1,4 +1,4 @@
-//! The commands as a person runs them, against a simulated cluster on loopback ports.
+//! The client commands and the worker end to end, against a simulated cluster on loopback ports.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::support::{Cluster, config, free_addresses};
 
-/// Longest that one command may take; an update of three nodes takes about half a minute of real gossip.
+/// The timeout for one command. An update of three nodes takes about half a minute, because gossip runs in real time.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 struct Stage {
@@ -77,7 +77,7 @@ impl Stage {
         told(output.expect("the command runs"))
     }
 
-    /// Runs a command that must succeed, and gives its stdout.
+    /// Runs a command that must succeed, and returns its stdout.
     async fn data(&self, line: &[&str]) -> String {
         let (code, stdout, stderr) = self.run(line).await;
         assert_eq!(code, 0, "{line:?}\n{stdout}\n{stderr}");
@@ -94,7 +94,7 @@ impl Stage {
         command.spawn().expect("a worker")
     }
 
-    /// Asks for the status until it is so.
+    /// Polls `status` until the predicate holds.
     async fn until(&self, id: &str, what: &str, so: impl Fn(&Value) -> bool) -> Value {
         let looked = async {
             loop {
@@ -105,7 +105,9 @@ impl Stage {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         };
-        timeout(PATIENCE, looked).await.unwrap_or_else(|_| panic!("never so: {what}\n{}", self.worker_log()))
+        timeout(PATIENCE, looked)
+            .await
+            .unwrap_or_else(|_| panic!("timed out waiting until {what}\n{}", self.worker_log()))
     }
 
     fn worker_log(&self) -> String {
@@ -126,7 +128,7 @@ fn json(text: &str) -> Value {
 async fn a_whole_update_by_command_line() {
     let stage = Stage::new().await;
 
-    // A worker does not begin before somebody said from where requests are obeyed.
+    // A worker refuses to start before `init` has set the checkpoint.
     let (code, _, stderr) = stage.run(&["worker", "--name", "w1"]).await;
     assert_eq!(code, 2, "{stderr}");
     assert!(stderr.contains("esdb-rollout init"), "{stderr}");
@@ -137,9 +139,9 @@ async fn a_whole_update_by_command_line() {
     let (code, set, stderr) = stage.run(&["init"]).await;
     assert_eq!(code, 0, "{stderr}");
     assert!(set.contains("the checkpoint is set at C:") && set.contains("$maxCount 1"), "{set}");
-    assert!(set.contains(old.trim()) && stderr.contains("1 found"), "the request of before is listed: {set}{stderr}");
+    assert!(set.contains(old.trim()) && stderr.contains("1 found"), "the earlier request is listed: {set}{stderr}");
     let again = stage.data(&["init"]).await;
-    assert!(again.contains("was prepared before") && !again.contains("$maxCount"), "{again}");
+    assert!(again.contains("is already initialised") && !again.contains("$maxCount"), "{again}");
 
     let mut worker = stage.worker();
     let line = [
@@ -167,7 +169,7 @@ async fn a_whole_update_by_command_line() {
     assert_eq!(done["nodes"][2]["roleAtSelection"], "Leader", "the leader last");
     assert!(
         stderr.contains("UpdatePlanned") && stderr.contains("UpdateCompleted"),
-        "events are told meanwhile: {stderr}"
+        "events are printed while waiting: {stderr}"
     );
     let id = done["update"].as_str().expect("an id").to_owned();
 
@@ -195,7 +197,7 @@ async fn a_whole_update_by_command_line() {
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("has ended (completed)"), "{stderr}");
 
-    // A second one: every node has its type, so it waits for nobody; paused first, it waits for us.
+    // A second update stops at an approval gate after its first node.
     let line = ["start", "--strategy", "Ec2InstanceRestart", "--gates", "afterFirst", "--wait", "--output", "json"];
     let (code, stdout, stderr) = stage.run(&line).await;
     assert_eq!(code, 7, "{stdout}\n{stderr}");
@@ -205,13 +207,13 @@ async fn a_whole_update_by_command_line() {
         (Some("parked"), Some("approvalAwaited"))
     );
     let second = waiting["update"].as_str().expect("an id").to_owned();
-    // A third is refused, and whoever asked is told, at once and later.
+    // A third is rejected, which both `start` and `list` report.
     let (code, stdout, stderr) = stage.run(&["start", "--target-type", "M6I.large"]).await;
     let third = stdout.trim().to_owned();
     assert!(code == 3 && stderr.contains("clusterBusy") && stderr.contains(&second), "{code}: {stdout}\n{stderr}");
     let list = stage.data(&["list"]).await;
     assert!(list.lines().nth(1).is_some_and(|line| line.starts_with(&third) && line.contains("rejected")), "{list}");
-    // Nobody needs the id of the only one that runs, or the whole of another.
+    // The id of the only running update may be omitted, and any id may be abbreviated.
     let (_, _, stderr) = stage.run(&["pause", "--why", "lunch"]).await;
     assert!(stderr.contains(&format!("update {second} of prod")), "{stderr}");
     assert!(stage.data(&["status", &id[..13]]).await.contains(&id));
@@ -229,8 +231,8 @@ async fn a_whole_update_by_command_line() {
 
     let list = stage.data(&["list", "--output", "json"]).await;
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
-    assert_eq!(ids, [third.as_str(), &second, &id], "newest first, and nothing of before `init`");
-    // One that the store does not show any more is named, and the others are told all the same.
+    assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
+    // A deleted update is reported, and the others are still listed.
     let leader = stage.cluster.world.with(|w| w.leader()).expect("a leader");
     let stream = format!("clusterUpdate-{id}");
     let gone = stage.cluster.world.write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone).await;
@@ -240,9 +242,9 @@ async fn a_whole_update_by_command_line() {
     assert!(stderr.contains(&format!("update {id} of prod: the store refuses the read")), "{stderr}");
 
     let log = stage.worker_log();
-    assert!(!log.contains("tlsCAFile"), "it warns of what nobody gave: {log}");
+    assert!(!log.contains("tlsCAFile"), "a warning about a setting that was never set: {log}");
 
-    // SIGTERM: nothing is in hand, so it ends at once, and well.
+    // With no current node, the worker exits immediately and successfully on SIGTERM.
     let pid = worker.id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().await.expect("kill runs").success());
     let ended = timeout(Duration::from_secs(20), worker.wait()).await.expect("it ends").expect("its status");
@@ -251,7 +253,7 @@ async fn a_whole_update_by_command_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_worker_the_person_is_told() {
+async fn a_missing_worker_is_reported() {
     let stage = Stage::new().await;
     let (_, early, stderr) = stage.run(&["start", "--target-type", "m6i.large"]).await;
     assert!(stderr.contains("this store is not prepared"), "{stderr}");
@@ -269,16 +271,16 @@ async fn without_a_worker_the_person_is_told() {
         stage.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]).await;
     assert_eq!(code, 8, "{stdout}\n{stderr}");
     assert!(!stderr.contains("not prepared"), "{stderr}");
-    assert!(stderr.contains("no worker has taken it for 10 s"), "{stderr}");
+    assert!(stderr.contains("no worker has picked up the update after 10 s"), "{stderr}");
     let id = stdout.lines().next().expect("the id").to_owned();
     let (code, stdout, _) = stage.run(&["status", &id, "--exit-code"]).await;
-    assert_eq!(code, 1, "it runs by itself, as far as anybody knows");
+    assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
     let list = stage.data(&["list"]).await;
     assert!(list.contains(&id) && list.contains("not begun"), "{list}");
     assert!(
         !list.contains(early) && !list.contains(&elsewhere),
-        "one is obeyed by nobody, one is another cluster's: {list}"
+        "one precedes `init`, and the other is for another cluster: {list}"
     );
     let of_cluster = stage.data(&["status", "--cluster", "prod"]).await;
     assert!(of_cluster.contains(&id), "{of_cluster}");
@@ -288,9 +290,9 @@ async fn without_a_worker_the_person_is_told() {
     stage.cluster.wire.shutdown().await;
 }
 
-/// At night the machine of the only worker dies while a node is stopped: whoever looks must see it.
+/// The only worker dies while a node is stopped. Every status command must show that.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_looks_is_told_that_the_worker_is_silent_and_a_node_is_down() {
+async fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     // Long enough for the worker to be killed in between.
     let stage = Stage::with(|world| world.ec2_stop = Duration::from_secs(15)).await;
     stage.data(&["init"]).await;
@@ -316,13 +318,13 @@ async fn whoever_looks_is_told_that_the_worker_is_silent_and_a_node_is_down() {
     let (code, _, stderr) = stage.run(&["retry", &id]).await;
     assert!(code == 3 && stderr.contains("is being cancelled"), "{code}: {stderr}");
 
-    // The watch has listened for itself by now; Ctrl-C ends it, and says that nothing else ends.
+    // By now `watch` has detected the missing heartbeats itself. Ctrl-C stops only the watching.
     let pid = watch.id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().await.expect("kill runs").success());
     let (code, stdout, stderr) =
         told(timeout(PATIENCE, watch.wait_with_output()).await.expect("it ends").expect("told"));
     assert_eq!(code, 130, "{stdout}\n{stderr}");
-    assert!(stderr.contains(says) && stderr.contains("the update goes on"), "{stderr}");
+    assert!(stderr.contains(says) && stderr.contains("the update continues"), "{stderr}");
 
     let successor = stage.worker_named("w2");
     let (code, stdout, stderr) = stage.run(&["watch", &id]).await;
@@ -332,7 +334,7 @@ async fn whoever_looks_is_told_that_the_worker_is_silent_and_a_node_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_done_ends_with_its_code_and_a_remedy() {
+async fn errors_have_an_exit_code_and_a_remedy() {
     let stage = Stage::new().await;
     let nobody = free_addresses(1);
     let nobody = format!("esdb://{}?tls=false", nobody[0]);
@@ -341,7 +343,7 @@ async fn what_cannot_be_done_ends_with_its_code_and_a_remedy() {
         (&["status", unknown], 1, "there is no update"),
         (&["history", unknown], 1, "there is no update"),
         (&["status", "prod"], 2, "esdb-rollout list"),
-        (&["status", "--cluster", "test"], 1, "has had no update"),
+        (&["status", "--cluster", "test"], 1, "has no updates"),
         (&["start"], 3, "targetTypeMissing"),
         (
             &["start", "--strategy", "Ec2InstanceRestart", "--from", "/nonexistent.json"],
@@ -356,11 +358,11 @@ async fn what_cannot_be_done_ends_with_its_code_and_a_remedy() {
         assert_eq!(found, code, "{line:?}\n{stdout}\n{stderr}");
         assert!(stderr.contains(says) && stdout.is_empty(), "{line:?}: {stderr}");
     }
-    // One line, which names the host: not the client library's lines about its tries.
+    // The error is one line that names the host, without the client library's retry messages.
     let (_, _, stderr) = stage.run(&["status", unknown, "--store", &nobody]).await;
     let host = nobody.trim_start_matches("esdb://").trim_end_matches("?tls=false");
     assert!(stderr.lines().count() == 1 && stderr.contains(host), "{stderr}");
-    // In systemd's journal it is an error, which `journalctl -p err` finds.
+    // In the systemd journal it has error priority, so `journalctl -p err` finds it.
     let journal = std::fs::File::create(stage.dir.path().join("journal")).expect("a file");
     let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("where it is");
     let mut command = stage.command(&["status", unknown]);
@@ -375,7 +377,7 @@ async fn what_cannot_be_done_ends_with_its_code_and_a_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_that_goes_is_no_fault() {
+async fn a_closed_pipe_is_not_an_error() {
     let stage = Stage::new().await;
     let id = stage.data(&["start", "--target-type", "m6i.xlarge"]).await;
     let mut watch = stage.command(&["watch", id.trim()]).spawn().expect("a watch");

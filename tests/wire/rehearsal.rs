@@ -1,4 +1,4 @@
-//! A rehearsal, as `rehearse` runs it: real adapters over loopback, real time.
+//! Complete rehearsals, as `rehearse` runs them: with the real adapters over loopback, in real time.
 #![cfg(feature = "esdb")]
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use esdb_rollout::update::probing::Probing;
 use esdb_rollout::update::strategy::Strategy;
 use esdb_rollout::update::task::Task;
 
-/// EC2 in no time: what is left are the gates.
+/// Makes EC2 nearly instant, so that the safety checks take most of the time.
 fn options(seed: u64, faults: &[&str]) -> Options {
     Options {
         wishes: Wishes {
@@ -53,7 +53,7 @@ async fn a_whole_update_costs_one_election_and_no_write() {
             assert!(look.history.len() >= read, "a history only grows");
             read = look.history.len();
         }
-        RehearsalProgress::WorkerKilled => panic!("nobody asked for that"),
+        RehearsalProgress::WorkerKilled => panic!("kill_worker is not set"),
     })
     .await
     .unwrap();
@@ -75,18 +75,18 @@ async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
     let report = run(&options(2, &["start-unsupported"]), &mut |_| ()).await.unwrap();
     assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Failed, Exit::Failed), "{}", report.text());
     assert_eq!((report.elections, report.writes.lost, report.writes.duplicated), (0, 0, 0), "{}", report.text());
-    assert_eq!(report.nodes.len(), 1, "the first failure is the last node: {}", report.text());
+    assert_eq!(report.nodes.len(), 1, "the update ends at the first failure: {}", report.text());
     assert_eq!(report.nodes[0].to_type.as_ref().map(|t| t.as_str()), Some("m6i.large"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_that_stop_while_every_node_is_healthy_hold_the_update() {
+async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
     let mut probed = Beside::default();
     probed.task = Some(Task::Probed(Probing::new(Some(Duration::from_secs(5)))));
     let report = run_with(&options(4, &["store-stalls"]), &probed, &mut |_| ()).await.unwrap();
     assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Parked, Exit::Waiting), "{}", report.text());
     assert!(report.writes.longest_gap_ms > 5000 && report.writes.lost == 0, "{}", report.text());
-    // The replica, and the voter at whose stop writes stopped: no other was touched.
+    // Only the replica and the voter whose stop caused the gap were updated.
     assert_eq!(
         report.nodes.iter().map(|n| n.result).collect::<Vec<_>>(),
         [NodeResult::Updated; 2],
@@ -96,7 +96,7 @@ async fn writes_that_stop_while_every_node_is_healthy_hold_the_update() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hooks_run_around_each_node_a_freeze_holds_the_next_one_and_a_node_gets_a_type_of_its_own() {
+async fn hooks_a_freeze_and_per_node_types_work_together() {
     let mut options = options(5, &[]);
     options.wishes.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();
     let mut beside = Beside::default();
@@ -115,8 +115,8 @@ async fn hooks_run_around_each_node_a_freeze_holds_the_next_one_and_a_node_gets_
     let mut expected = vec![before, "ClusterFrozen".into(), after, "ClusterThawed".into()];
     expected.extend(report.nodes[1..].iter().flat_map(|node| around(node.name.as_str())));
     assert_eq!(happened, expected);
-    assert_eq!(report.remarks[0], "the hooks ran 8 times, and the proxy has every node again");
-    assert!(report.remarks[1].ends_with("esdb-4, which was in hand, was finished, and no other node was taken"));
+    assert_eq!(report.remarks[0], "the hooks ran 8 times, and every node is back in the proxy");
+    assert!(report.remarks[1].ends_with("the current node, esdb-4, finished, and no other node was selected"));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! A cluster that somebody has frozen: no further node of it is taken, and people are told why.
+//! Change freezes: a frozen cluster blocks updates before their next node, and reports why.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {
     freeze(args, &config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string())
 }
 
-/// How often a node was taken, and what was said of a freeze.
+/// Returns the number of selected nodes, and the details of the delays that a freeze caused.
 fn told(history: &[Recorded]) -> (usize, Vec<String>) {
     let said = history.iter().filter_map(|r| match &r.body {
         Body::Event(event) => match &**event {
@@ -42,21 +42,24 @@ fn told(history: &[Recorded]) -> (usize, Vec<String>) {
     (outline(history).matches("NodeSelected").count(), said.collect())
 }
 
-/// The world begins at midnight of 1 January 2026.
+/// The simulated clock starts at midnight on 1 January 2026.
 #[tokio::test(start_paused = true)]
-async fn an_update_waits_until_the_time_has_come_and_then_goes_on_by_itself() {
+async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     let rig = Rig::new(quick_world(51));
-    assert!(freeze_until(&rig, "2025-12-31T00:00:00Z").await.unwrap_err().contains("lies in the past"));
+    assert!(freeze_until(&rig, "2025-12-31T00:00:00Z").await.unwrap_err().contains("is in the past"));
     freeze_until(&rig, "2026-01-01T02:00:00Z").await.unwrap();
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("StepDelayed", 1).await;
-    // Another time is told as well.
+    // A new end time is recorded as a second delay.
     freeze_until(&rig, "2026-01-01T03:00:00Z").await.unwrap();
     tokio::time::sleep(Duration::from_secs(2 * 3600 + 1800)).await;
     let (taken, said) = told(&rig.history().await);
     assert_eq!((taken, said.len()), (0, 2), "{said:?}");
-    assert!(said[1].starts_with("ann has frozen prod until Thu 1 Jan 03:00 (UTC) (sales)"), "{said:?}");
+    assert!(
+        ["ann", "prod", "until Thu 1 Jan 03:00 (UTC)", "sales"].iter().all(|part| said[1].contains(part)),
+        "{said:?}"
+    );
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))) && state.parked.is_none(), "{}", lines(&history));
     stop.send(Stop::AtSafePoint).unwrap();
@@ -64,7 +67,7 @@ async fn an_update_waits_until_the_time_has_come_and_then_goes_on_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_node_in_hand_is_finished_and_what_goes_back_does_not_wait() {
+async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
     let rig = Rig::new(quick_world(52));
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
@@ -82,7 +85,7 @@ async fn the_node_in_hand_is_finished_and_what_goes_back_does_not_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_freeze_that_cannot_be_read_holds_until_somebody_ends_it() {
+async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
     let rig = Rig::new(quick_world(53));
     let prod = "prod".into();
     let typed = NewEvent {

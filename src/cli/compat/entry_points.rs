@@ -26,36 +26,37 @@ use crate::runner::Configured;
 use crate::views::progress::Progress;
 use crate::worker::{ClusterHandle, Commands, Neighbours, Worker};
 
-/// Does what a released command line says.
+/// Runs the subcommand of a [`Cli`].
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_cli(cli: Cli) -> Result<Exit, Failure> {
     run_today(cli.into()).await
 }
 
-/// Does what the command line says.
+/// Runs the subcommand of a [`Today`].
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_today(today: Today) -> Result<Exit, Failure> {
     wire::execute(today.into_command_line()).await
 }
 
 impl RequestArgs {
-    /// What is asked for, a document read.
+    /// Builds the request from the options and the `--from` document.
     ///
     /// # Errors
-    /// A document that cannot be read or understood, or whose operation a [`Wish`] cannot express; and a waiver of what may not be waived.
+    /// Fails if the document is unreadable or invalid, if a [`Wish`] cannot express its operation, or if a waiver names
+    /// a check that cannot be waived.
     pub fn wish(&self, config: &Config) -> Result<Wish, Failure> {
         let (wish, spec) = TaskArgs::default().request(self, config)?;
         if spec.operation.stops_the_instance() {
             return Ok(wish);
         }
         Err(Failure::usage(format!(
-            "the document asks for {}; pass it to `start::run`",
+            "the document specifies {}; pass it to `start::run`",
             spec.operation.strategy_name()
         )))
     }
 }
 
-/// Asks for an update.
+/// Requests an update.
 pub async fn run_start(
     args: StartArgs,
     config: &Config,
@@ -65,7 +66,7 @@ pub async fn run_start(
     run_start_with(args, TaskArgs::default(), config, log, clock).await
 }
 
-/// Asks for an update, perhaps with something else to do to each node.
+/// Requests an update with the operation options in `added`.
 pub async fn run_start_with(
     args: StartArgs,
     added: TaskArgs,
@@ -77,7 +78,7 @@ pub async fn run_start_with(
     start::execute(args, &added, &settings, log, clock).await
 }
 
-/// Shows the plan of what would be asked for. The cluster was made of the wish's own name.
+/// Prints the plan for a request. `cluster` must be the cluster that the request names.
 pub async fn run_plan(
     args: &PlanArgs,
     wish: Wish,
@@ -88,7 +89,9 @@ pub async fn run_plan(
     run_plan_among(args, &AddedArgs::default(), &[], wish, (cluster, &Neighbours::new()), log, clock).await
 }
 
-/// The same, with the other clusters that are configured. `typed`: the command line, of which the one that starts the update is made.
+/// Like [`run_plan`], and also checks for overlap with the other configured clusters.
+///
+/// `typed` is the original command line, from which the suggested `start` command is built.
 pub async fn run_plan_among(
     args: &PlanArgs,
     added: &AddedArgs,
@@ -103,12 +106,12 @@ pub async fn run_plan_among(
     plan::show(args, shown, wish, (cluster, neighbours), log, clock).await
 }
 
-/// Brings back what an update has done; of one that has ended, by a new one.
+/// Rolls back an update. If it has ended, requests a new update that restores the previous instance types.
 pub async fn rollback(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     command::rollback_when(args, RollbackArgs::default(), log, clock).await
 }
 
-/// Prints where an update is.
+/// Prints an update's progress.
 pub fn show(progress: &Progress, output: Output) -> Result<(), Failure> {
     match output {
         Output::Table => print(&progress.to_string()),
@@ -116,30 +119,30 @@ pub fn show(progress: &Progress, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Runs a worker until it is asked to stop.
+/// Runs a worker until it receives SIGTERM or SIGINT.
 pub async fn run_worker(args: &WorkerArgs, worker: Worker) -> Result<Exit, Failure> {
     run_worker_with(args, worker, Arc::new(Configured::of(&Settings::default()))).await
 }
 
-/// Runs a worker until it is asked to stop, with commands that requests may name.
+/// Like [`run_worker`], with the commands that requests may run.
 pub async fn run_worker_with(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
     worker::execute(args, worker, commands).await
 }
 
-/// Tests the receivers of the file that the configuration was read from.
+/// Tests the notification channels in the file that `config` was read from.
 #[cfg(feature = "store")]
 pub async fn run_notify(args: &notify::NotifyArgs, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
     let notify = crate::config::notify::Notify::load(config.file.as_deref())?;
     notify::execute(args, &Settings { config: config.clone(), notify, ..Settings::default() }, clock).await
 }
 
-/// Rehearses an update, and prints what came of it.
+/// Rehearses an update and prints the report.
 #[cfg(feature = "store")]
 pub async fn run_rehearse(args: &rehearse::RehearseArgs) -> Result<Exit, Failure> {
     rehearse::execute(args, &rehearse::RehearsalExtras::default()).await
 }
 
-/// Rehearses an update, perhaps with something else that is done to each node.
+/// Like [`run_rehearse`], with the operation, hook and freeze options in `added`.
 #[cfg(feature = "store")]
 pub async fn run_rehearse_with(
     args: &rehearse::RehearseArgs,
@@ -148,25 +151,25 @@ pub async fn run_rehearse_with(
     rehearse::execute(args, added).await
 }
 
-/// Serves a simulated cluster until it is told to stop.
+/// Serves a simulated cluster until SIGTERM or SIGINT.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_sim(args: &sim::SimArgs) -> Result<Exit, Failure> {
     run_sim_with(args, sim::AddedSimArgs::default()).await
 }
 
-/// Serves a simulated cluster, which may be hardened, until it is told to stop.
+/// Like [`run_sim`], with optional node hardening.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_sim_with(args: &sim::SimArgs, added: sim::AddedSimArgs) -> Result<Exit, Failure> {
     sim::execute(args, added, sim::AwsArgs::default()).await
 }
 
-/// A status without a name is of the only cluster that is configured; of several, it is of the only update under way.
+/// Returns the id lookup that `status` needs when it names neither an update nor one of several configured clusters.
 pub fn of_several_clusters(command: &Command, config: &Config) -> Option<ShortId> {
     let Command::Status(args) = command else { return None };
     named::implied_by_status(args, config)
 }
 
-/// The command with the update that was found for it.
+/// Returns `command` with `update` in place of its abbreviated or omitted id.
 pub fn about(update: UpdateId, mut command: Command) -> Command {
     match &mut command {
         Command::Start(args) => args.request.supersede = Some(update),

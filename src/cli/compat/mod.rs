@@ -20,58 +20,58 @@ use crate::config::Config;
 #[derive(Debug, Parser)]
 #[command(name = "esdb-rollout", version, max_term_width = 120, after_help = AFTER_HELP)]
 pub struct Cli {
-    /// Where the configuration and the store are.
+    /// The options that apply to every subcommand.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The subcommands of the first release. [`today::Verb`] has the later ones.
 #[derive(Debug, Subcommand)]
 #[command(mut_subcommands = with_current_help)]
 pub enum Command {
-    /// Show whether an update can begin, and what it would do
+    /// Run the preflight checks and show what an update would do
     Plan(plan::PlanArgs),
-    /// Ask for an update of a cluster
+    /// Start a rolling update of a cluster
     Start(start::StartArgs),
-    /// Show where an update is, and what it waits for
+    /// Show the status of an update
     Status(status::StatusArgs),
-    /// Follow an update to its end
+    /// Watch an update until it ends
     Watch(watch::WatchArgs),
-    /// Show every event of an update
+    /// Show the events of an update
     History(history::HistoryArgs),
-    /// List the updates of the clusters, newest first
+    /// List updates, newest first
     List(list::ListArgs),
-    /// Keep the states of updates in the store's own projections
+    /// Manage the optional EventStoreDB projections of update state
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Projections(projections::ProjectionsArgs),
-    /// Pause an update before it stops another node
+    /// Pause an update before the next node
     Pause(command::PauseArgs),
-    /// Go on after a pause
+    /// Resume a paused update
     Resume(command::ResumeArgs),
-    /// End an update early, with every node running
+    /// Cancel an update, leaving every node running
     Cancel(command::CancelArgs),
-    /// Try again after a failure
+    /// Retry a parked or failed update
     Retry(command::AgainArgs),
-    /// Give the nodes that are done their old type back
+    /// Roll back updated nodes to their previous instance type
     Rollback(command::AgainArgs),
-    /// Grant the approval that an update waits for
+    /// Approve an update that is waiting at an approval gate
     Approve(command::ApproveArgs),
-    /// Do the work: carry out the updates of the configured clusters
+    /// Run a worker, which executes the updates of the configured clusters
     Worker(worker::WorkerArgs),
-    /// Prepare a store for updates, once
+    /// Initialise the event store
     Init(init::InitArgs),
     /// Rehearse an update on a simulated cluster and EC2
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Rehearse(rehearse::RehearseArgs),
-    /// Serve a simulated cluster and EC2, to try commands on
+    /// Run a simulated cluster and EC2 to try commands against
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Sim(sim::SimArgs),
 }
 
-/// Gives a subcommand the help texts that the program has for it.
+/// Copies the program's current long help onto a released subcommand.
 fn with_current_help(released: clap::Command) -> clap::Command {
     let program = CommandLine::command();
     let Some(current) = program.find_subcommand(released.get_name()) else { return released };
@@ -79,7 +79,7 @@ fn with_current_help(released: clap::Command) -> clap::Command {
     released.after_help(Resettable::from(current.get_after_help().cloned()))
 }
 
-/// The configuration that the options and the environment name.
+/// Loads the configuration from the file and overrides that the options and the environment specify.
 pub fn configuration(global: &Global) -> Result<Config, Failure> {
     settings(global).map(|settings| settings.config)
 }

@@ -13,81 +13,81 @@ use crate::cli::{notify, probe, rehearse, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::{cli::sim, serve};
 
-/// What the command line says.
+/// The parsed command line, including the subcommands and options that [`Cli`] cannot hold.
 #[derive(Debug)]
 pub struct Today {
-    /// Where the configuration and the store are.
+    /// The options that apply to every subcommand.
     pub global: Global,
-    /// What to do.
+    /// The subcommand.
     pub verb: Verb,
-    /// New options of released subcommands.
+    /// The options that were added to the subcommands in [`Command`].
     pub added: Added,
 }
 
-/// What to do.
+/// A subcommand.
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Verb {
-    /// What was released.
+    /// A subcommand of the first release.
     #[command(flatten)]
     Released(Command),
-    /// Take no further node of a cluster until a time that you name
+    /// Block node updates on a cluster until a given time
     Freeze(freeze::FreezeArgs),
-    /// Let nodes of a frozen cluster be taken again
+    /// End a cluster's change freeze
     Thaw(freeze::ThawArgs),
-    /// Look after those who are called when an update needs a person
+    /// Test notification channels
     #[cfg(feature = "store")]
     Notify(notify::NotifyArgs),
-    /// Make a report of an update, as one HTML file
+    /// Write an HTML report of an update
     #[cfg(feature = "store")]
     Report(report::ReportArgs),
-    /// Write to a cluster all the time, as its users do, to see what an update costs them
+    /// Measure the write availability of a cluster
     #[cfg(feature = "store")]
     Probe(probe::ProbeArgs),
 }
 
-/// New options of released subcommands. Those of the subcommands that are not run have their defaults.
+/// Options that were added to the subcommands in [`Command`]. Those of other subcommands keep their defaults.
 #[derive(Debug, Default)]
 pub struct Added {
-    /// Of all that are about one update: what stands in the place of its whole id.
+    /// Set if the update's id is abbreviated or omitted.
     pub update: Option<ShortId>,
-    /// Of `plan`.
+    /// The display options of `plan`.
     pub plan: plan::AddedArgs,
-    /// Of `plan`: what would be done to each node in place of a stop and a start.
+    /// The operation options of `plan`.
     pub planned: start::TaskArgs,
-    /// Of `start`.
+    /// The operation options of `start`.
     pub start: start::TaskArgs,
-    /// Of `rehearse`.
+    /// The operation, hook and freeze options of `rehearse`.
     #[cfg(feature = "store")]
     pub rehearse: rehearse::RehearsalExtras,
-    /// Of `rollback`.
+    /// The scheduling options of `rollback`.
     pub rollback: command::RollbackArgs,
-    /// Of `worker`.
+    /// The HTTP server options of `worker`.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub worker: serve::ServeArgs,
-    /// Of `sim`.
+    /// The node hardening options of `sim`.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub sim: sim::AddedSimArgs,
-    /// Of `sim`: what AWS announces.
+    /// The scheduled event options of `sim`.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub aws: sim::AwsArgs,
 }
 
 impl Today {
-    /// The command line as clap knows it.
+    /// Returns the complete clap definition.
     pub fn command() -> clap::Command {
         CommandLine::definition()
     }
 
-    /// Reads the arguments of this process. Help and mistakes are printed, and end it.
+    /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn parse() -> Self {
         Self::of(CommandLine::read())
     }
 
-    /// Reads a command line, with the program's name before it.
+    /// Parses a command line that begins with the program's name.
     ///
     /// # Errors
-    /// What is wrong with it; or the help that it asks for.
+    /// Returns a usage error, or the requested help text as an error.
     pub fn try_parse_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
         CommandLine::read_from(line).map(Self::of)
     }
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_released_is_read_as_ever_and_what_is_new_beside_it() {
+    fn released_and_added_options_are_parsed_together() {
         let line = ["esdb-rollout", "plan", "--target-type", "t", "--strict", "--config", "x"];
         let today = Today::try_parse_from(line).unwrap();
         let Verb::Released(Command::Plan(args)) = &today.verb else { panic!("{today:?}") };
