@@ -157,7 +157,7 @@ pub(crate) enum CliCommand {
 impl CommandLine {
     /// The complete clap definition.
     pub fn definition() -> clap::Command {
-        parsing::finished(Self::command().mut_subcommands(named::options))
+        parsing::customise(Self::command().mut_subcommands(named::options))
     }
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
@@ -172,8 +172,8 @@ impl CommandLine {
     pub fn read_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
         let matches = definition.try_get_matches_from_mut(line);
-        let matches = matches.map_err(|error| parsing::with_the_verb_that_was_meant(&definition, error))?;
-        let line = parsing::nothing_is_empty(&definition, &matches).and_then(|()| Self::from_matches(&matches));
+        let matches = matches.map_err(|error| parsing::with_subcommand_hint(&definition, error))?;
+        let line = parsing::reject_empty_values(&definition, &matches).and_then(|()| Self::from_matches(&matches));
         line.map_err(|error| error.format(&mut definition))
     }
 

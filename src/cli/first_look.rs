@@ -17,11 +17,11 @@ const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulate
 pub struct FirstLook {
     /// The subcommand.
     #[command(subcommand)]
-    verb: FirstLookVerb,
+    verb: RehearseOnlyCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum FirstLookVerb {
+enum RehearseOnlyCommand {
     /// Rehearse an update on a simulated cluster and EC2
     #[command(mut_arg("strategy", rehearse::with_every_strategy))]
     Rehearse {
@@ -35,10 +35,12 @@ enum FirstLookVerb {
 impl FirstLook {
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
-        let mut command = parsing::finished(Self::command());
+        let mut command = parsing::customise(Self::command());
         let matches = command.get_matches_mut();
         let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
-        if let (FirstLookVerb::Rehearse { extras, .. }, Some((_, options))) = (&mut line.verb, matches.subcommand()) {
+        if let (RehearseOnlyCommand::Rehearse { extras, .. }, Some((_, options))) =
+            (&mut line.verb, matches.subcommand())
+        {
             extras.read_strategy(options);
         }
         line
@@ -49,7 +51,7 @@ impl FirstLook {
     /// # Errors
     /// Fails if an option is invalid or the rehearsal cannot produce a report.
     pub async fn run(self) -> Result<Exit, Failure> {
-        let FirstLookVerb::Rehearse { args, extras } = self.verb;
+        let RehearseOnlyCommand::Rehearse { args, extras } = self.verb;
         note(WITHOUT_AWS_NOTE);
         log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
         rehearse::execute(&args, &extras).await

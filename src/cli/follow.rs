@@ -26,14 +26,14 @@ use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
 
 /// The interval between reads of the update's stream. It is short enough that users notice no delay.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long to wait for a worker to pick up the update before printing a warning.
-const WORKER_HEARD_WITHIN: Duration = Duration::from_secs(10);
+const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
 
 /// How long the event store may be unavailable. It may be the cluster being updated, and so briefly have no leader, but
 /// no election takes this long.
-const STORE_PATIENCE: Duration = Duration::from_secs(60);
+const STORE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options of [`follow`].
 #[derive(Clone, Copy, Debug)]
@@ -52,77 +52,77 @@ pub struct Follow {
 
 /// Follows an update until it ends or needs attention, prints its final status, and returns its exit code.
 pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
-    let began = clock.now();
+    let started = clock.now();
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
-    let mut followed = Tracked::read(log, clock, how.update).await?;
+    let mut tracked = Tracked::read(log, clock, how.update).await?;
     let mut display = UpdateDisplay::new(how);
     let mut shown = 0;
-    let mut unheard = Unheard { since: began, told: false };
-    let mut away = Away::default();
-    let mut turn = AwaitedTurn::default();
-    let mut ears = HolderListener::default();
+    let mut no_worker = NoWorkerWarning { since: started, reported: false };
+    let mut outage = StoreOutage::default();
+    let mut supersede = SupersedeWait::default();
+    let mut monitor = HolderMonitor::default();
     let exit = loop {
-        for recorded in followed.history.recorded().iter().skip(shown) {
-            display.event(&Line::in_history(recorded, &followed.history))?;
+        for recorded in tracked.history.recorded().iter().skip(shown) {
+            display.event(&Line::in_history(recorded, &tracked.history))?;
         }
-        shown = followed.history.recorded().len();
-        let held_back = turn.held_back(log, clock, &followed).await;
-        if let Some(why) = held_back.as_ref().filter(|why| turn.is_news(why)) {
+        shown = tracked.history.recorded().len();
+        let held_back = supersede.held_back(log, clock, &tracked).await;
+        if let Some(why) = held_back.as_ref().filter(|why| supersede.should_report(why)) {
             display.note(&plain(&why.line()));
         }
-        let mut heard = ears.listen(log, clock, &followed).await;
+        let mut heard = monitor.poll(log, clock, &tracked).await;
         heard.held_back = held_back;
-        let account = followed.account(&heard, clock);
-        if let Some(news) = ears.news(&account) {
-            display.note(&news);
+        let account = tracked.account(&heard, clock);
+        if let Some(message) = monitor.status_change(&account) {
+            display.note(&message);
         }
         display.account(&account);
-        match Exit::of(followed.state()) {
+        match Exit::of(tracked.state()) {
             Some(Exit::Waiting) if how.stay => {}
             Some(exit) => break exit,
             None => {}
         }
-        let passed = clock.now().since(began);
-        if how.timeout.is_some_and(|limit| passed >= limit) {
+        let elapsed = clock.now().since(started);
+        if how.timeout.is_some_and(|limit| elapsed >= limit) {
             break Exit::TimedOut;
         }
-        let is_heard = followed.state().holder.is_some() || turn.waits() || turn.is_unknown;
-        if unheard.is_news(is_heard, clock.now()) {
+        let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
+        if no_worker.should_report(has_worker, clock.now()) {
             display.note(&format!(
                 "no worker has picked up the update after {} s; check that a worker is configured for this event store \
                  and cluster, or start one: esdb-rollout worker",
-                WORKER_HEARD_WITHIN.as_secs()
+                NO_WORKER_WARNING_DELAY.as_secs()
             ));
         }
-        let left = how.timeout.map_or(LOOK_EVERY, |limit| LOOK_EVERY.min(limit.saturating_sub(passed)));
+        let left = how.timeout.map_or(POLL_INTERVAL, |limit| POLL_INTERVAL.min(limit.saturating_sub(elapsed)));
         tokio::select! {
             () = tokio::time::sleep(left.max(Duration::from_millis(1))) => {}
             Some(()) = interrupt.recv() => break Exit::Interrupted,
         }
-        let asked = clock.now();
-        match followed.catch_up(log, clock).await {
+        let read_at = clock.now();
+        match tracked.catch_up(log, clock).await {
             Ok(_) => {
-                if away.back() {
+                if outage.end() {
                     display.note("the event store is available again");
                 }
             }
             Err(error) => {
-                away.lost(error, asked, clock.now(), &display)?;
+                outage.record(error, read_at, clock.now(), &display)?;
                 // Without a leader, the nodes that still respond can report which nodes are down.
-                let heard = read_without_leader(log, clock, how.update, away.lasts(clock.now())).await;
+                let heard = read_without_leader(log, clock, how.update, outage.duration(clock.now())).await;
                 if let Some((.., heard)) = heard {
-                    let account = followed.account(&heard, clock);
-                    ears.news(&account).iter().for_each(|news| display.note(news));
+                    let account = tracked.account(&heard, clock);
+                    monitor.status_change(&account).iter().for_each(|message| display.note(message));
                     display.account(&account);
                 }
             }
         }
     };
     display.finish();
-    let mut heard = ears.listen(log, clock, &followed).await;
-    heard.held_back = turn.held_back(log, clock, &followed).await;
-    show_account(&followed.account(&heard, clock), how.output)?;
+    let mut heard = monitor.poll(log, clock, &tracked).await;
+    heard.held_back = supersede.held_back(log, clock, &tracked).await;
+    show_account(&tracked.account(&heard, clock), how.output)?;
     if exit == Exit::Interrupted {
         note(&format!("the update continues; to watch it again: esdb-rollout watch {}", how.update));
     } else if exit == Exit::TimedOut {
@@ -148,29 +148,29 @@ pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
 
 /// Monitors the heartbeats of the update's lease holder.
 #[derive(Default)]
-struct HolderListener {
+struct HolderMonitor {
     pulse: Option<Pulse>,
-    looked: Option<Moment>,
+    polled: Option<Moment>,
     /// The code of the last observed problem that was printed.
-    told: Option<String>,
+    reported: Option<String>,
 }
 
-impl HolderListener {
+impl HolderMonitor {
     /// Returns the lease holder's health, reading its heartbeat at most once per heartbeat interval.
-    async fn listen(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Tracked) -> Heard {
+    async fn poll(&mut self, log: &dyn EventLog, clock: &dyn Clock, tracked: &Tracked) -> Heard {
         let now = clock.now();
-        let holder = followed.state().holder.as_ref().filter(|_| followed.state().end.is_none());
+        let holder = tracked.state().holder.as_ref().filter(|_| tracked.state().end.is_none());
         let Some(holder) = holder else {
             self.pulse = None;
             return Heard::default();
         };
         let same = self.pulse.take().filter(|pulse| pulse.is_of(holder));
         let mut pulse = same.unwrap_or_else(|| {
-            self.looked = None;
+            self.polled = None;
             Pulse::of(holder, now)
         });
-        if self.looked.is_none_or(|at| now.since(at) >= HEARTBEAT_EVERY) {
-            self.looked = Some(now);
+        if self.polled.is_none_or(|at| now.since(at) >= HEARTBEAT_EVERY) {
+            self.polled = Some(now);
             pulse.look(log, clock).await;
         }
         let heard = pulse.heard(clock.now());
@@ -180,9 +180,9 @@ impl HolderListener {
 
     /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
     /// the problem appears, and one when the worker responds again or another worker takes over.
-    fn news(&mut self, account: &Account) -> Option<String> {
+    fn status_change(&mut self, account: &Account) -> Option<String> {
         let heard = account.trouble.as_ref().filter(|trouble| trouble.is_heard());
-        let was = std::mem::replace(&mut self.told, heard.map(|trouble| trouble.why.code.clone()));
+        let was = std::mem::replace(&mut self.reported, heard.map(|trouble| trouble.why.code.clone()));
         match (heard, was) {
             (Some(trouble), was) if was.as_ref() != Some(&trouble.why.code) => Some(plain(&trouble.line())),
             (None, Some(was)) if was != STORE_AWAY && account.progress.verdict == "running" => {
@@ -194,38 +194,38 @@ impl HolderListener {
 }
 
 /// Tracks how long there has been no sign of a worker. A worker that is ending the superseded update counts as a sign.
-struct Unheard {
+struct NoWorkerWarning {
     since: Moment,
-    told: bool,
+    reported: bool,
 }
 
-impl Unheard {
+impl NoWorkerWarning {
     /// Returns `true` once, when the warning is due.
-    fn is_news(&mut self, is_heard: bool, now: Moment) -> bool {
-        if is_heard {
+    fn should_report(&mut self, has_worker: bool, now: Moment) -> bool {
+        if has_worker {
             self.since = now;
         }
-        let news = !self.told && now.since(self.since) >= WORKER_HEARD_WITHIN;
-        self.told |= news;
-        news
+        let message = !self.reported && now.since(self.since) >= NO_WORKER_WARNING_DELAY;
+        self.reported |= message;
+        message
     }
 }
 
 /// Tracks what a superseding request is waiting for.
 #[derive(Default)]
-struct AwaitedTurn {
+struct SupersedeWait {
     seen: Option<Why>,
     /// Whether the last read failed.
     is_unknown: bool,
     /// The last printed message without its numbers, which change on every poll.
-    told: Vec<String>,
+    reported: Vec<String>,
 }
 
-impl AwaitedTurn {
-    async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, followed: &Tracked) -> Option<Why> {
-        let looked = supersede_wait(log, clock, followed.update, followed.state()).await;
-        self.is_unknown = looked.is_err();
-        match looked {
+impl SupersedeWait {
+    async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, tracked: &Tracked) -> Option<Why> {
+        let polled = supersede_wait(log, clock, tracked.update, tracked.state()).await;
+        self.is_unknown = polled.is_err();
+        match polled {
             Ok(why) => self.seen = why,
             // The main loop reads the update's own stream, and reports the outage from there.
             Err(error) => tracing::debug!(%error, "cannot read what the update is waiting for"),
@@ -237,44 +237,50 @@ impl AwaitedTurn {
         self.seen.as_ref().is_some_and(|why| why.code != NO_WORKER)
     }
 
-    fn is_news(&mut self, why: &Why) -> bool {
+    fn should_report(&mut self, why: &Why) -> bool {
         let line = why.line();
         let words = line.split(' ').filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
         let words: Vec<String> = words.map(str::to_owned).collect();
-        let news = why.code != NO_WORKER && words != self.told;
-        if news {
-            self.told = words;
+        let message = why.code != NO_WORKER && words != self.reported;
+        if message {
+            self.reported = words;
         }
-        news
+        message
     }
 }
 
 /// Tracks how long this process has been unable to reach the event store.
 #[derive(Default)]
-struct Away {
+struct StoreOutage {
     since: Option<Moment>,
 }
 
-impl Away {
-    fn back(&mut self) -> bool {
+impl StoreOutage {
+    fn end(&mut self) -> bool {
         self.since.take().is_some()
     }
 
-    fn lasts(&self, now: Moment) -> Duration {
+    fn duration(&self, now: Moment) -> Duration {
         self.since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn lost(&mut self, error: ReadError, asked: Moment, now: Moment, display: &UpdateDisplay) -> Result<(), Failure> {
+    fn record(
+        &mut self,
+        error: ReadError,
+        read_at: Moment,
+        now: Moment,
+        display: &UpdateDisplay,
+    ) -> Result<(), Failure> {
         if let ReadError::Denied { .. } | ReadError::Refused { .. } = error {
             return Err(Failure::from(error));
         }
         match self.since {
             None => {
-                self.since = Some(asked);
+                self.since = Some(read_at);
                 display.note(&format!("{error}; retrying"));
                 Ok(())
             }
-            Some(since) if now.since(since) < STORE_PATIENCE => Ok(()),
+            Some(since) if now.since(since) < STORE_OUTAGE_TIMEOUT => Ok(()),
             Some(since) => {
                 let what = format!("the event store has been unavailable for {} s", now.since(since).as_secs());
                 Err(Failure::from(error).during(what))
@@ -286,7 +292,7 @@ impl Away {
 /// Displays progress while the update runs.
 enum UpdateDisplay {
     /// A live terminal display: a headline, the reason for waiting, and one line per node.
-    Live { area: MultiProgress, whole: ProgressBar, waiting: ProgressBar, nodes: BTreeMap<NodeName, ProgressBar> },
+    Live { area: MultiProgress, headline: ProgressBar, waiting: ProgressBar, nodes: BTreeMap<NodeName, ProgressBar> },
     /// One line per event.
     Lines { data: bool },
 }
@@ -298,14 +304,14 @@ fn bar(template: &str) -> ProgressBar {
 
 impl UpdateDisplay {
     fn new(how: Follow) -> Self {
-        let people = std::io::stderr().is_terminal() && std::io::stdout().is_terminal();
-        if people && how.output == Output::Table {
+        let is_terminal = std::io::stderr().is_terminal() && std::io::stdout().is_terminal();
+        if is_terminal && how.output == Output::Table {
             let area = MultiProgress::new();
-            let whole = area.add(bar("{spinner} {wide_msg}"));
-            whole.enable_steady_tick(Duration::from_millis(120));
+            let headline = area.add(bar("{spinner} {wide_msg}"));
+            headline.enable_steady_tick(Duration::from_millis(120));
             // `msg` instead of `wide_msg`, because a remedy may span several lines and must not be truncated.
             let waiting = area.add(bar("  {msg}"));
-            Self::Live { area, whole, waiting, nodes: BTreeMap::new() }
+            Self::Live { area, headline, waiting, nodes: BTreeMap::new() }
         } else {
             Self::Lines { data: how.events_are_data && how.output == Output::Table }
         }
@@ -323,8 +329,8 @@ impl UpdateDisplay {
     }
 
     fn account(&mut self, Account { progress, trouble, .. }: &Account) {
-        let Self::Live { area, whole, waiting, nodes } = self else { return };
-        whole.set_message(progress.headline());
+        let Self::Live { area, headline, waiting, nodes } = self else { return };
+        headline.set_message(progress.headline());
         let waits = trouble.as_ref().map(Trouble::line).or_else(|| progress.waiting.as_ref().map(Why::line));
         let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
         let warnings = progress.warnings.iter().map(|warning| format!("WARNING: {}", warning.message));
@@ -354,8 +360,8 @@ impl UpdateDisplay {
     }
 
     fn finish(&self) {
-        if let Self::Live { area, whole, waiting, nodes } = self {
-            whole.finish_and_clear();
+        if let Self::Live { area, headline, waiting, nodes } = self {
+            headline.finish_and_clear();
             waiting.finish_and_clear();
             nodes.values().for_each(ProgressBar::finish_and_clear);
             drop(area.clear());
@@ -370,11 +376,11 @@ mod tests {
     #[test]
     fn the_no_worker_warning_waits_for_the_superseded_update_to_end() {
         let at = |seconds| Moment(Duration::from_secs(seconds));
-        let mut unheard = Unheard { since: at(0), told: false };
+        let mut no_worker = NoWorkerWarning { since: at(0), reported: false };
         // The superseded update takes ten minutes to end. Only then does the timeout start.
-        assert!((1..600).all(|second| !unheard.is_news(true, at(second))));
-        assert!((600..609).all(|second| !unheard.is_news(false, at(second))));
-        let told: Vec<u64> = (609..700).filter(|second| unheard.is_news(false, at(*second))).collect();
-        assert_eq!(told, [609], "once");
+        assert!((1..600).all(|second| !no_worker.should_report(true, at(second))));
+        assert!((600..609).all(|second| !no_worker.should_report(false, at(second))));
+        let reported: Vec<u64> = (609..700).filter(|second| no_worker.should_report(false, at(*second))).collect();
+        assert_eq!(reported, [609], "once");
     }
 }

@@ -21,7 +21,7 @@ use crate::views::{plain, short_seconds};
 use crate::worker::{events_of_aws, listen, read_without_leader};
 
 /// The interval between heartbeat reads while a worker may be unresponsive.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A heartbeat monitor for the worker that holds an update's lease.
 #[derive(Debug)]
@@ -86,9 +86,9 @@ impl HeardUpdate {
         if self.is_led {
             return Ok(());
         }
-        let away = short_seconds(self.heard.store_away.unwrap_or_default());
+        let outage = short_seconds(self.heard.store_away.unwrap_or_default());
         Err(Failure::unreachable(format!(
-            "the event store has no leader and has accepted no writes for {away}; this status was read from the nodes \
+            "the event store has no leader and has accepted no writes for {outage}; this status was read from the nodes \
              that still respond"
         )))
     }
@@ -102,14 +102,14 @@ pub async fn told(
     config: &Config,
     update: UpdateId,
 ) -> Result<HeardUpdate, Failure> {
-    let began = clock.now();
+    let started = clock.now();
     loop {
-        let failure = match told_by_leader(log, clock, config, update).await {
+        let failure = match read_from_leader(log, clock, config, update).await {
             Err(failure) if failure.exit() == Exit::Unreachable => failure,
-            told => return told,
+            result => return result,
         };
-        let away = clock.now().since(began);
-        let Some((history, heard)) = read_without_leader(log, clock, update, away).await else {
+        let outage = clock.now().since(started);
+        let Some((history, heard)) = read_without_leader(log, clock, update, outage).await else {
             return Err(failure);
         };
         if heard.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
@@ -119,7 +119,7 @@ pub async fn told(
     }
 }
 
-async fn told_by_leader(
+async fn read_from_leader(
     log: &dyn EventLog,
     clock: &dyn Clock,
     config: &Config,
@@ -127,20 +127,20 @@ async fn told_by_leader(
 ) -> Result<HeardUpdate, Failure> {
     let tracked = Tracked::read(log, clock, update).await?;
     let followed = Followed::from(&tracked);
-    let mut held = queue_wait(log, clock, config, update, tracked.state(), note).await?;
-    if held.is_none() {
-        held = why_ignored(log, update, tracked.state()).await?;
+    let mut blocked = queue_wait(log, clock, config, update, tracked.state(), note).await?;
+    if blocked.is_none() {
+        blocked = why_ignored(log, update, tracked.state()).await?;
     }
-    if held.is_none() {
-        held = supersede_wait(log, clock, update, &followed.state).await?;
+    if blocked.is_none() {
+        blocked = supersede_wait(log, clock, update, &followed.state).await?;
     }
     let mut heard = of_worker(log, clock, &followed.state).await;
-    heard.held_back = held;
+    heard.held_back = blocked;
     Ok(HeardUpdate { followed, heard, is_led: true, tracked })
 }
 
 /// Prints the EC2 scheduled events of the clusters' instances, each with the command that avoids it.
-pub(super) async fn note_events_of_aws(
+pub(super) async fn note_scheduled_events(
     log: &dyn EventLog,
     clock: &dyn Clock,
     clusters: impl IntoIterator<Item = &ClusterName>,
@@ -171,19 +171,19 @@ pub async fn silences(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) 
 
 /// Like [`of_worker`], for several updates in one wait.
 pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Heard> {
-    let held =
+    let monitor_of =
         |state: &&State| state.holder.as_ref().filter(|_| state.end.is_none()).map(|h| Hearing::of(h, clock.now()));
-    let mut hearings: Vec<Option<Hearing>> = states.iter().map(held).collect();
-    let mut unheard: Vec<&mut Hearing> = hearings.iter_mut().flatten().collect();
-    while !unheard.is_empty() {
-        for hearing in &mut unheard {
+    let mut monitors: Vec<Option<Hearing>> = states.iter().map(monitor_of).collect();
+    let mut undecided: Vec<&mut Hearing> = monitors.iter_mut().flatten().collect();
+    while !undecided.is_empty() {
+        for hearing in &mut undecided {
             listen(hearing, log, clock).await;
         }
-        unheard.retain(|hearing| hearing.in_doubt(clock.now()));
-        if !unheard.is_empty() {
-            tokio::time::sleep(LOOK_EVERY).await;
+        undecided.retain(|hearing| hearing.in_doubt(clock.now()));
+        if !undecided.is_empty() {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     let now = clock.now();
-    hearings.iter().map(|hearing| hearing.as_ref().map_or_else(Heard::default, |h| h.heard(now))).collect()
+    monitors.iter().map(|hearing| hearing.as_ref().map_or_else(Heard::default, |h| h.heard(now))).collect()
 }

@@ -16,7 +16,7 @@ use crate::views::columns;
 use crate::worker::checkpoint;
 
 /// How many write conflicts `init` retries. Only another `init`, or a worker that found a checkpoint, can cause one.
-const CONFLICTS_MAX: u32 = 5;
+const MAX_CONFLICTS: u32 = 5;
 
 /// Options of `init`.
 #[derive(Args, Debug)]
@@ -80,13 +80,13 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
                 ))?;
                 break true;
             }
-            Err(AppendError::Conflict { .. }) if conflicts < CONFLICTS_MAX => conflicts += 1,
+            Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
             Err(error) => return Err(Failure::from(error).during("setting the checkpoint")),
         }
     };
-    keep_one(args.dry_run, &stream, log).await?;
+    limit_checkpoint_stream(args.dry_run, &stream, log).await?;
     if fresh {
-        list_unanswered(args.look_back, log, clock).await?;
+        list_unprocessed(args.look_back, log, clock).await?;
     }
     Ok(Exit::Completed)
 }
@@ -136,7 +136,7 @@ pub(super) fn may_not_read_all(error: ReadError) -> Failure {
 }
 
 /// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
-async fn keep_one(dry_run: bool, stream: &StreamName, log: &dyn EventLog) -> Result<(), Failure> {
+async fn limit_checkpoint_stream(dry_run: bool, stream: &StreamName, log: &dyn EventLog) -> Result<(), Failure> {
     if dry_run {
         return print(&format!("would limit {stream} to one event ($maxCount 1)"));
     }
@@ -150,8 +150,8 @@ async fn keep_one(dry_run: bool, stream: &StreamName, log: &dyn EventLog) -> Res
 /// Lists the requests that no worker will process because they precede the checkpoint.
 ///
 /// This is best effort: a read error is printed, but does not fail `init`.
-async fn list_unanswered(look_back: usize, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
-    let (events, looked_at) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
+async fn list_unprocessed(look_back: usize, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+    let (events, searched) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
         Ok(found) => found,
         Err(error) => {
             note(&format!(
@@ -187,7 +187,7 @@ async fn list_unanswered(look_back: usize, log: &dyn EventLog, clock: &dyn Clock
             request.and_then(|r| r.by.clone()).unwrap_or_default(),
         ]);
     }
-    note(&format!("unprocessed requests in the last {looked_at} events: {} found", rows.len()));
+    note(&format!("unprocessed requests in the last {searched} events: {} found", rows.len()));
     if rows.is_empty() {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use crate::app::admissions::supersede_wait;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::failure::Failure;
-use crate::cli::heard::{note_events_of_aws, of_workers};
+use crate::cli::heard::{note_scheduled_events, of_workers};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
 use crate::config::Config;
@@ -76,19 +76,19 @@ pub async fn run(
         }
         None => config.clusters.keys().cloned().collect(),
     };
-    let most = args.limit.saturating_mul(clusters.len());
-    let (untaken, refused) = tokio::try_join!(
+    let total_limit = args.limit.saturating_mul(clusters.len());
+    let (unassigned, refused) = tokio::try_join!(
         unassigned_requests(log, clock, &clusters, note),
-        rejected_requests(log, clock, &clusters, most, note)
+        rejected_requests(log, clock, &clusters, total_limit, note)
     )?;
-    let mut listed = Listed::default();
+    let mut listed = UpdateList::default();
     for cluster in &clusters {
-        listed.add(cluster, &untaken, args.limit, log, clock).await?;
+        listed.add(cluster, &unassigned, args.limit, log, clock).await?;
     }
     let mut accounts = listed.accounts(log, clock).await?;
-    for followed in refused {
-        if accounts.iter().all(|known| known.progress.update != followed.update) {
-            insert(followed.account(&Heard::default(), clock), &mut accounts);
+    for tracked in refused {
+        if accounts.iter().all(|known| known.progress.update != tracked.update) {
+            insert(tracked.account(&Heard::default(), clock), &mut accounts);
         }
     }
     match args.output {
@@ -97,9 +97,9 @@ pub async fn run(
                 print(&serde_json::to_string(account).map_err(Failure::other)?)?;
             }
         }
-        Output::Table if accounts.is_empty() && !listed.lacks_some => {
+        Output::Table if accounts.is_empty() && !listed.is_incomplete => {
             note("no updates");
-            note_events_of_aws(log, clock, &clusters).await;
+            note_scheduled_events(log, clock, &clusters).await;
         }
         Output::Table => {
             let mut text = columns(&rows(&accounts));
@@ -111,70 +111,71 @@ pub async fn run(
                 }
             }
             print(&text)?;
-            note_events_of_aws(log, clock, &clusters).await;
+            note_scheduled_events(log, clock, &clusters).await;
         }
     }
-    Ok(if listed.lacks_some { Exit::Other } else { Exit::Completed })
+    Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
 }
 
 /// The updates that have been read for the list.
 #[derive(Default)]
-struct Listed {
+struct UpdateList {
     updates: Vec<Tracked>,
     /// Whether the event store denied or refused any read.
-    lacks_some: bool,
+    is_incomplete: bool,
 }
 
-impl Listed {
+impl UpdateList {
     /// Adds a cluster's updates, newest first: unassigned requests, then the request that supersedes the active update,
     /// then the admitted updates.
     async fn add(
         &mut self,
         cluster: &ClusterName,
-        untaken: &[Tracked],
+        unassigned: &[Tracked],
         limit: usize,
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<(), Failure> {
         let Admissions { active, ever, .. } = match read_all(log, &cluster.admission_stream(), Revision(0)).await {
             Ok(events) => Admissions::fold(&events),
-            Err(error) => return self.lacks(error, format!("the updates of {cluster}")),
+            Err(error) => return self.skip(error, format!("the updates of {cluster}")),
         };
-        let heir = match active {
+        let superseding = match active {
             Some(active) => heir(log, clock, active, cluster)
                 .await
                 .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
             None => None,
         };
-        let is_untaken = |f: &&Tracked| f.is_for(cluster) && heir != Some(f.update) && !ever.contains(&f.update);
-        self.updates.extend(untaken.iter().rev().filter(is_untaken).take(limit).cloned());
-        let admitted = ever.into_iter().rev().filter(|update| heir != Some(*update));
-        let mut reads = read_many(log, clock, heir.into_iter().chain(admitted).take(limit).collect());
+        let is_unassigned =
+            |f: &&Tracked| f.is_for(cluster) && superseding != Some(f.update) && !ever.contains(&f.update);
+        self.updates.extend(unassigned.iter().rev().filter(is_unassigned).take(limit).cloned());
+        let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
+        let mut reads = read_many(log, clock, superseding.into_iter().chain(admitted).take(limit).collect());
         while let Some((update, read)) = reads.next().await {
             match read {
                 Ok(tracked) => self.updates.push(tracked),
                 Err(error) => {
                     let is_active = if active == Some(update) { " (active)" } else { "" };
-                    self.lacks(error, format!("update {update} of {cluster}{is_active}"))?;
+                    self.skip(error, format!("update {update} of {cluster}{is_active}"))?;
                 }
             }
         }
         Ok(())
     }
 
-    fn lacks(&mut self, error: ReadError, what: String) -> Result<(), Failure> {
-        self.lacks_some = true;
+    fn skip(&mut self, error: ReadError, what: String) -> Result<(), Failure> {
+        self.is_incomplete = true;
         skip_unreadable(error, what, note)
     }
 
     /// Returns the status of each update, including the health of its lease holder.
     async fn accounts(&self, log: &dyn EventLog, clock: &dyn Clock) -> Result<Vec<Account>, Failure> {
-        let states: Vec<&State> = self.updates.iter().map(|followed| followed.state()).collect();
+        let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
         let heard = of_workers(log, clock, &states).await;
         let mut accounts = Vec::new();
-        for (followed, mut heard) in self.updates.iter().zip(heard) {
-            heard.held_back = supersede_wait(log, clock, followed.update, followed.state()).await?;
-            accounts.push(followed.account(&heard, clock));
+        for (tracked, mut heard) in self.updates.iter().zip(heard) {
+            heard.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
+            accounts.push(tracked.account(&heard, clock));
         }
         Ok(accounts)
     }
@@ -182,10 +183,10 @@ impl Listed {
 
 /// Inserts an update among those of its cluster, keeping them ordered newest first.
 fn insert(update: Account, found: &mut Vec<Account>) {
-    let of_its = |other: &Account| other.progress.cluster == update.progress.cluster;
+    let same_cluster = |other: &Account| other.progress.cluster == update.progress.cluster;
     let is_earlier = |other: &Account| other.progress.requested_at < update.progress.requested_at;
-    let earlier = found.iter().position(|other| of_its(other) && is_earlier(other));
-    let after_all = || found.iter().rposition(of_its).map_or(found.len(), |last| last + 1);
+    let earlier = found.iter().position(|other| same_cluster(other) && is_earlier(other));
+    let after_all = || found.iter().rposition(same_cluster).map_or(found.len(), |last| last + 1);
     let place = earlier.unwrap_or_else(after_all);
     found.insert(place, update);
 }

@@ -24,15 +24,15 @@ pub const OF_WORKERS: &str = "info,eventstore=off";
 /// # Errors
 /// Fails if `RUST_LOG` is not a valid filter, or if logging is already set up.
 pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
-    let asked = std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty());
-    let filter = match &asked {
+    let from_env = std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty());
+    let filter = match &from_env {
         Some(text) => EnvFilter::try_new(text).map_err(|e| {
             Failure::usage(format!("RUST_LOG: invalid filter `{text}` ({e}); use one such as info,esdb_rollout=debug"))
         })?,
         None => EnvFilter::new(default),
     };
     // The target is only useful to users who filter by it.
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(asked.is_some());
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(from_env.is_some());
     let set = match format {
         LogFormat::Json => lines.json().with_target(true).with_writer(io::stderr).try_init(),
         LogFormat::Text if is_journal() => lines.without_time().with_ansi(false).with_writer(Journal).try_init(),
@@ -51,10 +51,10 @@ fn is_journal() -> bool {
 
 /// Returns the prefix for a fatal error message: the error priority if stderr is the journal, and otherwise nothing.
 pub fn mark_of_errors() -> &'static str {
-    if is_journal() { PRIORITY_OF_ERRORS } else { "" }
+    if is_journal() { ERROR_PRIORITY } else { "" }
 }
 
-const PRIORITY_OF_ERRORS: &str = "<3>";
+const ERROR_PRIORITY: &str = "<3>";
 
 /// Prefixes each log line with its syslog priority, so that `journalctl -p warning` can filter them. The journal adds
 /// its own timestamps.
@@ -72,7 +72,7 @@ impl<'a> MakeWriter<'a> for Journal {
 
     fn make_writer_for(&'a self, of: &Metadata<'_>) -> JournalLine {
         JournalLine(match *of.level() {
-            Level::ERROR => PRIORITY_OF_ERRORS,
+            Level::ERROR => ERROR_PRIORITY,
             Level::WARN => "<4>",
             Level::INFO => "<6>",
             _ => "<7>",

@@ -61,17 +61,17 @@ use crate::cli::failure::Failure;
 use crate::config::{Overrides, Settings, text};
 
 /// The heading of the global options in `--help`.
-const EVERYWHERE: &str = "Global options";
+const GLOBAL_HEADING: &str = "Global options";
 
 /// The options that apply to every subcommand.
 #[derive(Args, Clone)]
 pub struct Global {
     /// Configuration file [default: ./esdb-rollout.toml, if it exists]
-    #[arg(long, global = true, value_name = "FILE", env = "ESDB_ROLLOUT_CONFIG", help_heading = EVERYWHERE)]
+    #[arg(long, global = true, value_name = "FILE", env = "ESDB_ROLLOUT_CONFIG", help_heading = GLOBAL_HEADING)]
     pub config: Option<PathBuf>,
     /// Event store connection string, overriding the configuration. Set credentials with ESDB_ROLLOUT_STORE_USER and
     /// ESDB_ROLLOUT_STORE_PASSWORD
-    #[arg(long, global = true, value_name = "ESDB://…", env = "ESDB_ROLLOUT_STORE", hide_env_values = true, help_heading = EVERYWHERE)]
+    #[arg(long, global = true, value_name = "ESDB://…", env = "ESDB_ROLLOUT_STORE", hide_env_values = true, help_heading = GLOBAL_HEADING)]
     pub store: Option<String>,
 }
 

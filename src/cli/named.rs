@@ -21,14 +21,14 @@ use crate::ports::{Clock, EventLog};
 use crate::views::trouble::Heard;
 
 /// The subcommands that take an update id.
-const ABOUT_ONE: [&str; 10] =
+const COMMANDS_WITH_ID: [&str; 10] =
     ["status", "watch", "history", "report", "pause", "resume", "cancel", "retry", "rollback", "approve"];
 
 /// The placeholder that clap uses as the default value of an omitted id.
-const THE_ONLY: &str = "ONLY";
+const OMITTED: &str = "ONLY";
 
 /// The minimum length of an id prefix.
-const SIGNS_MIN: usize = 4;
+const MIN_PREFIX_LEN: usize = 4;
 
 /// An abbreviated or omitted update id, which must be looked up in the event store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,33 +41,34 @@ pub enum ShortId {
 }
 
 /// Parses an id argument. A prefix or an omitted id yields the nil id, which is replaced after the lookup.
-fn typed(text: &str) -> Result<UpdateId, String> {
-    if text == THE_ONLY || beginning(text).is_some() { Ok(UpdateId(Uuid::nil())) } else { update_id(text) }
+fn parse_id(text: &str) -> Result<UpdateId, String> {
+    if text == OMITTED || id_prefix(text).is_some() { Ok(UpdateId(Uuid::nil())) } else { update_id(text) }
 }
 
 /// Returns the normalised prefix if `text` is part of an id, but not a complete id.
-fn beginning(text: &str) -> Option<String> {
+fn id_prefix(text: &str) -> Option<String> {
     let text = text.trim().trim_end_matches('…').to_lowercase();
     let text = text.strip_prefix(&UPDATE_PREFIX.to_lowercase()).unwrap_or(&text);
-    let is_part = text.len() >= SIGNS_MIN && text.len() < 36 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    let is_part =
+        text.len() >= MIN_PREFIX_LEN && text.len() < 36 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
     (is_part && Uuid::parse_str(text).is_err()).then(|| text.to_owned())
 }
 
 /// Makes a subcommand accept abbreviated and omitted ids.
-pub(super) fn options(verb: clap::Command) -> clap::Command {
-    let id = Arg::new("id").value_name("ID").value_parser(typed);
-    match verb.get_name() {
-        "start" | "plan" => verb.mut_arg("supersede", |option| option.value_parser(typed)),
-        "status" => verb.mut_arg("id", |_| {
+pub(super) fn options(subcommand: clap::Command) -> clap::Command {
+    let id = Arg::new("id").value_name("ID").value_parser(parse_id);
+    match subcommand.get_name() {
+        "start" | "plan" => subcommand.mut_arg("supersede", |option| option.value_parser(parse_id)),
+        "status" => subcommand.mut_arg("id", |_| {
             let help = "Update id or a unique prefix [default: the cluster's active or latest update]";
             id.conflicts_with("cluster").help(help)
         }),
         // The argument is replaced, because the derived one cannot be made optional.
-        name if ABOUT_ONE.contains(&name) => verb.mut_arg("id", |_| {
+        name if COMMANDS_WITH_ID.contains(&name) => subcommand.mut_arg("id", |_| {
             let help = "Update id or a unique prefix [default: the only update in progress]";
-            id.default_value(THE_ONLY).hide_default_value(true).help(help)
+            id.default_value(OMITTED).hide_default_value(true).help(help)
         }),
-        _ => verb,
+        _ => subcommand,
     }
 }
 
@@ -78,12 +79,12 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
         "start" | "plan" => "supersede",
         "resume" if options.get_flag("after_failures") => return None,
         "status" => "id",
-        _ if ABOUT_ONE.contains(&name) => "id",
+        _ if COMMANDS_WITH_ID.contains(&name) => "id",
         _ => return None,
     };
     match options.value_source(id)? {
         ValueSource::DefaultValue => Some(ShortId::TheOnly),
-        _ => beginning(&options.get_raw(id)?.next()?.to_string_lossy()).map(ShortId::Begins),
+        _ => id_prefix(&options.get_raw(id)?.next()?.to_string_lossy()).map(ShortId::Begins),
     }
 }
 
@@ -125,32 +126,32 @@ impl ShortId {
     /// Fails if no update matches, or if several do. The error lists them.
     pub async fn find(&self, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
         let clusters: Vec<ClusterName> = config.clusters.keys().cloned().collect();
-        let mut asked: BTreeSet<UpdateId> = BTreeSet::new();
+        let mut candidates: BTreeSet<UpdateId> = BTreeSet::new();
         for cluster in &clusters {
             let admissions = admissions(log, cluster).await?;
             match self {
-                ShortId::Begins(_) => asked.extend(admissions.ever),
-                ShortId::TheOnly => asked.extend(admissions.active),
+                ShortId::Begins(_) => candidates.extend(admissions.ever),
+                ShortId::TheOnly => candidates.extend(admissions.active),
             }
         }
         let mut found = Vec::new();
         match self {
-            ShortId::Begins(beginning) => {
-                asked.extend(recent_updates(log).await?);
-                for update in asked.into_iter().filter(|update| update.to_string().starts_with(beginning)) {
+            ShortId::Begins(prefix) => {
+                candidates.extend(recent_updates(log).await?);
+                for update in candidates.into_iter().filter(|update| update.to_string().starts_with(prefix)) {
                     found.push(Tracked::read(log, clock, update).await?);
                 }
             }
             ShortId::TheOnly => {
-                for update in asked {
+                for update in candidates {
                     found.push(Tracked::read(log, clock, update).await?);
                 }
-                for waits in unassigned_requests(log, clock, &clusters, note).await? {
-                    if found.iter().all(|known| known.update != waits.update) {
-                        found.push(waits);
+                for unassigned in unassigned_requests(log, clock, &clusters, note).await? {
+                    if found.iter().all(|known| known.update != unassigned.update) {
+                        found.push(unassigned);
                     }
                 }
-                found.retain(|followed| followed.state().end.is_none());
+                found.retain(|tracked| tracked.state().end.is_none());
             }
         }
         if let [one] = found.as_slice() {
@@ -158,10 +159,10 @@ impl ShortId {
             note(&format!("update {}{of}", one.update));
             return Ok(one.update);
         }
-        let told: Vec<String> = found.iter().map(|followed| line(followed, clock)).collect();
-        Err(match (self, told.is_empty()) {
-            (ShortId::Begins(beginning), true) => {
-                Failure::usage(format!("no update id starts with {beginning}; to list updates: esdb-rollout list"))
+        let lines: Vec<String> = found.iter().map(|tracked| line(tracked, clock)).collect();
+        Err(match (self, lines.is_empty()) {
+            (ShortId::Begins(prefix), true) => {
+                Failure::usage(format!("no update id starts with {prefix}; to list updates: esdb-rollout list"))
             }
             (ShortId::TheOnly, true) if clusters.is_empty() => {
                 Failure::usage("no cluster is configured; specify the update's id")
@@ -171,17 +172,17 @@ impl ShortId {
             }
             (_, false) => Failure::usage(format!(
                 "several updates match; specify one by its id or a unique prefix:\n{}",
-                told.join("\n")
+                lines.join("\n")
             )),
         })
     }
 }
 
 /// Formats one candidate for the error about an ambiguous id.
-fn line(followed: &Tracked, clock: &dyn Clock) -> String {
-    let progress = followed.account(&Heard::default(), clock).progress;
+fn line(tracked: &Tracked, clock: &dyn Clock) -> String {
+    let progress = tracked.account(&Heard::default(), clock).progress;
     let cluster = progress.cluster.as_ref().map(ToString::to_string).unwrap_or_default();
-    format!("  {}  {cluster}  {}  {}", followed.update, progress.standing(), progress.what())
+    format!("  {}  {cluster}  {}  {}", tracked.update, progress.standing(), progress.what())
 }
 
 #[cfg(test)]
@@ -215,8 +216,10 @@ mod tests {
     #[test]
     fn every_command_receives_the_resolved_id() {
         let update = UpdateId(Uuid::from_u128(7));
-        for verb in ABOUT_ONE.into_iter().filter(|verb| *verb != "report" || cfg!(feature = "store")) {
-            let mut command = CommandLine::read_from(["esdb-rollout", verb, "6f1c2a34"]).unwrap().command;
+        for subcommand in
+            COMMANDS_WITH_ID.into_iter().filter(|subcommand| *subcommand != "report" || cfg!(feature = "store"))
+        {
+            let mut command = CommandLine::read_from(["esdb-rollout", subcommand, "6f1c2a34"]).unwrap().command;
             resolve(&mut command, update);
             let found = format!("{command:?}");
             assert!(found.contains(&format!("{update:?}")), "{found}");

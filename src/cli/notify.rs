@@ -73,16 +73,17 @@ pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
     }
     let is_wanted = |name: &str| args.receivers.is_empty() || args.receivers.iter().any(|wanted| wanted == name);
     let wanted: Vec<&str> = names.iter().copied().filter(|name| is_wanted(name)).collect();
-    let asked = by_workers(config, clock, &wanted).await;
-    let mut outcomes = asked.as_ref().map(|(_, outcomes)| outcomes.clone()).unwrap_or_default();
-    let is_left = |name: &str| wanted.contains(&name) && outcomes.iter().all(|outcome| outcome.receiver != name);
-    let (here, is_unheard) = (all.iter().filter(|to| is_left(&to.name)).collect::<Vec<_>>(), is_left(HEARTBEAT));
-    if !here.is_empty() {
-        note(&why_here(&asked, &here.iter().map(|to| to.name.as_str()).collect::<Vec<_>>()));
+    let responses = send_from_workers(config, clock, &wanted).await;
+    let mut outcomes = responses.as_ref().map(|(_, outcomes)| outcomes.clone()).unwrap_or_default();
+    let is_untested = |name: &str| wanted.contains(&name) && outcomes.iter().all(|outcome| outcome.receiver != name);
+    let (local, heartbeat_untested) =
+        (all.iter().filter(|to| is_untested(&to.name)).collect::<Vec<_>>(), is_untested(HEARTBEAT));
+    if !local.is_empty() {
+        note(&fallback_reason(&responses, &local.iter().map(|to| to.name.as_str()).collect::<Vec<_>>()));
         let clusters: Vec<ClusterName> = config.clusters.keys().cloned().collect();
-        outcomes.extend(join_all(here.into_iter().map(|to| try_out(to, &clusters, None, clock.wall()))).await);
+        outcomes.extend(join_all(local.into_iter().map(|to| try_out(to, &clusters, None, clock.wall()))).await);
     }
-    if is_unheard && all.iter().all(|to| to.name != HEARTBEAT) {
+    if heartbeat_untested && all.iter().all(|to| to.name != HEARTBEAT) {
         // A heartbeat from this command would suppress the alert for a dead worker.
         note(
             "The [heartbeat] URL was not tested, because only a worker may request it. Start a worker and test again.",
@@ -100,11 +101,11 @@ pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
 }
 
 /// The workers that responded, and the outcome of each delivery.
-type Answered = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
+type WorkerResponses = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
 /// Requests that the running workers send the test message.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-async fn by_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Result<Answered, String> {
+async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
     use crate::codec::Writer;
     use crate::domain::ids::Incarnation;
 
@@ -116,23 +117,23 @@ async fn by_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Resu
 
 /// A build without the EC2 adapter has no workers.
 #[cfg(not(all(feature = "esdb", feature = "ec2")))]
-async fn by_workers(_: &Config, _: &dyn Clock, _: &[&str]) -> Result<Answered, String> {
-    Ok(Answered::default())
+async fn send_from_workers(_: &Config, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
+    Ok(WorkerResponses::default())
 }
 
 /// Explains why this command sends the message instead of a worker.
-fn why_here(asked: &Result<Answered, String>, left: &[&str]) -> String {
-    let left = left.join(", ");
-    let here = format!("Sending to {left} from this command instead, which does not prove that a worker can.");
-    match asked {
-        Err(error) => format!("Cannot contact the workers: {error}\n{here}"),
+fn fallback_reason(responses: &Result<WorkerResponses, String>, untested: &[&str]) -> String {
+    let untested = untested.join(", ");
+    let local = format!("Sending to {untested} from this command instead, which does not prove that a worker can.");
+    match responses {
+        Err(error) => format!("Cannot contact the workers: {error}\n{local}"),
         Ok((workers, _)) if workers.is_empty() => {
-            format!("No worker responded. {here} Start a worker and test again.")
+            format!("No worker responded. {local} Start a worker and test again.")
         }
         Ok((workers, _)) => {
             let workers = workers.iter().map(WorkerName::as_str).collect::<Vec<_>>().join(", ");
             format!(
-                "The configuration loaded by {workers} does not include {left}. {here} Restart the worker and test again."
+                "The configuration loaded by {workers} does not include {untested}. {local} Restart the worker and test again."
             )
         }
     }

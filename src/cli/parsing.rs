@@ -8,33 +8,33 @@ use clap::{Arg, ArgMatches};
 use crate::config::text::unquoted;
 
 /// Applies lenient parsing and reflowed help to a command and its subcommands.
-pub(super) fn finished(command: clap::Command) -> clap::Command {
-    wrapped_once(tolerant(command))
+pub(super) fn customise(command: clap::Command) -> clap::Command {
+    reflow_help(lenient(command))
 }
 
 /// Makes option values case-insensitive and cleans up environment variables, in all subcommands.
-fn tolerant(command: clap::Command) -> clap::Command {
+fn lenient(command: clap::Command) -> clap::Command {
     let in_any_case = |option: Arg| if option.get_action().takes_values() { option.ignore_case(true) } else { option };
-    command.mut_args(|option| as_meant_in_the_environment(in_any_case(option))).mut_subcommands(tolerant)
+    command.mut_args(|option| clean_env_value(in_any_case(option))).mut_subcommands(lenient)
 }
 
 /// Treats an option's empty environment variable as unset, and strips quotes that an environment file left in it.
-fn as_meant_in_the_environment(option: Arg) -> Arg {
+fn clean_env_value(option: Arg) -> Arg {
     let Some(value) = option.get_env().and_then(std::env::var_os) else { return option };
     match value.to_str().map(|value| (value, unquoted(value))) {
         None => option,
-        Some((value, meant)) if value == meant && !meant.is_empty() => option,
+        Some((value, intended)) if value == intended && !intended.is_empty() => option,
         Some((_, "")) => option.env(Resettable::<OsStr>::Reset),
-        Some((_, meant)) => {
-            let meant: &'static str = String::from(meant).leak();
-            option.env(Resettable::<OsStr>::Reset).default_value(meant).hide_default_value(true)
+        Some((_, intended)) => {
+            let intended: &'static str = String::from(intended).leak();
+            option.env(Resettable::<OsStr>::Reset).default_value(intended).hide_default_value(true)
         }
     }
 }
 
 /// Rejects empty option values. They usually come from an unset shell variable, and ignoring the option would change
 /// what the command does.
-pub(super) fn nothing_is_empty(command: &clap::Command, line: &ArgMatches) -> Result<(), clap::Error> {
+pub(super) fn reject_empty_values(command: &clap::Command, line: &ArgMatches) -> Result<(), clap::Error> {
     for option in command.get_arguments().filter(|option| !["by", "why"].contains(&option.get_id().as_str())) {
         let id = option.get_id().as_str();
         let typed = line.value_source(id) == Some(ValueSource::CommandLine);
@@ -48,13 +48,13 @@ pub(super) fn nothing_is_empty(command: &clap::Command, line: &ArgMatches) -> Re
         }
     }
     match line.subcommand() {
-        Some((name, line)) => command.find_subcommand(name).map_or(Ok(()), |verb| nothing_is_empty(verb, line)),
+        Some((name, line)) => command.find_subcommand(name).map_or(Ok(()), |verb| reject_empty_values(verb, line)),
         None => Ok(()),
     }
 }
 
 /// Subcommand names that users know from other tools, each with a hint to the equivalent here.
-const OTHER_WORDS: &[(&[&str], &str)] = &[
+const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     (
         &["stop", "halt", "hold", "suspend"],
         "`pause` stops an update before its next node until `resume`; `freeze` does so for a whole cluster; `cancel` \
@@ -96,36 +96,36 @@ const OTHER_WORDS: &[(&[&str], &str)] = &[
 
 /// Replaces clap's suggestion for an unknown subcommand with a hint by meaning, because a subcommand with a similar
 /// spelling may do the opposite.
-pub(super) fn with_the_verb_that_was_meant(command: &clap::Command, mut error: clap::Error) -> clap::Error {
+pub(super) fn with_subcommand_hint(command: &clap::Command, mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let typed = typed.trim().to_lowercase();
     let is_known = command.find_subcommand(&typed).is_some();
-    let told =
-        OTHER_WORDS.iter().find(|(words, _)| words.contains(&typed.as_str())).map(|(_, told)| (*told).to_owned());
-    if let Some(told) = is_known.then(|| format!("use `{typed}`")).or(told) {
+    let hint =
+        SUBCOMMAND_HINTS.iter().find(|(words, _)| words.contains(&typed.as_str())).map(|(_, hint)| (*hint).to_owned());
+    if let Some(hint) = is_known.then(|| format!("use `{typed}`")).or(hint) {
         error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![told.into()]));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
     }
     error
 }
 
 /// Removes the source's manual line breaks from the help texts, so that clap can wrap them to the terminal's width.
-fn wrapped_once(command: clap::Command) -> clap::Command {
+fn reflow_help(command: clap::Command) -> clap::Command {
     let text = command.get_after_help().map(|text| StyledStr::from(paragraphs(&text.to_string())));
-    command.after_help(Resettable::from(text)).mut_subcommands(wrapped_once)
+    command.after_help(Resettable::from(text)).mut_subcommands(reflow_help)
 }
 
 /// Joins the lines of each paragraph. Indented lines are tables or examples, and are left unchanged.
 fn paragraphs(text: &str) -> String {
     let mut joined = String::with_capacity(text.len());
-    let mut goes_on = false;
+    let mut in_paragraph = false;
     for line in text.lines() {
         let is_prose = !line.is_empty() && !line.starts_with(' ');
         if !joined.is_empty() {
-            joined.push(if goes_on && is_prose { ' ' } else { '\n' });
+            joined.push(if in_paragraph && is_prose { ' ' } else { '\n' });
         }
         joined.push_str(line);
-        goes_on = is_prose;
+        in_paragraph = is_prose;
     }
     joined
 }
@@ -142,23 +142,24 @@ mod tests {
 
     #[test]
     fn a_subcommand_from_another_tool_gets_a_hint() {
-        let said = |line: &[&str]| CommandLine::read_from(["esdb-rollout"].iter().chain(line)).unwrap_err().to_string();
-        for (typed, meant) in [
+        let message =
+            |line: &[&str]| CommandLine::read_from(["esdb-rollout"].iter().chain(line)).unwrap_err().to_string();
+        for (typed, intended) in [
             ("stop", "`pause`"),
             ("abort", "`cancel`"),
             ("undo", "`rollback`"),
             ("resize", "`start --target"),
             ("STATUS", "`status`"),
         ] {
-            let said = said(&[typed, "x"]);
-            assert!(said.contains(meant) && !said.contains("history"), "{said}");
+            let message = message(&[typed, "x"]);
+            assert!(message.contains(intended) && !message.contains("history"), "{message}");
         }
-        assert!(said(&["histroy"]).contains("'history'"));
+        assert!(message(&["histroy"]).contains("'history'"));
         let verbs = CommandLine::definition();
-        for (words, told) in OTHER_WORDS {
+        for (words, hint) in SUBCOMMAND_HINTS {
             assert!(words.iter().all(|word| verbs.find_subcommand(word).is_none()), "{words:?}");
-            let verb = told.split(['`', ' ']).nth(1).unwrap();
-            assert!(verbs.find_subcommand(verb).is_some(), "{told}");
+            let verb = hint.split(['`', ' ']).nth(1).unwrap();
+            assert!(verbs.find_subcommand(verb).is_some(), "{hint}");
         }
     }
 

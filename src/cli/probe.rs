@@ -23,10 +23,10 @@ use crate::views::plain;
 use crate::worker::{PROBE_REPORTED, Probe, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 
 /// The refresh interval of the live status line.
-const SHOWN_EVERY: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The timeout for sending the final report.
-const LAST_WORD_WITHIN: Duration = Duration::from_secs(10);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Options of `probe`.
 #[derive(Args, Debug)]
@@ -62,27 +62,27 @@ struct Reporter {
     cluster: ClusterName,
     name: String,
     probe: Arc<Probe>,
-    untold: ProbedWrites,
+    unreported: ProbedWrites,
     /// Whether the last report was written. A warning is printed only for the first failure in a row.
-    is_heard: bool,
+    last_report_ok: bool,
 }
 
 impl Reporter {
     async fn run(mut self, mut stopped: watch::Receiver<bool>) {
         let stream = probe_stream(&self.cluster);
         while let Err(error) = self.store.set_max_count(&stream, REPORTS_KEPT).await {
-            self.says_no(&error.to_string());
+            self.warn_once(&error.to_string());
             if timeout(REPORT_EVERY, stopped.wait_for(|stop| *stop)).await.is_ok() {
                 return;
             }
         }
         loop {
             let ends = timeout(REPORT_EVERY, stopped.wait_for(|stop| *stop)).await.is_ok();
-            self.untold.add(&self.probe.news());
-            let report = ProbeReport::new(&self.name, self.untold.clone(), ends);
+            self.unreported.add(&self.probe.news());
+            let report = ProbeReport::new(&self.name, self.unreported.clone(), ends);
             match append_event(&*self.store, &*self.clock, &stream, PROBE_REPORTED, &report).await {
-                Ok(()) => (self.untold, self.is_heard) = (ProbedWrites::default(), true),
-                Err(error) => self.says_no(&error.to_string()),
+                Ok(()) => (self.unreported, self.last_report_ok) = (ProbedWrites::default(), true),
+                Err(error) => self.warn_once(&error.to_string()),
             }
             if ends {
                 return;
@@ -90,8 +90,8 @@ impl Reporter {
         }
     }
 
-    fn says_no(&mut self, error: &str) {
-        if std::mem::take(&mut self.is_heard) {
+    fn warn_once(&mut self, error: &str) {
+        if std::mem::take(&mut self.last_report_ok) {
             note(&plain(&format!("cannot report the probe's results to the event store, retrying: {error}")));
         }
     }
@@ -117,16 +117,19 @@ pub async fn run(
     let name = args.name.clone().unwrap_or_else(|| default_worker_name().0);
     let probe = Arc::new(Probe::start(client, clock.clone(), &name, fresh_id()));
     let (stop, stopped) = watch::channel(false);
-    let (untold, is_heard) = (ProbedWrites::default(), true);
-    let reporter = Reporter { store, clock: clock.clone(), cluster, name, probe: probe.clone(), untold, is_heard };
-    let telling = tokio::spawn(reporter.run(stopped));
+    let (unreported, last_report_ok) = (ProbedWrites::default(), true);
+    let reporter =
+        Reporter { store, clock: clock.clone(), cluster, name, probe: probe.clone(), unreported, last_report_ok };
+    let reporting = tokio::spawn(reporter.run(stopped));
     let live = std::io::stderr().is_terminal().then(|| {
         let style = ProgressStyle::with_template("{spinner} {wide_msg}");
         ProgressBar::new_spinner().with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
     });
-    let began = clock.now();
+    let started = clock.now();
     loop {
-        let left = args.time.map_or(SHOWN_EVERY, |time| time.saturating_sub(clock.now().since(began)).min(SHOWN_EVERY));
+        let left = args
+            .time
+            .map_or(REFRESH_INTERVAL, |time| time.saturating_sub(clock.now().since(started)).min(REFRESH_INTERVAL));
         if left.is_zero() {
             break;
         }
@@ -144,7 +147,7 @@ pub async fn run(
     live.iter().for_each(ProgressBar::finish_and_clear);
     let (seen, trouble) = (probe.seen(), probe.trouble());
     stop.send_replace(true);
-    if timeout(LAST_WORD_WITHIN, telling).await.is_err() {
+    if timeout(FINAL_REPORT_TIMEOUT, reporting).await.is_err() {
         note("timed out writing the final report to the event store; a running update may wait for this probe");
     }
     match args.output {

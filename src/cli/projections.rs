@@ -10,7 +10,7 @@ use crate::exit::Exit;
 use crate::views::{columns, plain};
 
 /// A projection that is bundled with this program.
-struct Ours {
+struct BundledProjection {
     name: &'static str,
     text: &'static str,
     emit: bool,
@@ -19,9 +19,9 @@ struct Ours {
 /// The name of the projection that keeps the state of every update.
 pub const UPDATE_STATE: &str = "esdb-rollout-update-state";
 
-const OURS: [Ours; 2] = [
-    Ours { name: UPDATE_STATE, text: include_str!("../../projections/update-state.js"), emit: false },
-    Ours {
+const BUNDLED: [BundledProjection; 2] = [
+    BundledProjection { name: UPDATE_STATE, text: include_str!("../../projections/update-state.js"), emit: false },
+    BundledProjection {
         name: "esdb-rollout-cluster-updates",
         text: include_str!("../../projections/cluster-updates.js"),
         emit: true,
@@ -89,32 +89,38 @@ pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Ex
     match &args.command {
         ProjectionsCommand::Deploy(args) => {
             let mut rows = Vec::new();
-            for ours in &OURS {
-                let action = deploy(&leader, ours).await.map_err(|e| e.during(format!("deploying {}", ours.name)))?;
-                rows.push(Row { name: ours.name, action: Some(action), status: leader.status(ours.name).await? });
+            for projection in &BUNDLED {
+                let action = deploy(&leader, projection)
+                    .await
+                    .map_err(|e| e.during(format!("deploying {}", projection.name)))?;
+                rows.push(Row {
+                    name: projection.name,
+                    action: Some(action),
+                    status: leader.status(projection.name).await?,
+                });
             }
             show(&rows, args.output)?;
-            let sound = rows.iter().all(Row::is_sound);
+            let healthy = rows.iter().all(Row::is_healthy);
             let categories = leader.status(BY_CATEGORY).await?;
-            tell_about_categories(categories.as_ref());
-            Ok(if sound { Exit::Completed } else { Exit::Other })
+            warn_unless_categories_run(categories.as_ref());
+            Ok(if healthy { Exit::Completed } else { Exit::Other })
         }
         ProjectionsCommand::Status(args) => {
             let mut rows = Vec::new();
-            for name in OURS.iter().map(|ours| ours.name).chain([BY_CATEGORY]) {
+            for name in BUNDLED.iter().map(|projection| projection.name).chain([BY_CATEGORY]) {
                 rows.push(Row { name, action: None, status: leader.status(name).await? });
             }
             show(&rows, args.output)?;
-            tell_about_categories(rows.last().and_then(|row| row.status.as_ref()));
-            let sound = rows.iter().all(Row::is_sound);
-            Ok(if sound { Exit::Completed } else { Exit::Other })
+            warn_unless_categories_run(rows.last().and_then(|row| row.status.as_ref()));
+            let healthy = rows.iter().all(Row::is_healthy);
+            Ok(if healthy { Exit::Completed } else { Exit::Other })
         }
     }
 }
 
 /// Brings one projection up to date, and returns the action that this required.
-async fn deploy(leader: &ProjectionsLeader, ours: &Ours) -> Result<&'static str, Failure> {
-    let Ours { name, text, emit } = *ours;
+async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> Result<&'static str, Failure> {
+    let BundledProjection { name, text, emit } = *projection;
     let Some(found) = leader.text(name).await? else {
         leader.create(name, text).await?;
         if emit {
@@ -155,7 +161,7 @@ async fn deploy(leader: &ProjectionsLeader, ours: &Ours) -> Result<&'static str,
     }
 }
 
-fn tell_about_categories(status: Option<&ProjectionStatus>) {
+fn warn_unless_categories_run(status: Option<&ProjectionStatus>) {
     if status.is_some_and(ProjectionStatus::is_running) {
         return;
     }
@@ -168,7 +174,7 @@ fn tell_about_categories(status: Option<&ProjectionStatus>) {
 }
 
 impl Row {
-    fn is_sound(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.name == BY_CATEGORY || self.status.as_ref().is_some_and(|s| !s.is_faulted())
     }
 }

@@ -196,7 +196,7 @@ pub(super) fn fault_names() -> String {
 }
 
 /// Replaces retired fault names with their current names, and prints a note for each.
-pub(super) fn known_faults(names: &[String]) -> Vec<String> {
+pub(super) fn current_fault_names(names: &[String]) -> Vec<String> {
     let known = |name: &String| match Fault::renamed(name) {
         Some(now) => {
             note(&format!("the fault `{name}` is now called `{now}`"));
@@ -232,7 +232,7 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
                 .iter()
                 .map(|t| InstanceType::from(t.trim().to_lowercase().as_str()))
                 .collect(),
-            faults: known_faults(&args.fault),
+            faults: current_fault_names(&args.fault),
             tls: args.tls.then_some(Folder::Temporary),
             atom_pub: false,
         },
@@ -252,7 +252,7 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
         Output::Table => print(&format!("\n{}", report.text()))?,
         Output::Json => print(&report.json().map_err(Failure::other)?.to_string())?,
     }
-    display.broken.map_or(Ok(report.exit), Err)
+    display.write_error.map_or(Ok(report.exit), Err)
 }
 
 fn failure(error: RehearsalError) -> Failure {
@@ -270,12 +270,12 @@ struct RehearsalDisplay {
     asides: Asides,
     live: Option<Live>,
     /// The first error from writing to stdout. It is returned after the rehearsal.
-    broken: Option<Failure>,
+    write_error: Option<Failure>,
 }
 
 struct Live {
     area: MultiProgress,
-    whole: ProgressBar,
+    headline: ProgressBar,
     writes: ProgressBar,
     nodes: BTreeMap<NodeName, ProgressBar>,
 }
@@ -289,26 +289,26 @@ impl RehearsalDisplay {
     fn new(output: Output, asides: Asides) -> Self {
         let live = std::io::stderr().is_terminal().then(|| {
             let area = MultiProgress::new();
-            let whole = area.add(bar("{spinner} {wide_msg}"));
-            whole.enable_steady_tick(Duration::from_millis(120));
+            let headline = area.add(bar("{spinner} {wide_msg}"));
+            headline.enable_steady_tick(Duration::from_millis(120));
             let writes = area.add(bar("  {wide_msg}"));
-            Live { area, whole, writes, nodes: BTreeMap::new() }
+            Live { area, headline, writes, nodes: BTreeMap::new() }
         });
-        Self { lines: output == Output::Table, shown: 0, asides, live, broken: None }
+        Self { lines: output == Output::Table, shown: 0, asides, live, write_error: None }
     }
 
     fn show(&mut self, progress: RehearsalProgress<'_>, history: &History, options: &Options) {
         match progress {
             RehearsalProgress::Ready(stage) => {
-                self.say(&opening(stage, options));
+                self.message(&startup_message(stage, options));
                 match page(stage) {
-                    Ok(link) => self.say(&format!("watch and control the update in a browser: {link}")),
-                    Err(error) => self.say(&format!("cannot serve the web page: {error}")),
+                    Ok(link) => self.message(&format!("watch and control the update in a browser: {link}")),
+                    Err(error) => self.message(&format!("cannot serve the web page: {error}")),
                 }
             }
             RehearsalProgress::Looked(look) => {
                 for recorded in look.history.iter().skip(self.shown) {
-                    self.asides_until(recorded.at);
+                    self.print_side_events(recorded.at);
                     self.line(&Line::in_history(recorded, history).to_string());
                 }
                 self.shown = look.history.len();
@@ -316,12 +316,12 @@ impl RehearsalDisplay {
                     live.show_nodes(&look, history);
                 }
             }
-            RehearsalProgress::WorkerKilled => self.say("killed the worker and started another"),
+            RehearsalProgress::WorkerKilled => self.message("killed the worker and started another"),
         }
     }
 
     /// Prints the side events (hook runs and the freeze) up to `moment`.
-    fn asides_until(&mut self, moment: jiff::Timestamp) {
+    fn print_side_events(&mut self, moment: jiff::Timestamp) {
         for Aside { at, name, node, told, .. } in self.asides.take_until(moment) {
             let (at, node) = (at.strftime("%H:%M:%SZ"), node.as_ref().map_or("", NodeName::as_str));
             // Aligned with the history's columns. A side event has no revision.
@@ -340,12 +340,12 @@ impl RehearsalDisplay {
         };
         if let Err(failure) = printed {
             self.lines = false;
-            self.broken.get_or_insert(failure);
+            self.write_error.get_or_insert(failure);
         }
     }
 
     /// Prints a message to stderr without corrupting the live display.
-    fn say(&self, text: &str) {
+    fn message(&self, text: &str) {
         match &self.live {
             Some(live) => live.area.suspend(|| note(text)),
             None => note(text),
@@ -353,9 +353,9 @@ impl RehearsalDisplay {
     }
 
     fn finish(&mut self) {
-        self.asides_until(jiff::Timestamp::MAX);
-        if let Some(Live { area, whole, writes, nodes }) = &self.live {
-            whole.finish_and_clear();
+        self.print_side_events(jiff::Timestamp::MAX);
+        if let Some(Live { area, headline, writes, nodes }) = &self.live {
+            headline.finish_and_clear();
             writes.finish_and_clear();
             nodes.values().for_each(ProgressBar::finish_and_clear);
             // An error means that the terminal is gone, so there is nowhere to report it.
@@ -367,7 +367,7 @@ impl RehearsalDisplay {
 impl Live {
     fn show_nodes(&mut self, look: &Look<'_>, history: &History) {
         let progress = Account::in_history(look.update, history, &Heard::default(), look.at).progress;
-        self.whole.set_message(progress.headline());
+        self.headline.set_message(progress.headline());
         let gap = look.writes.longest_gap.as_millis();
         self.writes.set_message(format!("{} writes acknowledged, longest gap {gap} ms", look.writes.acknowledged));
         for node in &progress.nodes {
@@ -393,7 +393,7 @@ fn page(stage: &Stage) -> anyhow::Result<String> {
     Ok(serve::for_one(sights, "guest", &fresh_id().simple().to_string())?)
 }
 
-fn opening(stage: &Stage, options: &Options) -> String {
+fn startup_message(stage: &Stage, options: &Options) -> String {
     let Wishes { seed, speed, voters, replicas, faults, .. } = &options.wishes;
     let addresses: Vec<String> = stage.addresses.iter().map(ToString::to_string).collect();
     let faults = if faults.is_empty() { String::new() } else { format!(", faults {}", faults.join(", ")) };

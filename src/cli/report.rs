@@ -36,8 +36,8 @@ pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &
         let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
         return Err(Failure::usage(text));
     }
-    let told = told(log, clock, config, args.id).await?;
-    print(&render(&told.account(clock), &told.tracked.history, clock.wall(), Some(&TimeZone::system())))?;
-    told.says_whether_led()?;
+    let observed = told(log, clock, config, args.id).await?;
+    print(&render(&observed.account(clock), &observed.tracked.history, clock.wall(), Some(&TimeZone::system())))?;
+    observed.says_whether_led()?;
     Ok(Exit::Completed)
 }

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
 use crate::cli::failure::Failure;
-use crate::cli::rehearse::{fault_names, faults, fresh_seed, known_faults};
+use crate::cli::rehearse::{current_fault_names, fault_names, faults, fresh_seed};
 use crate::cli::{note, print};
 use crate::domain::ids::{Address, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
@@ -26,7 +26,7 @@ use crate::sim::wire::Hardening;
 pub use self::AddedSimArgs as AddedArgs;
 
 /// How far ahead a simulated instance retirement is scheduled.
-const NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
+const RETIREMENT_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Options of `sim`.
 #[derive(Args, Debug)]
@@ -81,7 +81,7 @@ pub struct SimArgs {
     #[arg(long, value_name = "FOLDER", requires = "tls")]
     pub tls_folder: Option<PathBuf>,
     /// User in the generated configuration: admin, ops, worker or app
-    #[arg(long, value_name = "USER", default_value = WORKER, requires = "tls", value_parser = stage_user)]
+    #[arg(long, value_name = "USER", default_value = WORKER, requires = "tls", value_parser = tls_user)]
     pub tls_user: String,
     /// Also write the generated configuration to this file
     #[arg(long, value_name = "FILE")]
@@ -151,14 +151,14 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         version: args.server_version.clone(),
         target_type: InstanceType::from(args.target_type.trim().to_lowercase().as_str()),
         fallback_types: Vec::new(),
-        faults: known_faults(&args.fault),
+        faults: current_fault_names(&args.fault),
         tls: args.tls.then(|| args.tls_folder.clone().map_or(Folder::Temporary, Folder::Named)),
         atom_pub: args.enable_atom_pub_over_http,
     };
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
     let ec2 = match &args.ec2_endpoint {
         None => Ec2Of::World(Some(SocketAddr::from((args.ec2_ip, args.ec2_port)))),
-        Some(url) => foreign(url, &args.ec2_region).await?,
+        Some(url) => external_ec2(url, &args.ec2_region).await?,
     };
     let hardening =
         Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
@@ -179,7 +179,7 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
             )
         })?;
     }
-    print(&described(&stage, &wishes, &config))?;
+    print(&startup_message(&stage, &wishes, &config))?;
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
@@ -194,7 +194,7 @@ fn retire(stage: &Stage, number: usize) -> Result<(), Failure> {
     let event = ScheduledEvent {
         code: "instance-retirement".to_owned(),
         description: "The instance is running on degraded hardware".to_owned(),
-        not_before: Some(SystemClock::start().wall() + NOTICE),
+        not_before: Some(SystemClock::start().wall() + RETIREMENT_NOTICE),
     };
     stage.world.with(|world| {
         let count = world.node_count();
@@ -208,14 +208,14 @@ fn retire(stage: &Stage, number: usize) -> Result<(), Failure> {
 }
 
 /// Connects to an external EC2 emulator.
-async fn foreign(url: &str, region: &str) -> Result<Ec2Of, Failure> {
+async fn external_ec2(url: &str, region: &str) -> Result<Ec2Of, Failure> {
     let config = AwsConfig { region: Some(region.to_owned()), endpoint: Some(url.to_owned()), ..AwsConfig::default() };
     let fleet = Ec2Fleet::connect(config).await.map_err(Failure::usage)?;
     Ok(Ec2Of::Foreign { fleet: Box::new(fleet), region: region.to_owned(), url: url.to_owned() })
 }
 
 /// Validates the value of `--tls-user`.
-fn stage_user(name: &str) -> Result<String, String> {
+fn tls_user(name: &str) -> Result<String, String> {
     if Secrets::has_user(name) {
         Ok(name.to_owned())
     } else {
@@ -233,16 +233,16 @@ fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, F
     (0..count).map(nth).collect::<Option<Vec<_>>>().ok_or_else(too_many)
 }
 
-fn described(stage: &Stage, wishes: &Wishes, config: &str) -> String {
+fn startup_message(stage: &Stage, wishes: &Wishes, config: &str) -> String {
     let Wishes { seed, speed, voters, replicas, .. } = wishes;
     let environment: Vec<String> =
         stage.environment().iter().map(|(name, value)| format!("# export {name}={value}")).collect();
     let secure = stage.secrets().map_or_else(String::new, |secrets| {
         let users: Vec<&str> = secrets.users().collect();
         let folder = secrets.folder().display();
-        let fate = if secrets.is_temporary() { " (removed on exit)" } else { "" };
+        let lifetime = if secrets.is_temporary() { " (removed on exit)" } else { "" };
         format!(
-            "# TLS is enabled, with the users {}. Their files are in {folder}{fate}. Run once, as admin:\n\
+            "# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}. Run once, as admin:\n\
              #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
             users.join(", "),
             secrets.credentials_file("admin").display()

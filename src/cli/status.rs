@@ -6,7 +6,7 @@ use crate::app::admissions::{admissions, admissions_without_leader};
 use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::Failure;
 use crate::cli::follow::show_account;
-use crate::cli::heard::{note_events_of_aws, told};
+use crate::cli::heard::{note_scheduled_events, told};
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, cluster_or_only, note, print, update_id};
 use crate::config::Config;
@@ -60,27 +60,32 @@ pub struct StatusArgs {
 
 /// Prints the status of an update.
 pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let told = told(log, clock, config, meant(&args, config, log, clock).await?).await?;
-    let state = &told.followed.state;
+    let observed = told(log, clock, config, select_update(&args, config, log, clock).await?).await?;
+    let state = &observed.followed.state;
     match args.output {
         StatusOutput::Table => {
-            show_account(&told.account(clock), Output::Table)?;
-            if let Some(request) = state.request.as_ref().filter(|_| told.is_led) {
-                note_events_of_aws(log, clock, [&request.cluster]).await;
+            show_account(&observed.account(clock), Output::Table)?;
+            if let Some(request) = state.request.as_ref().filter(|_| observed.is_led) {
+                note_scheduled_events(log, clock, [&request.cluster]).await;
             }
         }
-        StatusOutput::Json => show_account(&told.account(clock), Output::Json)?,
+        StatusOutput::Json => show_account(&observed.account(clock), Output::Json)?,
         StatusOutput::Article => {
-            let document = status_document(&told.tracked.history, clock.wall());
+            let document = status_document(&observed.tracked.history, clock.wall());
             print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?)?;
         }
     }
-    told.says_whether_led()?;
+    observed.says_whether_led()?;
     Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 
 /// Returns the given id, or else the cluster's active update, newest unassigned request or latest update, in that order.
-async fn meant(args: &StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
+async fn select_update(
+    args: &StatusArgs,
+    config: &Config,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
     if let Some(id) = args.id {
         return Ok(id);
     }

@@ -31,7 +31,7 @@ use crate::update::observed::Policy;
 use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
 
 /// How long a stopping worker waits for its pending notifications to be delivered.
-const TOLD_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
+const NOTIFY_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
 /// the message and exits.
@@ -79,7 +79,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Retry(args) => command::retry(args, log().await?, &clock).await,
         CliCommand::Rollback { args, when } => command::rollback_when(args, when, log().await?, &clock).await,
         CliCommand::Approve(args) => command::approve(args, log().await?, &clock).await,
-        CliCommand::Worker { args, serve } => work(&args, &serve, &settings, clock).await,
+        CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
         CliCommand::Init(args) => init::run(args, log().await?, &clock).await,
         CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
         CliCommand::Sim { args, nodes, aws } => sim::execute(&args, nodes, aws).await,
@@ -103,7 +103,7 @@ async fn show_plan(
     let (wish, spec) = operation.request(&args.request, config)?;
     let cluster = plan::cluster_of(&wish, config)?;
     let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
-    let own = OwnInstance::default().among(&fleet).await;
+    let own = OwnInstance::default().identify(&fleet).await;
     let cluster = handle(cluster, fleet.running_on(own))?;
     let neighbours = neighbours(config, &wish.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -116,7 +116,7 @@ async fn show_plan(
     plan::show(&args, shown, wish, (&cluster, &neighbours), log, Arc::new(clock)).await
 }
 
-async fn work(
+async fn run_worker(
     args: &worker::WorkerArgs,
     serve: &ServeArgs,
     settings: &Settings,
@@ -133,12 +133,12 @@ async fn work(
     let (end, ending) = tokio::sync::watch::channel(false);
     let notifier = notifier(settings.notify.clone(), &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
-    let telling = tokio::spawn(notifier.run(ending));
+    let notifying = tokio::spawn(notifier.run(ending));
     let ended = worker::execute(args, worker, commands).await;
     end.send_replace(true);
     if let Ok(Exit::Completed) = ended {
         // The next worker delivers any notifications that are still pending.
-        let _ = tokio::time::timeout(TOLD_WITHIN, telling).await;
+        let _ = tokio::time::timeout(NOTIFY_FLUSH_TIMEOUT, notifying).await;
     }
     ended
 }
@@ -175,8 +175,8 @@ fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, F
 
 /// Creates a client for the configured event store.
 pub fn store(config: &Config, connection_name: &str) -> Result<EventStoreLog, Failure> {
-    let made = EventStoreLog::new(store_config(config, connection_name)?);
-    made.map_err(|e| Failure::usage(e).during("the event store"))
+    let created = EventStoreLog::new(store_config(config, connection_name)?);
+    created.map_err(|e| Failure::usage(e).during("the event store"))
 }
 
 /// Creates a client that connects to a cluster as an application does, for the write probe.
@@ -186,27 +186,27 @@ fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
     let seeds: Vec<String> =
         cluster.seeds.iter().take(if has_v6 { 1 } else { usize::MAX }).map(ToString::to_string).collect();
     let scheme = if seeds.len() == 1 { "esdb+discover" } else { "esdb" };
-    let made = EventStoreLog::new(StoreConfig {
+    let created = EventStoreLog::new(StoreConfig {
         connection: format!("{scheme}://{}?tls={}", seeds.join(","), cluster.tls),
         ca_file: cluster.ca_file.clone(),
         credentials: credentials(cluster.login.as_ref())?,
         connection_name: "esdb-rollout probe".to_owned(),
     });
-    made.map_err(Failure::usage)
+    created.map_err(Failure::usage)
 }
 
 /// Creates a [`client`] for each configured cluster.
 fn clients(config: &Config) -> Result<BTreeMap<ClusterName, Arc<dyn EventLog>>, Failure> {
-    let made = config.clusters.iter().map(|(name, cluster)| {
-        let made = client(cluster).map(|client| (name.clone(), Arc::new(client) as Arc<dyn EventLog>));
-        made.map_err(|e| e.during(format!("cluster {name}")))
+    let created = config.clusters.iter().map(|(name, cluster)| {
+        let created = client(cluster).map(|client| (name.clone(), Arc::new(client) as Arc<dyn EventLog>));
+        created.map_err(|e| e.during(format!("cluster {name}")))
     });
-    made.collect()
+    created.collect()
 }
 
 fn store_projections(config: &Config) -> Result<Projections, Failure> {
-    let made = Projections::new(&store_config(config, "")?);
-    made.map_err(|e| Failure::usage(e).during("the event store"))
+    let created = Projections::new(&store_config(config, "")?);
+    created.map_err(|e| Failure::usage(e).during("the event store"))
 }
 
 /// Builds a worker that manages every configured cluster.
@@ -224,10 +224,10 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
     let mut clusters = BTreeMap::new();
     for (cluster, configured) in &config.clusters {
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
-        let fleet = fleet(configured).await.map_err(no_fleet).map_err(during)?;
+        let fleet = fleet(configured).await.map_err(fleet_failure).map_err(during)?;
         // This check only warns, so it runs in the background: a previous worker may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
-        let own = own.among(&fleet).await;
+        let own = own.identify(&fleet).await;
         clusters.insert(cluster.clone(), handle(configured, fleet.running_on(own)).map_err(during)?);
     }
     let writer = Writer { worker: name, incarnation: Incarnation(fresh_id()) };
@@ -255,7 +255,7 @@ struct OwnInstance {
 }
 
 impl OwnInstance {
-    async fn among(&self, fleet: &Ec2Fleet) -> OwnMachine {
+    async fn identify(&self, fleet: &Ec2Fleet) -> OwnMachine {
         if let Some(id) = &self.configured {
             return id.clone().into();
         }
@@ -296,7 +296,7 @@ async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
 
 /// Converts a failure to create the EC2 client. Only a permanent error is a usage error, after which systemd does not
 /// restart the worker: while a machine boots, its metadata service may simply respond too late.
-fn no_fleet(error: FleetError) -> Failure {
+fn fleet_failure(error: FleetError) -> Failure {
     if error.class == CallClass::Terminal { Failure::usage(error.message) } else { Failure::unreachable(error.message) }
 }
 
@@ -359,10 +359,10 @@ mod tests {
         };
         let simulated = Ec2Fleet::connect(aws).await.unwrap();
         let own = OwnInstance::default();
-        assert_eq!((own.among(&simulated).await, own.found.get()), (OwnMachine::default(), None));
+        assert_eq!((own.identify(&simulated).await, own.found.get()), (OwnMachine::default(), None));
         let aws = AwsConfig { region: Some("eu-west-1".into()), ..AwsConfig::default() };
         let real = Ec2Fleet::connect(aws).await.unwrap();
         let named = OwnInstance { configured: Some("i-0abc".into()), ..OwnInstance::default() };
-        assert_eq!((named.among(&real).await.instance, named.found.get()), (Some("i-0abc".into()), None));
+        assert_eq!((named.identify(&real).await.instance, named.found.get()), (Some("i-0abc".into()), None));
     }
 }

@@ -107,20 +107,20 @@ pub(super) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
     let (stop, stopped) = watch::channel(Stop::No);
-    let hands = HeldUpdates {
+    let shutdown = ShutdownReporter {
         worker: worker.writer.worker.clone(),
         clusters: worker.clusters.keys().cloned().collect(),
         log: worker.log.clone(),
         clock: worker.clock.clone(),
     };
     let mut running = tokio::spawn(worker.run_with(commands, start, stopped));
-    let mut asked = false;
+    let mut stopping = false;
     loop {
         let signalled = tokio::select! {
             ended = &mut running => {
                 let exit = result(ended)?;
                 tokio::select! {
-                    () = hands.say_who_is_left() => {}
+                    () = shutdown.warn_of_busy_nodes() => {}
                     _ = terminate.recv() => {}
                     _ = interrupt.recv() => {}
                 }
@@ -129,7 +129,7 @@ pub(super) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
         };
-        if asked {
+        if stopping {
             tracing::warn!(
                 signal = signalled,
                 "second signal received, exiting immediately; a stopped node stays down until a worker runs again"
@@ -137,18 +137,18 @@ pub(super) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn
             running.abort();
             return Ok(Exit::Other);
         }
-        asked = true;
+        stopping = true;
         note(
             "stopping once every node that this worker stopped is back in service; a second signal exits immediately \
              and leaves such a node down",
         );
         stop.send_replace(Stop::AtSafePoint);
-        tokio::spawn(hands.clone().say_what_it_waits_for());
+        tokio::spawn(shutdown.clone().report_own_nodes());
     }
 }
 
 /// The remedy for an internal error.
-const START_AGAIN: &str = "the worker crashed with an internal error; restart it, and it continues where it stopped";
+const RESTART_REMEDY: &str = "the worker crashed with an internal error; restart it, and it continues where it stopped";
 
 fn result(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Result<Exit, Failure> {
     match ended {
@@ -162,17 +162,17 @@ fn result(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Res
         Ok(Err(WorkerError::MayNotReadAll(error))) => Err(may_not_read_all(error)),
         Ok(Err(error @ WorkerError::NoHeartbeat(_))) => Err(Failure::unreachable(error)),
         Ok(Err(error @ (WorkerError::NotInitialised | WorkerError::NamesakeAlive(_)))) => Err(Failure::usage(error)),
-        Ok(Err(error @ WorkerError::Died(_))) => Err(Failure::other(anyhow::Error::new(error).context(START_AGAIN))),
-        Err(panic) => Err(Failure::other(anyhow::Error::new(panic).context(START_AGAIN))),
+        Ok(Err(error @ WorkerError::Died(_))) => Err(Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY))),
+        Err(panic) => Err(Failure::other(anyhow::Error::new(panic).context(RESTART_REMEDY))),
     }
 }
 
 /// The timeout for finding busy nodes during shutdown. It allows two event store calls at their slowest.
-const SAID_WITHIN: Duration = Duration::from_secs(10);
+const BUSY_NODES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Finds the nodes that are out of service, for the messages that a worker prints during shutdown.
 #[derive(Clone)]
-struct HeldUpdates {
+struct ShutdownReporter {
     worker: WorkerName,
     clusters: Vec<ClusterName>,
     log: Arc<dyn EventLog>,
@@ -187,14 +187,14 @@ struct BusyNode {
     /// The node's current step, worded to follow "is".
     step: String,
     /// Whether the node is in service, and continues its task without a worker.
-    serves: bool,
+    in_service: bool,
 }
 
-impl HeldUpdates {
+impl ShutdownReporter {
     /// Prints the nodes that this worker must return to service before it stops.
-    async fn say_what_it_waits_for(self) {
-        for BusyNode { cluster, holder, node, step, serves } in self.busy_nodes().await {
-            if holder == self.worker && !serves {
+    async fn report_own_nodes(self) {
+        for BusyNode { cluster, holder, node, step, in_service } in self.busy_nodes().await {
+            if holder == self.worker && !in_service {
                 note(&format!(
                     "waiting for {node} of cluster {cluster}, which is {step}; if this machine shuts down first, the \
                      next worker must recover the node"
@@ -205,9 +205,9 @@ impl HeldUpdates {
 
     /// Warns about the nodes that are still busy. Their lease holder may have died, and this worker may have been the
     /// last one that could recover them.
-    async fn say_who_is_left(&self) {
-        for BusyNode { cluster, holder, node, step, serves } in self.busy_nodes().await {
-            if serves {
+    async fn warn_of_busy_nodes(&self) {
+        for BusyNode { cluster, holder, node, step, in_service } in self.busy_nodes().await {
+            if in_service {
                 tracing::warn!(%cluster, %node, "the scavenge continues on this node; without a running worker, a pause, cancel or closed maintenance window cannot stop it");
                 continue;
             }
@@ -220,29 +220,29 @@ impl HeldUpdates {
 
     /// Returns the busy nodes of all clusters. Logs a warning and returns none if the event store fails or times out.
     async fn busy_nodes(&self) -> Vec<BusyNode> {
-        let look = async {
+        let lookup = async {
             let mut found = Vec::new();
             for cluster in &self.clusters {
                 let Some(id) = admissions(&*self.log, cluster).await?.active else { continue };
                 let history = read_history(&*self.log, id, self.clock.now()).await?;
                 let (update, state) = (history.update(), history.state());
                 let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
-                if let (Some(holder), Some(hand)) = (&state.holder, &state.in_hand)
-                    && (hand.step.out_of_service() || update.awaited_restart().is_some())
+                if let (Some(holder), Some(current)) = (&state.holder, &state.in_hand)
+                    && (current.step.out_of_service() || update.awaited_restart().is_some())
                     && !is_only_unreached
                 {
                     let step = match update.spec().operation.task_name() {
                         Some(task) if update.task_is_running() => format!("running {task}"),
                         Some(_) if update.awaited_restart().is_some() => "expected to restart".to_owned(),
-                        _ => hand.step.to_string(),
+                        _ => current.step.to_string(),
                     };
-                    let (cluster, holder, node) = (cluster.clone(), holder.worker.clone(), hand.node.clone());
-                    found.push(BusyNode { cluster, holder, node, step, serves: !update.node_is_out_of_service() });
+                    let (cluster, holder, node) = (cluster.clone(), holder.worker.clone(), current.node.clone());
+                    found.push(BusyNode { cluster, holder, node, step, in_service: !update.node_is_out_of_service() });
                 }
             }
             Ok::<_, Failure>(found)
         };
-        match tokio::time::timeout(SAID_WITHIN, look).await {
+        match tokio::time::timeout(BUSY_NODES_TIMEOUT, lookup).await {
             Ok(Ok(found)) => return found,
             Ok(Err(error)) => tracing::warn!(%error, "cannot determine which nodes are down"),
             Err(_) => tracing::warn!("cannot determine which nodes are down: the event store timed out"),

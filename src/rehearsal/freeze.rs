@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::CLUSTER;
 use super::side_events::Asides;
-use crate::cli::store::write_down;
+use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Event;
 use crate::update::state::{Body, FROZEN, Recorded, State};
-use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream};
+use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw};
 
 /// The author recorded in the freeze and thaw events.
 const BY: &str = "rehearsal";
@@ -51,14 +51,14 @@ impl RehearsedFreeze {
         clock: &dyn Clock,
         asides: &Asides,
     ) {
-        let (now, stream) = (clock.now(), freeze_stream(&ClusterName::from(CLUSTER)));
+        let (now, cluster) = (clock.now(), ClusterName::from(CLUSTER));
         let waits = state.delayed.as_ref().is_some_and(|delay| delay.reason == FROZEN);
         let next = match &self.step {
             FreezeStep::Pending => {
                 let Some(current) = &state.in_hand else { return };
                 let until = clock.wall().checked_add(self.longest).unwrap_or(jiff::Timestamp::MAX);
                 let freeze = Freeze::until(until, Some(BY.into()), None);
-                match write_down(log, clock, &stream, CLUSTER_FROZEN, &freeze).await {
+                match set_freeze(log, clock, &cluster, &freeze).await {
                     Ok(()) => {
                         let message = format!("the current node, {}, finishes first", current.node);
                         asides.push(clock.wall(), CLUSTER_FROZEN, None, message);
@@ -72,7 +72,7 @@ impl RehearsedFreeze {
             }
             FreezeStep::Blocking { node, at, since } if now.since(*since) >= self.lasts => {
                 let others = other_selected_nodes(history, node);
-                match write_down(log, clock, &stream, CLUSTER_THAWED, &Thaw::new(Some(BY.into()), None)).await {
+                match lift_freeze(log, clock, &cluster, &Thaw::new(Some(BY.into()), None)).await {
                     Ok(()) => {
                         asides.push(clock.wall(), CLUSTER_THAWED, None, "the update can continue".to_owned());
                         FreezeStep::Over(summary(node, &others, clock.now().since(*at)))

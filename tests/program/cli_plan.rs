@@ -14,30 +14,30 @@ use tokio::time::timeout;
 use crate::support::{Cluster, config};
 
 /// The timeout for one command.
-const PATIENCE: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Stage {
+struct Fixture {
     cluster: Cluster,
     dir: TempDir,
     /// A plan is ready only while a worker is running.
     worker: Option<Child>,
 }
 
-impl Stage {
-    async fn new() -> Stage {
+impl Fixture {
+    async fn new() -> Fixture {
         let mut world = config("23.10.5.0");
         world.instance_type = "m6i.xlarge".into();
         world.offered_types = ["m6i.xlarge", "r6i.large", "m4.xlarge"].map(|t| (t.into(), "x86_64".into())).to_vec();
         world.offered_types.push(("r7g.large".into(), "arm64".into()));
         let cluster = Cluster::start(world).await;
         cluster.until("a leader", |w| w.leader().is_some()).await;
-        let mut stage = Stage { cluster, dir: tempfile::tempdir().expect("a directory"), worker: None };
-        std::fs::write(stage.file(), stage.configuration()).expect("the configuration");
-        let (code, _, stderr) = stage.run(&["init"]).await;
+        let mut fixture = Fixture { cluster, dir: tempfile::tempdir().expect("a directory"), worker: None };
+        std::fs::write(fixture.file(), fixture.configuration()).expect("the configuration");
+        let (code, _, stderr) = fixture.run(&["init"]).await;
         assert_eq!(code, 0, "{stderr}");
-        stage.worker =
-            Some(stage.command(&["worker", "--name", "w1"]).stderr(Stdio::null()).spawn().expect("a worker"));
-        stage
+        fixture.worker =
+            Some(fixture.command(&["worker", "--name", "w1"]).stderr(Stdio::null()).spawn().expect("a worker"));
+        fixture
     }
 
     fn file(&self) -> PathBuf {
@@ -70,8 +70,9 @@ impl Stage {
     }
 
     async fn run(&self, line: &[&str]) -> (i32, String, String) {
-        let output =
-            timeout(PATIENCE, self.command(line).output()).await.unwrap_or_else(|_| panic!("never ended: {line:?}"));
+        let output = timeout(COMMAND_TIMEOUT, self.command(line).output())
+            .await
+            .unwrap_or_else(|_| panic!("never ended: {line:?}"));
         let output = output.expect("the command runs");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
         (output.status.code().expect("no signal"), text(output.stdout), text(output.stderr))
@@ -85,20 +86,20 @@ impl Stage {
 }
 
 /// Returns the code, outcome and severity of each check that did not pass, except informational ones.
-fn objections(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
+fn failed_checks(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
     let checks = plan["checks"].as_array().expect("checks").iter();
-    let told = checks.map(|c| {
+    let output = checks.map(|c| {
         let text = |key: &str| c[key].as_str().unwrap_or_default();
         (text("code"), text("outcome"), text("severity"))
     });
-    told.filter(|(_, outcome, severity)| *outcome != "passed" && *severity != "info").collect()
+    output.filter(|(_, outcome, severity)| *outcome != "passed" && *severity != "info").collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_is_shown_and_changes_nothing() {
-    let mut stage = Stage::new().await;
-    let (code, plan) = stage.plan(&["--target-type", "r6i.large", "--strict"]).await;
-    assert_eq!(objections(&plan), BTreeSet::new());
+    let mut fixture = Fixture::new().await;
+    let (code, plan) = fixture.plan(&["--target-type", "r6i.large", "--strict"]).await;
+    assert_eq!(failed_checks(&plan), BTreeSet::new());
     assert_eq!((code, plan["verdict"].as_str()), (0, Some("ready")));
     let steps = plan["steps"].as_array().unwrap();
     let of = |key: &str| steps.iter().map(|s| s[key].clone()).collect::<Vec<_>>();
@@ -109,7 +110,7 @@ async fn a_plan_is_shown_and_changes_nothing() {
     let digest = plan["digest"].as_str().unwrap();
 
     // The text output includes the `start` command with the digest.
-    let (code, table, _) = stage.run(&["plan", "--target-type", "r6i.large", "--plan-digest", digest]).await;
+    let (code, table, _) = fixture.run(&["plan", "--target-type", "r6i.large", "--plan-digest", digest]).await;
     assert_eq!(code, 0, "{table}");
     for line in [
         &*format!(" start --target-type r6i.large --plan-digest {digest}"),
@@ -119,30 +120,33 @@ async fn a_plan_is_shown_and_changes_nothing() {
     ] {
         assert!(table.contains(line), "{line} in {table}");
     }
-    let (code, other) = stage.plan(&["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]).await;
+    let (code, other) = fixture.plan(&["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]).await;
     assert_eq!((code, other["reasons"][0]["code"].as_str()), (3, Some("planDigestDiffers")));
 
     // Every unknown configuration key is reported.
-    let text = stage.configuration().replace("tls = false", "tls = false\nvoterz = 3") + "\n[clustrs]\nx = 1\n";
-    std::fs::write(stage.file(), text).unwrap();
-    let (code, _, stderr) = stage.run(&["plan", "--target-type", "r6i.large"]).await;
+    let text = fixture.configuration().replace("tls = false", "tls = false\nvoterz = 3") + "\n[clustrs]\nx = 1\n";
+    std::fs::write(fixture.file(), text).unwrap();
+    let (code, _, stderr) = fixture.run(&["plan", "--target-type", "r6i.large"]).await;
     assert_eq!(code, 2);
     assert!(stderr.contains("voterz") && stderr.contains("clustrs"), "{stderr}");
-    assert_eq!(stage.cluster.world.with(|w| (w.elections(), w.instance_type(3).to_owned())), (0, "m6i.xlarge".into()));
+    assert_eq!(
+        fixture.cluster.world.with(|w| (w.elections(), w.instance_type(3).to_owned())),
+        (0, "m6i.xlarge".into())
+    );
 
     // Without a worker, the plan is refused.
-    std::fs::write(stage.file(), stage.configuration()).unwrap();
-    stage.worker.take().unwrap().kill().await.unwrap();
-    let (code, alone) = stage.plan(&["--target-type", "R6I.large "]).await;
+    std::fs::write(fixture.file(), fixture.configuration()).unwrap();
+    fixture.worker.take().unwrap().kill().await.unwrap();
+    let (code, alone) = fixture.plan(&["--target-type", "R6I.large "]).await;
     assert_eq!((code, alone["verdict"].as_str(), alone["digest"].as_str()), (3, Some("refused"), Some(digest)));
     assert_eq!(alone["reasons"][0]["code"], "noWorker");
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn preflight_checks_detect_misconfigured_instances() {
-    let stage = Stage::new().await;
-    stage.cluster.world.with(|w| {
+    let fixture = Fixture::new().await;
+    fixture.cluster.world.with(|w| {
         let facts = w.facts_mut();
         facts.denied.insert("StartInstances".into());
         facts.scavenges.insert(3, "9cd55be2".into());
@@ -156,17 +160,17 @@ async fn preflight_checks_detect_misconfigured_instances() {
         let mut present = facts.type_details("m6i.xlarge", "x86_64");
         (present.hypervisor, present.instance_storage) = (Some("xen".into()), Some(true));
         facts.types.insert("m6i.xlarge".into(), present);
-        let spoilt = &mut facts.instances[3];
-        spoilt.stop_protected = true;
-        spoilt.shutdown_behavior = "terminate".into();
-        spoilt.root_device = "instance-store".into();
-        spoilt.lifecycle = Some("spot".into());
-        spoilt.hibernation = true;
-        spoilt.auto_scaling_group = Some("asg".into());
-        spoilt.volumes[0].kms_key = Some("arn:aws:kms:eu-west-1:1:key/1".into());
+        let instance = &mut facts.instances[3];
+        instance.stop_protected = true;
+        instance.shutdown_behavior = "terminate".into();
+        instance.root_device = "instance-store".into();
+        instance.lifecycle = Some("spot".into());
+        instance.hibernation = true;
+        instance.auto_scaling_group = Some("asg".into());
+        instance.volumes[0].kms_key = Some("arn:aws:kms:eu-west-1:1:key/1".into());
         let (description, not_before) = ("to be stopped".into(), "2020-01-01T00:00:00Z".parse().ok());
-        spoilt.events = vec![ScheduledEvent { code: "instance-stop".into(), description, not_before }];
-        let details = &mut spoilt.details;
+        instance.events = vec![ScheduledEvent { code: "instance-stop".into(), description, not_before }];
+        let details = &mut instance.details;
         details.ena = Some(false);
         details.boot_mode = Some("uefi".into());
         details.virtualization = Some("paravirtual".into());
@@ -177,7 +181,7 @@ async fn preflight_checks_detect_misconfigured_instances() {
         details.capacity_reservation = Some("cr-1".into());
         details.tags.insert("terraform".into(), "true".into());
     });
-    let (code, plan) = stage.plan(&["--target-type", "r6i.large"]).await;
+    let (code, plan) = fixture.plan(&["--target-type", "r6i.large"]).await;
     let refused = [
         "startDenied",
         "typeNotOffered",
@@ -210,15 +214,15 @@ async fn preflight_checks_detect_misconfigured_instances() {
     let mut expected: BTreeSet<(&str, &str, &str)> = refused.map(|c| (c, "failed", "refuse")).into();
     expected.extend(warned.map(|c| (c, "failed", "warn")));
     expected.extend(["encryptedVolumes", "vcpuQuota"].map(|c| (c, "unknown", "warn")));
-    assert_eq!(objections(&plan), expected);
+    assert_eq!(failed_checks(&plan), expected);
     assert_eq!((code, plan["verdict"].as_str()), (3, Some("refused")));
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
-    let stage = Stage::new().await;
-    stage.cluster.world.with(|w| {
+    let fixture = Fixture::new().await;
+    fixture.cluster.world.with(|w| {
         for action in ["DescribeInstanceAttribute", "DescribeInstanceStatus", "DescribeVolumes"] {
             w.facts_mut().denied.insert(action.into());
         }
@@ -227,30 +231,30 @@ async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     let line = ["--target-type", "r6i.large"];
     let waive = [&line[..], &["--waive", "autoScalingGroup@esdb-4", "--why", "its processes are suspended"]].concat();
     let unknown = ["stopProtection", "terminateOnShutdown", "scheduledEvent", "encryptedVolumes", "ebsIopsShrink"];
-    let (code, plan) = stage.plan(&waive).await;
+    let (code, plan) = fixture.plan(&waive).await;
     let mut expected: BTreeSet<(&str, &str, &str)> = unknown.map(|c| (c, "unknown", "warn")).into();
     expected.insert(("autoScalingGroup", "failed", "refuse"));
-    assert_eq!(objections(&plan), expected);
+    assert_eq!(failed_checks(&plan), expected);
     assert_eq!((code, plan["verdict"].as_str()), (0, Some("readyWithWarnings")));
     let waived = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "autoScalingGroup").unwrap();
     assert_eq!((&waived["waivedBy"], &waived["why"]), (&"ada".into(), &"its processes are suspended".into()));
     let found = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "stopProtection").unwrap();
     assert!(found["found"].as_str().unwrap().contains("UnauthorizedOperation"), "{found}");
 
-    assert_eq!(stage.plan(&[&waive[..], &["--strict"]].concat()).await.0, 3, "warnings are not ready with --strict");
-    assert_eq!(stage.plan(&line).await.0, 3, "nothing is waived by default");
+    assert_eq!(fixture.plan(&[&waive[..], &["--strict"]].concat()).await.0, 3, "warnings are not ready with --strict");
+    assert_eq!(fixture.plan(&line).await.0, 3, "nothing is waived by default");
 
     // With the same options, `start` appends the waiver directly after the request.
     let start = [&["start"], &waive[..], &["--plan-digest", plan["digest"].as_str().unwrap()]].concat();
-    let (code, id, stderr) = stage.run(&start).await;
+    let (code, id, stderr) = fixture.run(&start).await;
     assert_eq!(code, 0, "{stderr}");
-    let (_, history, _) = stage.run(&["history", id.trim(), "--output", "json"]).await;
+    let (_, history, _) = fixture.run(&["history", id.trim(), "--output", "json"]).await;
     let history: Vec<Value> = history.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
     assert_eq!(history[0]["data"]["planDigest"], plan["digest"]);
     assert_eq!((history[1]["type"].as_str(), history[1]["data"]["answers"].as_u64()), (Some("CheckWaived"), Some(0)));
-    let (_, status, _) = stage.run(&["status", id.trim()]).await;
+    let (_, status, _) = fixture.run(&["status", id.trim()]).await;
     assert!(status.contains("WAIVED: autoScalingGroup of esdb-4 by ada: its processes are suspended"), "{status}");
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 const COMMANDS: &str = r#"
@@ -270,36 +274,36 @@ arguments = { version = '24\.10\.\d+' }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
-    let stage = Stage::new().await;
+    let fixture = Fixture::new().await;
     let upgrade = ["--run", "upgrade", "--argument", "version=24.10.14", "--max-write-gap", "5s"];
-    let start = async |line: &[&str]| stage.run(&[&["start"], line].concat()).await;
+    let start = async |line: &[&str]| fixture.run(&[&["start"], line].concat()).await;
 
     // Without [commands] the worker decides.
-    let (code, unchecked) = stage.plan(&upgrade).await;
-    assert_eq!((code, objections(&unchecked)), (0, [("commandNotChecked", "unknown", "warn")].into()));
+    let (code, unchecked) = fixture.plan(&upgrade).await;
+    assert_eq!((code, failed_checks(&unchecked)), (0, [("commandNotChecked", "unknown", "warn")].into()));
     let (_, id, stderr) = start(&upgrade).await;
     assert!(!id.is_empty() && !stderr.contains("nothing was started"), "{stderr}");
-    stage.run(&["watch", id.trim()]).await;
+    fixture.run(&["watch", id.trim()]).await;
 
-    std::fs::write(stage.file(), stage.configuration() + COMMANDS).unwrap();
+    std::fs::write(fixture.file(), fixture.configuration() + COMMANDS).unwrap();
     for (line, refused) in [
         (&["--run", "nosuch"][..], "commandUnknown"),
         (&["--run", "upgrade"], "commandRefused"),
         (&["--run", "upgrade", "--argument", "version=latest"], "commandRefused"),
         (&["--strategy", "Scavenge", "--plan-digest", unchecked["digest"].as_str().unwrap()], "planDigestDiffers"),
     ] {
-        let ((planned, plan), (started, id, stderr)) = tokio::join!(stage.plan(line), start(line));
+        let ((planned, plan), (started, id, stderr)) = tokio::join!(fixture.plan(line), start(line));
         assert_eq!((planned, plan["reasons"][0]["code"].as_str()), (3, Some(refused)), "{line:?}");
         assert!(started == 3 && id.is_empty() && stderr.contains(refused), "{line:?}: {stderr}");
     }
-    let (code, plan) = stage.plan(&upgrade).await;
+    let (code, plan) = fixture.plan(&upgrade).await;
     assert_eq!((code, &plan["verdict"], &plan["digest"]), (0, &"ready".into(), &unchecked["digest"]));
     assert_eq!(plan["strategy"], "Command");
     assert_eq!(plan["spec"]["operation"]["arguments"]["version"], "24.10.14");
     assert_eq!(plan["hooks"], serde_json::json!({ "beforeNode": "drain", "whileOut": "127.0.0.1:9" }));
 
-    assert_eq!(stage.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).await.0, 0);
-    let (code, text, _) = stage.run(&[&["plan"], &upgrade[..]].concat()).await;
+    assert_eq!(fixture.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).await.0, 0);
+    let (code, text, _) = fixture.run(&[&["plan"], &upgrade[..]].concat()).await;
     assert_eq!(code, 3, "{text}");
     for line in [
         "NOT READY: command `upgrade version=24.10.14` on prod would wait, because the cluster is frozen\n",
@@ -310,7 +314,7 @@ async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     ] {
         assert!(text.contains(line), "{line} in {text}");
     }
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 /// Runs a worker in an empty environment, with no region except from these arguments. Returns its exit code and stderr.
@@ -324,26 +328,26 @@ async fn worker_without_a_region(aws: &str, region: Option<&str>) -> (Option<i32
     command.arg("worker").env_clear().env("ESDB_ROLLOUT_CONFIG", file).env("AWS_EC2_METADATA_DISABLED", "true");
     command.envs(region.map(|region| ("AWS_REGION", region)));
     command.env("HOME", directory.path()).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(PATIENCE, command.output()).await.expect("it ends").expect("it runs");
+    let output = timeout(COMMAND_TIMEOUT, command.output()).await.expect("it ends").expect("it runs");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 /// Simulates a booting machine: no region is configured, and the metadata service is not available yet.
 #[tokio::test]
 async fn a_worker_without_a_region_exits_with_a_retryable_code() {
-    let (code, said) = worker_without_a_region("", None).await;
-    assert_eq!(code, Some(9), "{said}");
-    assert!(said.contains("cluster prod") && said.contains("AWS_REGION"), "{said}");
+    let (code, printed) = worker_without_a_region("", None).await;
+    assert_eq!(code, Some(9), "{printed}");
+    assert!(printed.contains("cluster prod") && printed.contains("AWS_REGION"), "{printed}");
 }
 
 #[tokio::test]
 async fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
-    for (aws, region, told) in [
+    for (aws, region, output) in [
         ("aws = { region = \"eu_west_1\" }\n", None, "write eu-west-1 in the cluster's `aws` section"),
         ("", Some("eu-west-1a"), "write eu-west-1 in AWS_REGION"),
     ] {
-        let (code, said) = worker_without_a_region(aws, region).await;
-        assert_eq!(code, Some(2), "{said}");
-        assert!(said.contains("cluster prod") && said.contains(told), "{said}");
+        let (code, printed) = worker_without_a_region(aws, region).await;
+        assert_eq!(code, Some(2), "{printed}");
+        assert!(printed.contains("cluster prod") && printed.contains(output), "{printed}");
     }
 }

@@ -9,15 +9,15 @@ use tempfile::TempDir;
 
 use crate::processes::stage::{Process, net};
 
-struct Stage {
+struct Fixture {
     dir: TempDir,
     /// The output of every command, which is searched for leaked passwords.
-    said: String,
+    printed: String,
     _sim: Process,
 }
 
-impl Stage {
-    fn new() -> Stage {
+impl Fixture {
+    fn new() -> Fixture {
         let net = net();
         let dir = tempfile::tempdir().unwrap();
         let log = std::fs::File::create(dir.path().join("sim.log")).unwrap();
@@ -34,15 +34,15 @@ impl Stage {
             .stderr(log)
             .spawn()
             .unwrap();
-        let mut stage = Stage { dir, said: String::new(), _sim: Process(sim) };
+        let mut fixture = Fixture { dir, printed: String::new(), _sim: Process(sim) };
         for _ in 0..300 {
             // `list` succeeds as soon as there is a leader, because any user can read a stream that does not exist.
-            if stage.path("sim.toml").exists() && stage.run(&["list"]).0 == 0 {
-                return stage;
+            if fixture.path("sim.toml").exists() && fixture.run(&["list"]).0 == 0 {
+                return fixture;
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("the simulated cluster does not serve: {} {}", stage.text("sim.log"), stage.said);
+        panic!("the simulated cluster does not serve: {} {}", fixture.text("sim.log"), fixture.printed);
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -54,7 +54,7 @@ impl Stage {
     }
 
     /// Waits until the log file contains `what`.
-    fn until_said(&self, log: &str, what: &str) {
+    fn wait_for_log(&self, log: &str, what: &str) {
         for _ in 0..300 {
             if self.text(log).contains(what) {
                 return;
@@ -76,8 +76,8 @@ impl Stage {
         let output = self.command(&self.path("sim.toml")).args(line).output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-        self.said.push_str(&stdout);
-        self.said.push_str(&stderr);
+        self.printed.push_str(&stdout);
+        self.printed.push_str(&stderr);
         (output.status.code().unwrap_or(-1), stdout, stderr)
     }
 
@@ -96,70 +96,70 @@ impl Stage {
 
 #[test]
 fn missing_permissions_are_reported_and_no_node_is_stopped() {
-    let mut stage = Stage::new();
+    let mut fixture = Fixture::new();
     let passwords: Vec<String> = ["admin", "ops", "worker", "app"]
         .iter()
-        .map(|user| stage.text(&format!("tls/sim-{user}.cred")).trim_end().split_once(':').unwrap().1.to_owned())
+        .map(|user| fixture.text(&format!("tls/sim-{user}.cred")).trim_end().split_once(':').unwrap().1.to_owned())
         .collect();
     assert!(passwords.iter().all(|p| p.len() >= 32), "the passwords are random");
-    let admin = stage.path("tls/sim-admin.cred").display().to_string();
+    let admin = fixture.path("tls/sim-admin.cred").display().to_string();
 
     // The worker's user cannot read $all until an admin grants it.
-    let (code, _, stderr) = stage.run(&["init"]);
+    let (code, _, stderr) = fixture.run(&["init"]);
     assert!(code == 1 && stderr.contains("--worker-user"), "{code} {stderr}");
-    let mut early = stage.command(&stage.path("sim.toml"));
+    let mut early = fixture.command(&fixture.path("sim.toml"));
     early.args(["worker", "--name", "w0", "--from-beginning"]).stdout(Stdio::null());
-    let early = Process(early.stderr(std::fs::File::create(stage.path("early")).unwrap()).spawn().unwrap());
-    stage.until_said("early", "waiting for the store");
-    let (code, _, stderr) = stage.run(&["init", "--worker-user", "worker"]);
+    let early = Process(early.stderr(std::fs::File::create(fixture.path("early")).unwrap()).spawn().unwrap());
+    fixture.wait_for_log("early", "waiting for the store");
+    let (code, _, stderr) = fixture.run(&["init", "--worker-user", "worker"]);
     assert!(code == 1 && stderr.contains("--credentials-file"), "{code} {stderr}");
-    let (code, _, stderr) = stage.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
+    let (code, _, stderr) = fixture.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
     assert!(code == 2 && stderr.contains("login name"), "{code} {stderr}");
-    let (code, _, stderr) = stage.run(&["init", "--worker-user", "nobody", "--credentials-file", &admin]);
+    let (code, _, stderr) = fixture.run(&["init", "--worker-user", "nobody", "--credentials-file", &admin]);
     assert!(code == 3 && stderr.contains("no user nobody"), "{code} {stderr}");
     let let_read = ["init", "--worker-user", "worker", "--credentials-file", &admin];
-    let (code, stdout, stderr) = stage.run(&[&let_read[..], &["--dry-run"]].concat());
+    let (code, stdout, stderr) = fixture.run(&[&let_read[..], &["--dry-run"]].concat());
     assert!(code == 0 && stdout.contains("would allow user worker to read $all"), "{stdout}{stderr}");
-    let (code, stdout, stderr) = stage.run(&let_read);
+    let (code, stdout, stderr) = fixture.run(&let_read);
     assert!(code == 0 && stdout.contains("user worker can now read $all"), "{stdout}{stderr}");
-    let (code, stdout, stderr) = stage.run(&let_read);
+    let (code, stdout, stderr) = fixture.run(&let_read);
     assert!(code == 0 && stdout.contains("already"), "{stdout}{stderr}");
-    stage.until_said("early", "begins");
+    fixture.wait_for_log("early", "begins");
     drop(early);
-    let (code, stdout, stderr) = stage.run(&["init"]);
+    let (code, stdout, stderr) = fixture.run(&["init"]);
     assert!(code == 0 && stdout.contains("is already initialised"), "{stdout}{stderr}");
 
     // A user outside $ops and a wrong password are both refused before any node is touched.
-    let wrong = stage.path("tls/wrong.cred");
+    let wrong = fixture.path("tls/wrong.cred");
     std::fs::write(&wrong, "worker:Wr0ng-secret\n").unwrap();
     for (credentials, why) in [
-        (stage.path("tls/sim-app.cred"), "user `app` has no right to it"),
+        (fixture.path("tls/sim-app.cred"), "user `app` has no right to it"),
         (wrong, "user `worker` and its password do not match"),
     ] {
-        let config = stage.config_as(&credentials);
+        let config = fixture.config_as(&credentials);
         let name = credentials.file_stem().unwrap().to_str().unwrap().to_owned();
-        let log = std::fs::File::create(stage.path(&name)).unwrap();
-        let mut command = stage.command(&config);
+        let log = std::fs::File::create(fixture.path(&name)).unwrap();
+        let mut command = fixture.command(&config);
         let worker =
             command.args(["worker", "--name", &name]).env("RUST_LOG", "debug").stderr(log).stdout(Stdio::null());
         let worker = Process(worker.spawn().unwrap());
         let (code, stdout, stderr) =
-            stage.run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge", "--wait", "--timeout", "90s"]);
-        assert_eq!(code, 3, "{stdout}{stderr}{}", stage.text(&name));
-        let (code, listed, _) = stage.run(&["list", "--output", "json"]);
+            fixture.run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge", "--wait", "--timeout", "90s"]);
+        assert_eq!(code, 3, "{stdout}{stderr}{}", fixture.text(&name));
+        let (code, listed, _) = fixture.run(&["list", "--output", "json"]);
         assert_eq!(code, 0);
         let newest: Value = serde_json::from_str(listed.lines().next().unwrap()).unwrap();
         let update = newest["update"].as_str().unwrap_or_else(|| panic!("{newest}"));
-        let (code, history, _) = stage.run(&["history", update, "--output", "json"]);
+        let (code, history, _) = fixture.run(&["history", update, "--output", "json"]);
         assert_eq!(code, 0);
         assert!(history.contains("nodeUserDenied") && history.contains(why), "{history}");
         assert!(!history.contains("InstanceStopRequested"), "nothing was stopped: {history}");
         drop(worker);
-        let log = stage.text(&name);
-        stage.said.push_str(&log);
+        let log = fixture.text(&name);
+        fixture.printed.push_str(&log);
     }
-    stage.said.push_str(&(stage.text("sim.out") + &stage.text("sim.log")));
+    fixture.printed.push_str(&(fixture.text("sim.out") + &fixture.text("sim.log")));
     for secret in passwords.iter().map(String::as_str).chain(["Wr0ng-secret"]) {
-        assert!(!stage.said.contains(secret), "a password was printed");
+        assert!(!fixture.printed.contains(secret), "a password was printed");
     }
 }

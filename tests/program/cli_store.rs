@@ -15,19 +15,19 @@ use tokio::time::timeout;
 use crate::support::{Cluster, config, free_addresses};
 
 /// The timeout for one command. An update of three nodes takes about half a minute, because gossip runs in real time.
-const PATIENCE: Duration = Duration::from_secs(180);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 
-struct Stage {
+struct Fixture {
     cluster: Cluster,
     dir: TempDir,
 }
 
-impl Stage {
-    async fn new() -> Stage {
+impl Fixture {
+    async fn new() -> Fixture {
         Self::with(|_| {}).await
     }
 
-    async fn with(change: impl FnOnce(&mut WorldConfig)) -> Stage {
+    async fn with(change: impl FnOnce(&mut WorldConfig)) -> Fixture {
         let mut world = config("23.10.5.0");
         world.replicas = 0;
         world.addresses.truncate(3);
@@ -35,9 +35,9 @@ impl Stage {
         change(&mut world);
         let cluster = Cluster::start(world).await;
         cluster.until("a leader", |w| w.leader().is_some()).await;
-        let stage = Stage { cluster, dir: tempfile::tempdir().expect("a directory") };
-        std::fs::write(stage.file(), stage.configuration()).expect("the configuration");
-        stage
+        let fixture = Fixture { cluster, dir: tempfile::tempdir().expect("a directory") };
+        std::fs::write(fixture.file(), fixture.configuration()).expect("the configuration");
+        fixture
     }
 
     fn file(&self) -> PathBuf {
@@ -72,9 +72,10 @@ impl Stage {
     }
 
     async fn run(&self, line: &[&str]) -> (i32, String, String) {
-        let output =
-            timeout(PATIENCE, self.command(line).output()).await.unwrap_or_else(|_| panic!("never ended: {line:?}"));
-        told(output.expect("the command runs"))
+        let output = timeout(COMMAND_TIMEOUT, self.command(line).output())
+            .await
+            .unwrap_or_else(|_| panic!("never ended: {line:?}"));
+        decode(output.expect("the command runs"))
     }
 
     /// Runs a command that must succeed, and returns its stdout.
@@ -95,17 +96,17 @@ impl Stage {
     }
 
     /// Polls `status` until the predicate holds.
-    async fn until(&self, id: &str, what: &str, so: impl Fn(&Value) -> bool) -> Value {
-        let looked = async {
+    async fn until(&self, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        let polling = async {
             loop {
                 let status = json(&self.data(&["status", id, "--output", "json"]).await);
-                if so(&status) {
+                if holds(&status) {
                     return status;
                 }
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         };
-        timeout(PATIENCE, looked)
+        timeout(COMMAND_TIMEOUT, polling)
             .await
             .unwrap_or_else(|_| panic!("timed out waiting until {what}\n{}", self.worker_log()))
     }
@@ -115,7 +116,7 @@ impl Stage {
     }
 }
 
-fn told(output: Output) -> (i32, String, String) {
+fn decode(output: Output) -> (i32, String, String) {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("UTF-8");
     (output.status.code().unwrap_or(-1), text(output.stdout), text(output.stderr))
 }
@@ -126,24 +127,24 @@ fn json(text: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_update_by_command_line() {
-    let stage = Stage::new().await;
+    let fixture = Fixture::new().await;
 
     // A worker refuses to start before `init` has set the checkpoint.
-    let (code, _, stderr) = stage.run(&["worker", "--name", "w1"]).await;
+    let (code, _, stderr) = fixture.run(&["worker", "--name", "w1"]).await;
     assert_eq!(code, 2, "{stderr}");
     assert!(stderr.contains("esdb-rollout init"), "{stderr}");
 
-    let dry = stage.data(&["init", "--dry-run"]).await;
+    let dry = fixture.data(&["init", "--dry-run"]).await;
     assert!(dry.contains("would set the checkpoint at C:"), "{dry}");
-    let old = stage.data(&["start", "--cluster", "prod", "--target-type", "m6i.xlarge"]).await;
-    let (code, set, stderr) = stage.run(&["init"]).await;
+    let old = fixture.data(&["start", "--cluster", "prod", "--target-type", "m6i.xlarge"]).await;
+    let (code, set, stderr) = fixture.run(&["init"]).await;
     assert_eq!(code, 0, "{stderr}");
     assert!(set.contains("the checkpoint is set at C:") && set.contains("$maxCount 1"), "{set}");
     assert!(set.contains(old.trim()) && stderr.contains("1 found"), "the earlier request is listed: {set}{stderr}");
-    let again = stage.data(&["init"]).await;
+    let again = fixture.data(&["init"]).await;
     assert!(again.contains("is already initialised") && !again.contains("$maxCount"), "{again}");
 
-    let mut worker = stage.worker();
+    let mut worker = fixture.worker();
     let line = [
         "start",
         "--target-type",
@@ -156,8 +157,8 @@ async fn a_whole_update_by_command_line() {
         "--output",
         "json",
     ];
-    let (code, stdout, stderr) = stage.run(&line).await;
-    assert_eq!(code, 0, "{stdout}\n{stderr}\n{}", stage.worker_log());
+    let (code, stdout, stderr) = fixture.run(&line).await;
+    assert_eq!(code, 0, "{stdout}\n{stderr}\n{}", fixture.worker_log());
     let done = json(&stdout);
     assert_eq!((done["verdict"].as_str(), done["by"].as_str()), (Some("completed"), Some("ada")));
     assert_eq!((&done["notRunning"], done["nodes"].as_array().map(Vec::len)), (&Value::Array(vec![]), Some(3)));
@@ -173,7 +174,7 @@ async fn a_whole_update_by_command_line() {
     );
     let id = done["update"].as_str().expect("an id").to_owned();
 
-    let history = stage.data(&["history", &id, "--output", "json"]).await;
+    let history = fixture.data(&["history", &id, "--output", "json"]).await;
     let events: Vec<Value> = history.lines().map(json).collect();
     for (n, event) in events.iter().enumerate() {
         assert_eq!(event["revision"], n);
@@ -181,25 +182,25 @@ async fn a_whole_update_by_command_line() {
         assert_eq!(keys, ["at", "data", "metadata", "revision", "type"]);
     }
     assert_eq!((&events[0]["type"], &events[0]["data"]["why"]), (&"UpdateRequested".into(), &"more memory".into()));
-    let table = stage.data(&["history", &id]).await;
+    let table = fixture.data(&["history", &id]).await;
     assert_eq!(table.lines().count(), events.len() + 1);
 
-    let status = stage.data(&["status", "--cluster", "prod"]).await;
+    let status = fixture.data(&["status", "--cluster", "prod"]).await;
     assert!(status.contains("completed") && status.contains(&id), "{status}");
-    let (code, _, _) = stage.run(&["status", &id, "--exit-code"]).await;
+    let (code, _, _) = fixture.run(&["status", &id, "--exit-code"]).await;
     assert_eq!(code, 0);
-    let article = json(&stage.data(&["status", &id, "--output", "article"]).await);
+    let article = json(&fixture.data(&["status", &id, "--output", "article"]).await);
     assert_eq!(article["ClusterUpdateStatus"], "Success");
     assert_eq!(article["EventStoreNodeUpdates"][0]["NodeUpdateStatusDetail"], "Success");
 
     // Commands to an update that has ended are refused without being written.
-    let (code, _, stderr) = stage.run(&["pause", &id]).await;
+    let (code, _, stderr) = fixture.run(&["pause", &id]).await;
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("has ended (completed)"), "{stderr}");
 
     // A second update stops at an approval gate after its first node.
     let line = ["start", "--strategy", "Ec2InstanceRestart", "--gates", "afterFirst", "--wait", "--output", "json"];
-    let (code, stdout, stderr) = stage.run(&line).await;
+    let (code, stdout, stderr) = fixture.run(&line).await;
     assert_eq!(code, 7, "{stdout}\n{stderr}");
     let waiting = json(&stdout);
     assert_eq!(
@@ -208,136 +209,136 @@ async fn a_whole_update_by_command_line() {
     );
     let second = waiting["update"].as_str().expect("an id").to_owned();
     // A third is rejected, which both `start` and `list` report.
-    let (code, stdout, stderr) = stage.run(&["start", "--target-type", "M6I.large"]).await;
+    let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "M6I.large"]).await;
     let third = stdout.trim().to_owned();
     assert!(code == 3 && stderr.contains("clusterBusy") && stderr.contains(&second), "{code}: {stdout}\n{stderr}");
-    let list = stage.data(&["list"]).await;
+    let list = fixture.data(&["list"]).await;
     assert!(list.lines().nth(1).is_some_and(|line| line.starts_with(&third) && line.contains("rejected")), "{list}");
     // The id of the only running update may be omitted, and any id may be abbreviated.
-    let (_, _, stderr) = stage.run(&["pause", "--why", "lunch"]).await;
+    let (_, _, stderr) = fixture.run(&["pause", "--why", "lunch"]).await;
     assert!(stderr.contains(&format!("update {second} of prod")), "{stderr}");
-    assert!(stage.data(&["status", &id[..13]]).await.contains(&id));
-    let (code, _, stderr) = stage.run(&["pause", &second]).await;
+    assert!(fixture.data(&["status", &id[..13]]).await.contains(&id));
+    let (code, _, stderr) = fixture.run(&["pause", &second]).await;
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("alreadyPaused"), "{stderr}");
-    let (code, _, stderr) = stage.run(&["approve", &second]).await;
+    let (code, _, stderr) = fixture.run(&["approve", &second]).await;
     assert_eq!(code, 2, "{stderr}");
     let answers = stderr.rsplit_once("--answers ").expect("what to type").1.trim().to_owned();
-    stage.data(&["approve", &second, "--answers", &answers]).await;
-    stage.data(&["cancel", &second]).await;
-    let (code, stdout, stderr) = stage.run(&["watch", &second, "--timeout", "60"]).await;
+    fixture.data(&["approve", &second, "--answers", &answers]).await;
+    fixture.data(&["cancel", &second]).await;
+    let (code, stdout, stderr) = fixture.run(&["watch", &second, "--timeout", "60"]).await;
     assert_eq!(code, 6, "{stdout}\n{stderr}");
     assert!(stdout.contains("UpdateCancelled") && stdout.contains("cancelled after"), "{stdout}");
 
-    let list = stage.data(&["list", "--output", "json"]).await;
+    let list = fixture.data(&["list", "--output", "json"]).await;
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
     assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
     // A deleted update is reported, and the others are still listed.
-    let leader = stage.cluster.world.with(|w| w.leader()).expect("a leader");
+    let leader = fixture.cluster.world.with(|w| w.leader()).expect("a leader");
     let stream = format!("clusterUpdate-{id}");
-    let gone = stage.cluster.world.write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone).await;
+    let gone = fixture.cluster.world.write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone).await;
     assert!(matches!(gone, WriteOutcome::Done { .. }), "{gone:?}");
-    let (code, stdout, stderr) = stage.run(&["list"]).await;
+    let (code, stdout, stderr) = fixture.run(&["list"]).await;
     assert_eq!((code, stdout.contains(&second)), (1, true), "{stdout}\n{stderr}");
     assert!(stderr.contains(&format!("update {id} of prod: the store refuses the read")), "{stderr}");
 
-    let log = stage.worker_log();
+    let log = fixture.worker_log();
     assert!(!log.contains("tlsCAFile"), "a warning about a setting that was never set: {log}");
 
     // With no current node, the worker exits immediately and successfully on SIGTERM.
     let pid = worker.id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().await.expect("kill runs").success());
     let ended = timeout(Duration::from_secs(20), worker.wait()).await.expect("it ends").expect("its status");
-    assert_eq!(ended.code(), Some(0), "{}", stage.worker_log());
-    stage.cluster.wire.shutdown().await;
+    assert_eq!(ended.code(), Some(0), "{}", fixture.worker_log());
+    fixture.cluster.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_worker_is_reported() {
-    let stage = Stage::new().await;
-    let (_, early, stderr) = stage.run(&["start", "--target-type", "m6i.large"]).await;
+    let fixture = Fixture::new().await;
+    let (_, early, stderr) = fixture.run(&["start", "--target-type", "m6i.large"]).await;
     assert!(stderr.contains("this store is not prepared"), "{stderr}");
     let early = early.trim();
-    assert!(stage.data(&["status", early]).await.contains("storeNotInitialised"));
-    stage.data(&["init"]).await;
-    let told = stage.data(&["status", early]).await;
-    assert!(told.contains("askedTooEarly") && told.contains("not begun"), "{told}");
+    assert!(fixture.data(&["status", early]).await.contains("storeNotInitialised"));
+    fixture.data(&["init"]).await;
+    let output = fixture.data(&["status", early]).await;
+    assert!(output.contains("askedTooEarly") && output.contains("not begun"), "{output}");
 
-    let (code, stdout, stderr) = stage.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]).await;
+    let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]).await;
     assert!(code == 0 && stderr.contains("there is no cluster prdo in this configuration, only prod"), "{stderr}");
     let elsewhere = stdout.trim().to_owned();
 
     let (code, stdout, stderr) =
-        stage.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]).await;
+        fixture.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]).await;
     assert_eq!(code, 8, "{stdout}\n{stderr}");
     assert!(!stderr.contains("not prepared"), "{stderr}");
     assert!(stderr.contains("no worker has picked up the update after 10 s"), "{stderr}");
     let id = stdout.lines().next().expect("the id").to_owned();
-    let (code, stdout, _) = stage.run(&["status", &id, "--exit-code"]).await;
+    let (code, stdout, _) = fixture.run(&["status", &id, "--exit-code"]).await;
     assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
-    let list = stage.data(&["list"]).await;
+    let list = fixture.data(&["list"]).await;
     assert!(list.contains(&id) && list.contains("not begun"), "{list}");
     assert!(
         !list.contains(early) && !list.contains(&elsewhere),
         "one precedes `init`, and the other is for another cluster: {list}"
     );
-    let of_cluster = stage.data(&["status", "--cluster", "prod"]).await;
+    let of_cluster = fixture.data(&["status", "--cluster", "prod"]).await;
     assert!(of_cluster.contains(&id), "{of_cluster}");
-    let (code, stdout, stderr) = stage.run(&["pause", &id]).await;
+    let (code, stdout, stderr) = fixture.run(&["pause", &id]).await;
     assert_eq!((code, stdout.trim()), (0, "1"), "{stderr}");
     assert!(stderr.contains("no worker has answered"), "{stderr}");
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 /// The only worker dies while a node is stopped. Every status command must show that.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     // Long enough for the worker to be killed in between.
-    let stage = Stage::with(|world| world.ec2_stop = Duration::from_secs(15)).await;
-    stage.data(&["init"]).await;
-    let mut worker = stage.worker();
-    let id = stage.data(&["start", "--target-type", "m6i.xlarge"]).await.trim().to_owned();
-    let status = stage.until(&id, "a node is down", |s| s["notRunning"] != Value::Array(vec![])).await;
+    let fixture = Fixture::with(|world| world.ec2_stop = Duration::from_secs(15)).await;
+    fixture.data(&["init"]).await;
+    let mut worker = fixture.worker();
+    let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await.trim().to_owned();
+    let status = fixture.until(&id, "a node is down", |s| s["notRunning"] != Value::Array(vec![])).await;
     worker.kill().await.expect("it is killed");
     let down = status["notRunning"][0].as_str().expect("a node").to_owned();
     assert!(status.get("workerSilentSeconds").is_none(), "{status}");
 
-    let watch = stage.command(&["watch", &id]).spawn().expect("a watch");
-    let status = stage.until(&id, "it is silent", |s| s["workerSilentSeconds"].as_f64() > Some(19.0)).await;
+    let watch = fixture.command(&["watch", &id]).spawn().expect("a watch");
+    let status = fixture.until(&id, "it is silent", |s| s["workerSilentSeconds"].as_f64() > Some(19.0)).await;
     assert_eq!((status["verdict"].as_str(), status["worker"].as_str()), (Some("running"), Some("w1")));
-    let says = "has not been heard for";
-    let (table, list) = (stage.data(&["status", &id]).await, stage.data(&["list"]).await);
-    for told in [&table, &list] {
-        assert!(told.contains(says) && told.contains(&format!("{down} is DOWN")), "{told}");
+    let expected = "has not been heard for";
+    let (table, list) = (fixture.data(&["status", &id]).await, fixture.data(&["list"]).await);
+    for output in [&table, &list] {
+        assert!(output.contains(expected) && output.contains(&format!("{down} is DOWN")), "{output}");
     }
-    let (code, _, stderr) = stage.run(&["cancel", &id]).await;
-    assert!(code == 0 && stderr.contains(says), "{stderr}");
-    let table = stage.data(&["status", &id]).await;
+    let (code, _, stderr) = fixture.run(&["cancel", &id]).await;
+    assert!(code == 0 && stderr.contains(expected), "{stderr}");
+    let table = fixture.data(&["status", &id]).await;
     assert!(table.contains("to be cancelled"), "{table}");
-    let (code, _, stderr) = stage.run(&["retry", &id]).await;
+    let (code, _, stderr) = fixture.run(&["retry", &id]).await;
     assert!(code == 3 && stderr.contains("is being cancelled"), "{code}: {stderr}");
 
     // By now `watch` has detected the missing heartbeats itself. Ctrl-C stops only the watching.
     let pid = watch.id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().await.expect("kill runs").success());
     let (code, stdout, stderr) =
-        told(timeout(PATIENCE, watch.wait_with_output()).await.expect("it ends").expect("told"));
+        decode(timeout(COMMAND_TIMEOUT, watch.wait_with_output()).await.expect("it ends").expect("told"));
     assert_eq!(code, 130, "{stdout}\n{stderr}");
-    assert!(stderr.contains(says) && stderr.contains("the update continues"), "{stderr}");
+    assert!(stderr.contains(expected) && stderr.contains("the update continues"), "{stderr}");
 
-    let successor = stage.worker_named("w2");
-    let (code, stdout, stderr) = stage.run(&["watch", &id]).await;
-    assert_eq!(code, 6, "cancelled, every node runs\n{stdout}\n{stderr}\n{}", stage.worker_log());
+    let successor = fixture.worker_named("w2");
+    let (code, stdout, stderr) = fixture.run(&["watch", &id]).await;
+    assert_eq!(code, 6, "cancelled, every node runs\n{stdout}\n{stderr}\n{}", fixture.worker_log());
     drop(successor);
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_have_an_exit_code_and_a_remedy() {
-    let stage = Stage::new().await;
-    let nobody = free_addresses(1);
-    let nobody = format!("esdb://{}?tls=false", nobody[0]);
+    let fixture = Fixture::new().await;
+    let unreachable = free_addresses(1);
+    let unreachable = format!("esdb://{}?tls=false", unreachable[0]);
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
     let table: [(&[&str], i32, &str); 8] = [
         (&["status", unknown], 1, "there is no update"),
@@ -350,43 +351,43 @@ async fn errors_have_an_exit_code_and_a_remedy() {
             2,
             "cannot read /nonexistent.json",
         ),
-        (&["status", unknown, "--store", &nobody], 9, "check the connection string"),
+        (&["status", unknown, "--store", &unreachable], 9, "check the connection string"),
         (&["status", unknown, "--store", "http://a"], 2, "change the scheme"),
     ];
-    for (line, code, says) in table {
-        let (found, stdout, stderr) = stage.run(line).await;
+    for (line, code, expected) in table {
+        let (found, stdout, stderr) = fixture.run(line).await;
         assert_eq!(found, code, "{line:?}\n{stdout}\n{stderr}");
-        assert!(stderr.contains(says) && stdout.is_empty(), "{line:?}: {stderr}");
+        assert!(stderr.contains(expected) && stdout.is_empty(), "{line:?}: {stderr}");
     }
     // The error is one line that names the host, without the client library's retry messages.
-    let (_, _, stderr) = stage.run(&["status", unknown, "--store", &nobody]).await;
-    let host = nobody.trim_start_matches("esdb://").trim_end_matches("?tls=false");
+    let (_, _, stderr) = fixture.run(&["status", unknown, "--store", &unreachable]).await;
+    let host = unreachable.trim_start_matches("esdb://").trim_end_matches("?tls=false");
     assert!(stderr.lines().count() == 1 && stderr.contains(host), "{stderr}");
     // In the systemd journal it has error priority, so `journalctl -p err` finds it.
-    let journal = std::fs::File::create(stage.dir.path().join("journal")).expect("a file");
+    let journal = std::fs::File::create(fixture.dir.path().join("journal")).expect("a file");
     let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("where it is");
-    let mut command = stage.command(&["status", unknown]);
+    let mut command = fixture.command(&["status", unknown]);
     command.env("JOURNAL_STREAM", place).stderr(journal).status().await.expect("it runs");
-    let line = std::fs::read_to_string(stage.dir.path().join("journal")).expect("what it said");
+    let line = std::fs::read_to_string(fixture.dir.path().join("journal")).expect("what it said");
     assert!(line.starts_with("<3>error: there is no update"), "{line}");
-    std::fs::write(stage.file(), "[stoer]\n").expect("a configuration");
-    let (code, _, stderr) = stage.run(&["list"]).await;
+    std::fs::write(fixture.file(), "[stoer]\n").expect("a configuration");
+    let (code, _, stderr) = fixture.run(&["list"]).await;
     assert_eq!(code, 2);
     assert!(stderr.contains("esdb-rollout.toml: stoer: expected one of store, clusters"), "{stderr}");
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_pipe_is_not_an_error() {
-    let stage = Stage::new().await;
-    let id = stage.data(&["start", "--target-type", "m6i.xlarge"]).await;
-    let mut watch = stage.command(&["watch", id.trim()]).spawn().expect("a watch");
+    let fixture = Fixture::new().await;
+    let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await;
+    let mut watch = fixture.command(&["watch", id.trim()]).spawn().expect("a watch");
     let mut lines = BufReader::new(watch.stdout.take().expect("its stdout")).lines();
-    let first = timeout(PATIENCE, lines.next_line()).await.expect("a line").expect("a line").expect("a line");
+    let first = timeout(COMMAND_TIMEOUT, lines.next_line()).await.expect("a line").expect("a line").expect("a line");
     assert!(first.contains("UpdateRequested"), "{first}");
     drop(lines);
-    stage.data(&["cancel", id.trim()]).await;
+    fixture.data(&["cancel", id.trim()]).await;
     let ended = timeout(Duration::from_secs(20), watch.wait()).await.expect("it ends").expect("its status");
     assert_eq!(ended.code(), Some(0));
-    stage.cluster.wire.shutdown().await;
+    fixture.cluster.wire.shutdown().await;
 }

@@ -31,15 +31,15 @@ async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {
 }
 
 /// Returns the number of selected nodes, and the details of the delays that a freeze caused.
-fn told(history: &[Recorded]) -> (usize, Vec<String>) {
-    let said = history.iter().filter_map(|r| match &r.body {
+fn freeze_delays(history: &[Recorded]) -> (usize, Vec<String>) {
+    let delays = history.iter().filter_map(|r| match &r.body {
         Body::Event(event) => match &**event {
             Event::StepDelayed(e) if e.reason == "frozen" => Some(e.detail.clone()),
             _ => None,
         },
         Body::Unreadable { .. } | Body::Newer { .. } => None,
     });
-    (outline(history).matches("NodeSelected").count(), said.collect())
+    (outline(history).matches("NodeSelected").count(), delays.collect())
 }
 
 /// The simulated clock starts at midnight on 1 January 2026.
@@ -54,11 +54,11 @@ async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     // A new end time is recorded as a second delay.
     freeze_until(&rig, "2026-01-01T03:00:00Z").await.unwrap();
     tokio::time::sleep(Duration::from_secs(2 * 3600 + 1800)).await;
-    let (taken, said) = told(&rig.history().await);
-    assert_eq!((taken, said.len()), (0, 2), "{said:?}");
+    let (selected, delays) = freeze_delays(&rig.history().await);
+    assert_eq!((selected, delays.len()), (0, 2), "{delays:?}");
     assert!(
-        ["ann", "prod", "until Thu 1 Jan 03:00 (UTC)", "sales"].iter().all(|part| said[1].contains(part)),
-        "{said:?}"
+        ["ann", "prod", "until Thu 1 Jan 03:00 (UTC)", "sales"].iter().all(|part| delays[1].contains(part)),
+        "{delays:?}"
     );
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))) && state.parked.is_none(), "{}", lines(&history));
@@ -75,7 +75,12 @@ async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
     freeze_until(&rig, "2026-01-02T00:00:00Z").await.unwrap();
     rig.until("StepDelayed", 1).await;
     let history = rig.history().await;
-    assert_eq!((told(&history).0, outline(&history).matches("NodeUpdated").count()), (1, 1), "{}", lines(&history));
+    assert_eq!(
+        (freeze_delays(&history).0, outline(&history).matches("NodeUpdated").count()),
+        (1, 1),
+        "{}",
+        lines(&history)
+    );
     rig.append(Event::RollbackRequested(RollbackRequested::default()), 2).await;
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&history));
