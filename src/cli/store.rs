@@ -1,7 +1,6 @@
 //! The public functions and types with which a client reads and writes updates in the event store.
 
 pub use crate::app::admissions::{admissions, queue_wait_in as held_back_in, supersede_wait as awaited_turn};
-pub(crate) use crate::app::append::append_event as write_down;
 pub use crate::app::append::{append_command as command, review_failures};
 use crate::app::failure::Failure;
 pub use crate::app::tracked::read_state;
