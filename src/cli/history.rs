@@ -21,7 +21,7 @@ use crate::worker::read_all;
 --output json prints one event per line, as stored: {\"revision\", \"at\", \"type\", \"data\", \"metadata\"}.
 
 Examples:
-  esdb-rollout history ID
+  esdb-rollout history
   esdb-rollout history ID --output json | jq 'select(.type == \"CaughtUp\")'")]
 pub struct HistoryArgs {
     /// Update id

@@ -24,6 +24,10 @@ use crate::views::trouble::Heard;
 const COMMANDS_WITH_ID: [&str; 10] =
     ["status", "watch", "history", "report", "pause", "resume", "cancel", "retry", "rollback", "approve"];
 
+/// The subcommands that default to the latest update if none is in progress. `rollback` is not one of them, because
+/// running it twice would then undo the rollback.
+const DEFAULT_TO_LATEST: [&str; 4] = ["watch", "history", "report", "retry"];
+
 /// The placeholder that clap uses as the default value of an omitted id.
 const OMITTED: &str = "ONLY";
 
@@ -38,6 +42,8 @@ pub enum ShortId {
     Begins(String),
     /// No id: selects the only update in progress.
     TheOnly,
+    /// No id: selects the update in progress, or else the one that was requested last.
+    Latest,
 }
 
 /// Parses an id argument. A prefix or an omitted id yields the nil id, which is replaced after the lookup.
@@ -64,10 +70,14 @@ pub(super) fn options(subcommand: clap::Command) -> clap::Command {
             id.conflicts_with("cluster").help(help)
         }),
         // The argument is replaced, because the derived one cannot be made optional.
-        name if COMMANDS_WITH_ID.contains(&name) => subcommand.mut_arg("id", |_| {
-            let help = "Update id or a unique prefix [default: the only update in progress]";
-            id.default_value(OMITTED).hide_default_value(true).help(help)
-        }),
+        name if COMMANDS_WITH_ID.contains(&name) => {
+            let help = if DEFAULT_TO_LATEST.contains(&name) {
+                "Update id or a unique prefix [default: the update in progress, or else the latest]"
+            } else {
+                "Update id or a unique prefix [default: the only update in progress]"
+            };
+            subcommand.mut_arg("id", |_| id.default_value(OMITTED).hide_default_value(true).help(help))
+        }
         _ => subcommand,
     }
 }
@@ -83,6 +93,7 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
         _ => return None,
     };
     match options.value_source(id)? {
+        ValueSource::DefaultValue if DEFAULT_TO_LATEST.contains(&name) => Some(ShortId::Latest),
         ValueSource::DefaultValue => Some(ShortId::TheOnly),
         _ => id_prefix(&options.get_raw(id)?.next()?.to_string_lossy()).map(ShortId::Begins),
     }
@@ -92,11 +103,11 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) fn implied(command: &CliCommand, config: &Config) -> Option<ShortId> {
     let CliCommand::Status(args) = command else { return None };
-    implied_by_status(args, config)
+    spans_clusters(args, config).then_some(ShortId::Latest)
 }
 
-pub(super) fn implied_by_status(args: &StatusArgs, config: &Config) -> Option<ShortId> {
-    (args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1).then_some(ShortId::TheOnly)
+pub(super) fn spans_clusters(args: &StatusArgs, config: &Config) -> bool {
+    args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1
 }
 
 /// Replaces the command's abbreviated or omitted id with `update`.
@@ -126,34 +137,7 @@ impl ShortId {
     /// Fails if no update matches, or if several do. The error lists them.
     pub async fn find(&self, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
         let clusters: Vec<ClusterName> = config.clusters.keys().cloned().collect();
-        let mut candidates: BTreeSet<UpdateId> = BTreeSet::new();
-        for cluster in &clusters {
-            let admissions = admissions(log, cluster).await?;
-            match self {
-                ShortId::Begins(_) => candidates.extend(admissions.ever),
-                ShortId::TheOnly => candidates.extend(admissions.active),
-            }
-        }
-        let mut found = Vec::new();
-        match self {
-            ShortId::Begins(prefix) => {
-                candidates.extend(recent_updates(log).await?);
-                for update in candidates.into_iter().filter(|update| update.to_string().starts_with(prefix)) {
-                    found.push(Tracked::read(log, clock, update).await?);
-                }
-            }
-            ShortId::TheOnly => {
-                for update in candidates {
-                    found.push(Tracked::read(log, clock, update).await?);
-                }
-                for unassigned in unassigned_requests(log, clock, &clusters, note).await? {
-                    if found.iter().all(|known| known.update != unassigned.update) {
-                        found.push(unassigned);
-                    }
-                }
-                found.retain(|tracked| tracked.state().end.is_none());
-            }
-        }
+        let found = self.candidates(&clusters, log, clock).await?;
         if let [one] = found.as_slice() {
             let of = one.state().request.as_ref().map(|request| format!(" of {}", request.cluster)).unwrap_or_default();
             note(&format!("update {}{of}", one.update));
@@ -164,11 +148,14 @@ impl ShortId {
             (ShortId::Begins(prefix), true) => {
                 Failure::usage(format!("no update id starts with {prefix}; to list updates: esdb-rollout list"))
             }
-            (ShortId::TheOnly, true) if clusters.is_empty() => {
+            (ShortId::TheOnly | ShortId::Latest, true) if clusters.is_empty() => {
                 Failure::usage("no cluster is configured; specify the update's id")
             }
             (ShortId::TheOnly, true) => {
                 Failure::usage("no update is in progress; specify an id from `esdb-rollout list`")
+            }
+            (ShortId::Latest, true) => {
+                Failure::usage("the configured clusters have no updates; to start one: esdb-rollout start")
             }
             (_, false) => Failure::usage(format!(
                 "several updates match; specify one by its id or a unique prefix:\n{}",
@@ -176,6 +163,82 @@ impl ShortId {
             )),
         })
     }
+
+    /// Returns every update that matches.
+    async fn candidates(
+        &self,
+        clusters: &[ClusterName],
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<Vec<Tracked>, Failure> {
+        let in_progress = |tracked: &Tracked| tracked.state().end.is_none();
+        let mut ids = BTreeSet::new();
+        match self {
+            ShortId::Begins(prefix) => {
+                for cluster in clusters {
+                    ids.extend(admissions(log, cluster).await?.ever);
+                }
+                ids.extend(recent_updates(log).await?);
+                ids.retain(|update| update.to_string().starts_with(prefix));
+                read_each(ids, log, clock).await
+            }
+            ShortId::TheOnly => {
+                for cluster in clusters {
+                    ids.extend(admissions(log, cluster).await?.active);
+                }
+                let mut found = read_each(ids.clone(), log, clock).await?;
+                let unassigned = unassigned_requests(log, clock, clusters, note).await?;
+                found.extend(unassigned.into_iter().filter(|request| !ids.contains(&request.update)));
+                found.retain(in_progress);
+                Ok(found)
+            }
+            ShortId::Latest => {
+                let found = read_each(default_updates(clusters, log, clock).await?, log, clock).await?;
+                let (running, ended): (Vec<_>, Vec<_>) = found.into_iter().partition(in_progress);
+                let latest = ended.into_iter().max_by_key(|tracked| tracked.state().requested_at);
+                Ok(if running.is_empty() { Vec::from_iter(latest) } else { running })
+            }
+        }
+    }
+}
+
+/// Returns each cluster's default update: its active update, its newest unassigned request or its last admitted update,
+/// in that order. A cluster without updates has no entry.
+pub(super) async fn default_updates(
+    clusters: &[ClusterName],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Vec<UpdateId>, Failure> {
+    let (mut updates, mut idle) = (Vec::new(), Vec::new());
+    for cluster in clusters {
+        match admissions(log, cluster).await?.active {
+            Some(active) => updates.push(active),
+            None => idle.push(cluster.clone()),
+        }
+    }
+    if idle.is_empty() {
+        return Ok(updates);
+    }
+    let unassigned = unassigned_requests(log, clock, &idle, note).await?;
+    for cluster in &idle {
+        // Read the admissions again: a worker may have admitted a request while the log was being searched.
+        let admitted = admissions(log, cluster).await?;
+        let request = unassigned.iter().rfind(|request| request.is_for(cluster)).map(|request| request.update);
+        updates.extend(admitted.active.or(request).or(admitted.ever.last().copied()));
+    }
+    Ok(updates)
+}
+
+async fn read_each(
+    updates: impl IntoIterator<Item = UpdateId>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Vec<Tracked>, Failure> {
+    let mut found = Vec::new();
+    for update in updates {
+        found.push(Tracked::read(log, clock, update).await?);
+    }
+    Ok(found)
 }
 
 /// Formats one candidate for the error about an ambiguous id.
@@ -205,6 +268,9 @@ mod tests {
         assert_eq!(named(&["watch", "clusterUpdate-6F1C2A34-5b"]), begins("6f1c2a34-5b"));
         assert_eq!(named(&["start", "--target-type", "t", "--supersede", "6f1c2a34"]), begins("6f1c2a34"));
         assert_eq!(named(&["rollback", "--why", "slow"]), Ok(Some(ShortId::TheOnly)));
+        for command in ["watch", "history", "retry"] {
+            assert_eq!(named(&[command]), Ok(Some(ShortId::Latest)), "{command}");
+        }
         assert_eq!(named(&["resume", "--after-failures"]), Ok(None));
         assert_eq!(named(&["status"]), Ok(None), "status finds its own default");
         assert!(named(&["status", "6f1c2a34", "--cluster", "prod"]).is_err());

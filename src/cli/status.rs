@@ -2,11 +2,11 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::app::admissions::{admissions, admissions_without_leader};
-use crate::app::waiting_requests::unassigned_requests;
+use crate::app::admissions::admissions_without_leader;
 use crate::cli::failure::Failure;
 use crate::cli::follow::show_account;
 use crate::cli::heard::{note_scheduled_events, told};
+use crate::cli::named::default_updates;
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, cluster_or_only, note, print, update_id};
 use crate::config::Config;
@@ -79,7 +79,7 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
     Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 
-/// Returns the given id, or else the cluster's active update, newest unassigned request or latest update, in that order.
+/// Returns the given id, or else the cluster's default update.
 async fn select_update(
     args: &StatusArgs,
     config: &Config,
@@ -90,18 +90,14 @@ async fn select_update(
         return Ok(id);
     }
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
-    let admissions = match admissions(log, &cluster).await {
+    let mut found = match default_updates(std::slice::from_ref(&cluster), log, clock).await {
         Err(failure) if failure.exit() == Exit::Unreachable => {
             let admissions = admissions_without_leader(log, &cluster).await;
             return admissions.active.or(admissions.ever.last().copied()).ok_or(failure);
         }
         found => found?,
     };
-    let waits = match admissions.active {
-        Some(_) => None,
-        None => unassigned_requests(log, clock, std::slice::from_ref(&cluster), note).await?.pop(),
-    };
-    admissions.active.or(waits.map(|w| w.update)).or(admissions.ever.last().copied()).ok_or_else(|| {
+    found.pop().ok_or_else(|| {
         Failure::other(anyhow::anyhow!(
             "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
              start an update: esdb-rollout start"

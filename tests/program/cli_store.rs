@@ -185,6 +185,17 @@ async fn a_whole_update_by_command_line() {
     let table = fixture.data(&["history", &id]).await;
     assert_eq!(table.lines().count(), events.len() + 1);
 
+    // With no update in progress, these commands default to the latest one, also among several clusters.
+    for more_clusters in ["[clusters.idle]\nseeds = [\"127.0.0.1:9\"]\n", ""] {
+        std::fs::write(fixture.file(), fixture.configuration() + more_clusters).expect("the configuration");
+        assert!(fixture.data(&["history", "--output", "json"]).await.starts_with(&history));
+        for command in ["status", "report", "watch"] {
+            assert!(fixture.data(&[command]).await.contains(&id), "{command}");
+        }
+        let (code, _, stderr) = fixture.run(&["rollback"]).await;
+        assert!(code == 2 && stderr.contains("no update is in progress"), "{code}: {stderr}");
+    }
+
     let status = fixture.data(&["status", "--cluster", "prod"]).await;
     assert!(status.contains("completed") && status.contains(&id), "{status}");
     let (code, _, _) = fixture.run(&["status", &id, "--exit-code"]).await;
@@ -340,7 +351,8 @@ async fn errors_have_an_exit_code_and_a_remedy() {
     let unreachable = free_addresses(1);
     let unreachable = format!("esdb://{}?tls=false", unreachable[0]);
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
-    let table: [(&[&str], i32, &str); 8] = [
+    let table: [(&[&str], i32, &str); 9] = [
+        (&["history"], 2, "have no updates"),
         (&["status", unknown], 1, "there is no update"),
         (&["history", unknown], 1, "there is no update"),
         (&["status", "prod"], 2, "esdb-rollout list"),

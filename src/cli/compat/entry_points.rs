@@ -166,7 +166,7 @@ pub async fn run_sim_with(args: &sim::SimArgs, added: sim::AddedSimArgs) -> Resu
 /// Returns the id lookup that `status` needs when it names neither an update nor one of several configured clusters.
 pub fn of_several_clusters(command: &Command, config: &Config) -> Option<ShortId> {
     let Command::Status(args) = command else { return None };
-    named::implied_by_status(args, config)
+    named::spans_clusters(args, config).then_some(ShortId::TheOnly)
 }
 
 /// Returns `command` with `update` in place of its abbreviated or omitted id.
