@@ -9,6 +9,7 @@ use crate::app::admissions::supersede_wait;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::failure::Failure;
+use crate::cli::freeze::ActiveFreezes;
 use crate::cli::heard::{note_scheduled_events, of_workers};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
@@ -25,7 +26,7 @@ use crate::worker::{heir, read_all};
 /// Options of `list`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Updates that need attention are listed below the table, with the reason.
+Updates that need attention are listed below the table, with the reason. So are active change freezes.
 
 If the user can read $all, the list includes requests that no worker has picked up yet. It also includes requests that
 were rejected because another update was active, if they are among the event store's last 10000 events. Use `status ID`
@@ -91,14 +92,17 @@ pub async fn run(
             insert(tracked.account(&Heard::default(), clock), &mut accounts);
         }
     }
+    let freezes = ActiveFreezes::read(&clusters, log, clock).await;
     match args.output {
+        Output::Json if accounts.is_empty() => freezes.lines(clock.wall()).for_each(|line| note(&line)),
         Output::Json => {
             for account in &accounts {
-                print(&serde_json::to_string(account).map_err(Failure::other)?)?;
+                print(&freezes.status_json(account)?)?;
             }
         }
         Output::Table if accounts.is_empty() && !listed.is_incomplete => {
             note("no updates");
+            freezes.lines(clock.wall()).for_each(|line| note(&line));
             note_scheduled_events(log, clock, &clusters).await;
         }
         Output::Table => {
@@ -110,6 +114,7 @@ pub async fn run(
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }
+            text.extend(freezes.lines(clock.wall()).map(|line| line + "\n"));
             print(&text)?;
             note_scheduled_events(log, clock, &clusters).await;
         }

@@ -5,6 +5,7 @@ use clap::{Args, ValueEnum};
 use crate::app::admissions::admissions_without_leader;
 use crate::cli::failure::Failure;
 use crate::cli::follow::show_account;
+use crate::cli::freeze::ActiveFreezes;
 use crate::cli::heard::{note_scheduled_events, told};
 use crate::cli::named::default_updates;
 use crate::cli::watch::JSON_HELP;
@@ -13,6 +14,7 @@ use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
+use crate::update::state::FROZEN;
 use crate::views::article::status_document;
 
 /// The output format of `status`.
@@ -31,6 +33,7 @@ pub enum StatusOutput {
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
 {JSON_HELP}
+While the cluster is frozen, the object also has frozen {{until, by, why}}.
 
 --output article prints the status document from the article \"Scaling up/down EventStoreDB without downtime\", with the
 same fields. UpdateStrategy names the actual operation. Run, Scavenge, HoldCapacity and Probe are added if the update
@@ -62,14 +65,21 @@ pub struct StatusArgs {
 pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let observed = told(log, clock, config, select_update(&args, config, log, clock).await?).await?;
     let state = &observed.followed.state;
+    let account = observed.account(clock);
+    // The cluster's other streams can be read only from a leader.
+    let cluster = state.request.as_ref().filter(|_| observed.is_led).map(|request| &request.cluster);
     match args.output {
         StatusOutput::Table => {
-            show_account(&observed.account(clock), Output::Table)?;
-            if let Some(request) = state.request.as_ref().filter(|_| observed.is_led) {
-                note_scheduled_events(log, clock, [&request.cluster]).await;
+            show_account(&account, Output::Table)?;
+            // An update that is waiting for the freeze already shows it as the reason.
+            if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
+                for line in ActiveFreezes::read(cluster, log, clock).await.lines(clock.wall()) {
+                    print(&line)?;
+                }
             }
+            note_scheduled_events(log, clock, cluster).await;
         }
-        StatusOutput::Json => show_account(&observed.account(clock), Output::Json)?,
+        StatusOutput::Json => print(&ActiveFreezes::read(cluster, log, clock).await.status_json(&account)?)?,
         StatusOutput::Article => {
             let document = status_document(&observed.tracked.history, clock.wall());
             print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?)?;
@@ -97,6 +107,9 @@ async fn select_update(
         }
         found => found?,
     };
+    if found.is_empty() {
+        ActiveFreezes::read([&cluster], log, clock).await.lines(clock.wall()).for_each(|line| note(&line));
+    }
     found.pop().ok_or_else(|| {
         Failure::other(anyhow::anyhow!(
             "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \

@@ -403,3 +403,35 @@ async fn a_closed_pipe_is_not_an_error() {
     assert_eq!(ended.code(), Some(0));
     fixture.cluster.wire.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
+    let fixture = Fixture::new().await;
+    fixture.data(&["init"]).await;
+    let freeze = async |until: &str| {
+        let (code, _, stderr) = fixture.run(&["freeze", "--until", until, "--why", "sales"]).await;
+        assert_eq!(code, 0, "{stderr}");
+        stderr
+    };
+    assert!(!freeze("1h").await.contains("shortens"));
+    assert!(!freeze("2090-01-01T00:00:00Z").await.contains("shortens"));
+    let shortened = freeze("2h").await;
+    assert!(shortened.contains("shortens the freeze set by ada until 2090-01-01T00:00:00Z (sales)"), "{shortened}");
+    for command in ["status", "list"] {
+        let (_, _, stderr) = fixture.run(&[command]).await;
+        assert!(stderr.contains("FROZEN: "), "{command} of a cluster without updates: {stderr}");
+    }
+
+    let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await;
+    for is_frozen in [true, false] {
+        for line in [&["status", id.trim()][..], &["list"]] {
+            let text = fixture.data(line).await;
+            assert_eq!(text.contains("\nFROZEN: "), is_frozen, "{text}");
+            let status = json(&fixture.data(&[line, &["--output", "json"]].concat()).await);
+            assert_eq!(status["update"], id.trim());
+            assert_eq!(status.get("frozen").map(|freeze| &freeze["why"]), is_frozen.then_some(&"sales".into()));
+        }
+        fixture.data(&["thaw"]).await;
+    }
+    fixture.cluster.wire.shutdown().await;
+}
