@@ -5,13 +5,14 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Args, ValueEnum};
+use clap::builder::Resettable;
+use clap::{Arg, ArgMatches, Args, FromArgMatches, Id, ValueEnum};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::aggregate::{History, Operation, Spec};
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::Failure;
-use crate::cli::operation::{TaskArgs, gap, named_operation, strategy_parser};
+use crate::cli::operation::{TaskArgs, named_operation, strategy_parser};
 use crate::cli::request::word;
 use crate::cli::{Output, duration, fresh_id, note, print};
 use crate::config::Settings;
@@ -108,15 +109,8 @@ impl From<StrategyName> for Strategy {
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RehearsalExtras {
-    /// Run this command for each node, which restarts its server, as `start --run` does
-    #[arg(long, value_name = "NAME", value_parser = [UPGRADE], conflicts_with = "strategy")]
-    run: Option<String>,
-    /// Hold capacity for each node before it is stopped, as `start --hold-capacity` does
-    #[arg(long)]
-    hold_capacity: bool,
-    /// Take no further node after a write waited for longer than this, as `start --max-write-gap` does
-    #[arg(long, value_name = "TIME", value_parser = gap)]
-    max_write_gap: Option<Duration>,
+    #[command(flatten)]
+    shared: SharedOptions,
     /// Run hooks that drain each node from a simulated proxy before its update, and undrain it afterwards
     #[arg(long)]
     hooks: bool,
@@ -128,6 +122,51 @@ pub struct RehearsalExtras {
     named: Option<Operation>,
 }
 
+/// The options that `rehearse` shares with `start`.
+///
+/// Their declarations are taken from [`TaskArgs`]. That struct cannot be flattened here, because the simulator does not
+/// support its other options, and it cannot be split, because its fields are public.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct SharedOptions {
+    run: Option<String>,
+    hold_capacity: bool,
+    max_write_gap: Option<Duration>,
+}
+
+impl Args for SharedOptions {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        let start = TaskArgs::augment_args(clap::Command::new("start"));
+        let shared = start.get_arguments().filter_map(|option| match option.get_id().as_str() {
+            // A rehearsal has only one command, and accepts `--target-type` with it.
+            "run" => {
+                let run = option.clone().value_parser([UPGRADE]);
+                Some(run.conflicts_with(Resettable::<Id>::Reset).conflicts_with("strategy"))
+            }
+            "hold_capacity" | "max_write_gap" => Some(option.clone()),
+            _ => None,
+        });
+        command.args(shared)
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for SharedOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut options = Self::default();
+        options.update_from_arg_matches(matches).map(|()| options)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.run = matches.get_one("run").cloned().or(self.run.take());
+        self.hold_capacity |= matches.get_flag("hold_capacity");
+        self.max_write_gap = matches.get_one("max_write_gap").copied().or(self.max_write_gap);
+        Ok(())
+    }
+}
+
 impl RehearsalExtras {
     pub(super) fn read_strategy(&mut self, options: &ArgMatches) {
         self.named = named_operation(options);
@@ -135,7 +174,7 @@ impl RehearsalExtras {
 
     /// Builds the spec that `start` would build from the same options.
     fn spec(&self, strategy: StrategyName) -> Result<Spec, Failure> {
-        let Self { run, hold_capacity, max_write_gap, named, .. } = self.clone();
+        let Self { shared: SharedOptions { run, hold_capacity, max_write_gap }, named, .. } = self.clone();
         let options = TaskArgs { run, hold_capacity, max_write_gap, named, ..TaskArgs::default() };
         options.spec(Some(strategy.into()), Spec::default()).map_err(Failure::usage)
     }
@@ -143,7 +182,7 @@ impl RehearsalExtras {
 
 /// Extends `--strategy` to the operations that [`StrategyName`] cannot hold.
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
-    strategy.value_parser(strategy_parser(StrategyName::InstanceType, StrategyName::Restart))
+    strategy.value_parser(strategy_parser(StrategyName::InstanceType, StrategyName::Restart)).default_value("resize")
 }
 
 fn after_help() -> String {
@@ -412,4 +451,39 @@ fn startup_message(stage: &Stage, options: &Options) -> String {
         addresses.join(", "),
         stage.ec2_url()
     )
+}
+
+#[cfg(all(test, feature = "esdb", feature = "ec2"))]
+mod tests {
+    use super::*;
+    use crate::cli::command_line::{CliCommand, CommandLine};
+
+    fn spec(subcommand: &str, options: &str) -> Option<Spec> {
+        match CommandLine::read_from(["x", subcommand].into_iter().chain(options.split_whitespace())).ok()?.command {
+            CliCommand::Rehearse { args, extras } => extras.spec(args.strategy).ok(),
+            CliCommand::Start { args, operation } => operation.spec(args.request.strategy, Spec::default()).ok(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_options_of_start_mean_the_same_in_a_rehearsal() {
+        for (options, operation) in [
+            ("", Some("resize")),
+            ("--strategy resize --hold-capacity", Some("resize")),
+            ("--strategy restart", Some("restart")),
+            ("--strategy Ec2InstanceRestart", Some("restart")),
+            ("--strategy reboot --max-write-gap 500ms", Some("reboot")),
+            ("--strategy scavenge", Some("scavenge")),
+            ("--strategy scavenge --hold-capacity", None),
+            ("--strategy reboot --run upgrade", None),
+        ] {
+            let rehearsed = spec("rehearse", options);
+            assert_eq!(rehearsed.as_ref().map(|spec| spec.operation.name()), operation, "{options}");
+            assert_eq!(rehearsed, spec("start", options), "{options}");
+        }
+        let upgrade = spec("start", "--run upgrade").expect("a valid command line");
+        assert_eq!(spec("rehearse", "--run upgrade --target-type m6i.xlarge"), Some(upgrade));
+        assert_eq!(spec("rehearse", "--run other"), None);
+    }
 }
