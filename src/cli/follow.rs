@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::app::admissions::supersede_wait;
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::show;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::heard::Pulse;
 use crate::cli::{Output, note, print};
 use crate::domain::ids::{NodeName, UpdateId};
@@ -122,7 +122,7 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     display.finish();
     let mut heard = monitor.poll(log, clock, &tracked).await;
     heard.held_back = supersede.held_back(log, clock, &tracked).await;
-    show_account(&tracked.account(&heard, clock), how.output)?;
+    ignore_broken_pipe(show_account(&tracked.account(&heard, clock), how.output))?;
     if exit == Exit::Interrupted {
         note(&format!("the update continues; to watch it again: esdb-rollout watch {}", how.update));
     } else if exit == Exit::TimedOut {

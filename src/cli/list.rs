@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::app::admissions::supersede_wait;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::freeze::ActiveFreezes;
 use crate::cli::heard::{note_scheduled_events, of_workers};
 use crate::cli::{Output, cluster_named, note, print};
@@ -97,7 +97,7 @@ pub async fn run(
         Output::Json if accounts.is_empty() => freezes.lines(clock.wall()).for_each(|line| note(&line)),
         Output::Json => {
             for account in &accounts {
-                print(&freezes.status_json(account)?)?;
+                ignore_broken_pipe(print(&freezes.status_json(account)?))?;
             }
         }
         Output::Table if accounts.is_empty() && !listed.is_incomplete => {
@@ -115,7 +115,7 @@ pub async fn run(
                 }
             }
             text.extend(freezes.lines(clock.wall()).map(|line| line + "\n"));
-            print(&text)?;
+            ignore_broken_pipe(print(&text))?;
             note_scheduled_events(log, clock, &clusters).await;
         }
     }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 
 pub use crate::cli::compat::entry_points::run_notify as run;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::{Output, note, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, WorkerName};
@@ -93,7 +93,7 @@ pub(super) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
         }
     }
     outcomes.sort_by_key(|outcome| names.iter().position(|name| *name == outcome.receiver));
-    show(&outcomes, args.output)?;
+    ignore_broken_pipe(show(&outcomes, args.output))?;
     if outcomes.iter().any(|outcome| !outcome.taken && outcome.worker.is_some()) {
         note("A worker uses the configuration that it started with. If you have changed it since, restart the worker.");
     }

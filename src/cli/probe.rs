@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::app::append::append_event;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::{Output, duration, fresh_id, note, print};
 use crate::config::default_worker_name;
 use crate::domain::ids::ClusterName;
@@ -151,8 +151,8 @@ pub async fn run(
         note("timed out writing the final report to the event store; a running update may wait for this probe");
     }
     match args.output {
-        Output::Table => print(&line(&seen))?,
-        Output::Json => print(&serde_json::to_string(&seen).map_err(Failure::other)?)?,
+        Output::Table => ignore_broken_pipe(print(&line(&seen)))?,
+        Output::Json => ignore_broken_pipe(print(&serde_json::to_string(&seen).map_err(Failure::other)?))?,
     }
     if seen.acknowledged == 0 {
         let why = trouble.unwrap_or_else(|| "no response yet".into());

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::{Output, note, print};
 use crate::esdb::{ProjectionStatus, Projections, ProjectionsError, ProjectionsLeader};
 use crate::exit::Exit;
@@ -99,7 +99,7 @@ pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Ex
                     status: leader.status(projection.name).await?,
                 });
             }
-            show(&rows, args.output)?;
+            ignore_broken_pipe(show(&rows, args.output))?;
             let healthy = rows.iter().all(Row::is_healthy);
             let categories = leader.status(BY_CATEGORY).await?;
             warn_unless_categories_run(categories.as_ref());
@@ -110,7 +110,7 @@ pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Ex
             for name in BUNDLED.iter().map(|projection| projection.name).chain([BY_CATEGORY]) {
                 rows.push(Row { name, action: None, status: leader.status(name).await? });
             }
-            show(&rows, args.output)?;
+            ignore_broken_pipe(show(&rows, args.output))?;
             warn_unless_categories_run(rows.last().and_then(|row| row.status.as_ref()));
             let healthy = rows.iter().all(Row::is_healthy);
             Ok(if healthy { Exit::Completed } else { Exit::Other })

@@ -11,7 +11,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::aggregate::{History, Operation, Spec};
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::operation::{TaskArgs, named_operation, strategy_parser};
 use crate::cli::request::word;
 use crate::cli::{Output, duration, fresh_id, note, print};
@@ -288,10 +288,11 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
     display.finish();
     let report = report.map_err(failure)?;
     match args.output {
-        Output::Table => print(&format!("\n{}", report.text()))?,
-        Output::Json => print(&report.json().map_err(Failure::other)?.to_string())?,
+        Output::Table => ignore_broken_pipe(print(&format!("\n{}", report.text())))?,
+        Output::Json => ignore_broken_pipe(print(&report.json().map_err(Failure::other)?.to_string()))?,
     }
-    display.write_error.map_or(Ok(report.exit), Err)
+    ignore_broken_pipe(display.write_error.map_or(Ok(()), Err))?;
+    Ok(report.exit)
 }
 
 fn failure(error: RehearsalError) -> Failure {

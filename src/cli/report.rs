@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use clap::Args;
 use jiff::tz::TimeZone;
 
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::heard::told;
 use crate::cli::{print, update_id};
 use crate::config::Config;
@@ -37,7 +37,12 @@ pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &
         return Err(Failure::usage(text));
     }
     let observed = told(log, clock, config, args.id).await?;
-    print(&render(&observed.account(clock), &observed.tracked.history, clock.wall(), Some(&TimeZone::system())))?;
+    ignore_broken_pipe(print(&render(
+        &observed.account(clock),
+        &observed.tracked.history,
+        clock.wall(),
+        Some(&TimeZone::system()),
+    )))?;
     observed.says_whether_led()?;
     Ok(Exit::Completed)
 }

@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 
 use crate::app::admissions::admissions_without_leader;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::freeze::ActiveFreezes;
 use crate::cli::heard::{note_scheduled_events, told};
@@ -70,19 +70,21 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
     let cluster = state.request.as_ref().filter(|_| observed.is_led).map(|request| &request.cluster);
     match args.output {
         StatusOutput::Table => {
-            show_account(&account, Output::Table)?;
+            ignore_broken_pipe(show_account(&account, Output::Table))?;
             // An update that is waiting for the freeze already shows it as the reason.
             if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
                 for line in ActiveFreezes::read(cluster, log, clock).await.lines(clock.wall()) {
-                    print(&line)?;
+                    ignore_broken_pipe(print(&line))?;
                 }
             }
             note_scheduled_events(log, clock, cluster).await;
         }
-        StatusOutput::Json => print(&ActiveFreezes::read(cluster, log, clock).await.status_json(&account)?)?,
+        StatusOutput::Json => {
+            ignore_broken_pipe(print(&ActiveFreezes::read(cluster, log, clock).await.status_json(&account)?))?
+        }
         StatusOutput::Article => {
             let document = status_document(&observed.tracked.history, clock.wall());
-            print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?)?;
+            ignore_broken_pipe(print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?))?;
         }
     }
     observed.says_whether_led()?;

@@ -351,3 +351,22 @@ async fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
         assert!(printed.contains("cluster prod") && printed.contains(output), "{printed}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_keeps_its_exit_code_on_a_broken_pipe() {
+    let fixture = Fixture::new().await;
+    let (_, id, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--wait"]).await;
+    let id = id.lines().next().unwrap_or_else(|| panic!("{stderr}"));
+    for line in [
+        &["plan", "--target-type", "r7g.large"][..],
+        &["plan", "--target-type", "r7g.large", "--output", "json"],
+        &["status", id, "--exit-code"],
+        &["watch", id, "--output", "json"],
+    ] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let status = fixture.command(line).stdout(writer).stderr(Stdio::null()).status().await.unwrap();
+        assert_eq!(status.code(), Some(3), "{line:?}");
+    }
+    fixture.cluster.wire.shutdown().await;
+}
