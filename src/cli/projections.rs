@@ -149,8 +149,8 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
     }
     match leader.status(name).await? {
         Some(status) if status.is_stopped() || status.is_faulted() => {
-            // Either an operator stopped it, or a deployment was interrupted between updating the code and resetting the
-            // state. A projection that emits nothing can safely be reset to cover the second case.
+            // Either an operator stopped it, or a deployment was interrupted between updating the code and resetting
+            // the state. A projection that emits nothing can safely be reset to cover the second case.
             if status.is_stopped() && !emit {
                 leader.reset(name).await?;
             }

@@ -282,7 +282,7 @@ impl OwnInstance {
     }
 }
 
-/// Creates the EC2 client for a cluster. This validates the configuration and resolves the region, but does not call EC2.
+/// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
 async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     let aws = &cluster.aws;
     Ec2Fleet::connect(AwsConfig {

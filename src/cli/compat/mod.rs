@@ -1,6 +1,7 @@
 //! Released types and functions that the program no longer uses. Each converts into the current form and delegates.
 //!
-//! They are re-exported at their released paths. Nothing else may import them: `tests/world/architecture.rs` checks that.
+//! They are re-exported at their released paths. `tests/world/architecture.rs` checks that no other module
+//! imports them.
 
 pub(super) mod entry_points;
 pub(super) mod store;
