@@ -41,11 +41,6 @@ pub fn cannot_roll_back(update: &Update) -> String {
     rollback_limits(&update.spec().operation, &changed, &possibly_changed(update))
 }
 
-/// Explains that the operation cannot be rolled back, given nodes that are all known to be changed.
-pub fn irreversible(operation: &Operation, changed: &[NodeName]) -> String {
-    rollback_limits(operation, changed, &[])
-}
-
 /// The nodes whose task is still running, failed, was stopped, or has an unknown outcome.
 pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
     let running = update.state().in_hand.as_ref().filter(|_| update.task_is_running()).map(|current| &current.node);
