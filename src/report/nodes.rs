@@ -42,7 +42,9 @@ pub fn result(node: &NodeProgress, is_current: bool) -> &'static str {
 /// The condition in which a node was left, apart from its instance type.
 pub fn left_in<'a>(node: &NodeProgress, state: &'a State) -> Option<&'a str> {
     node.left_in.as_ref()?;
-    state.results.get(&node.name)?.left_in.as_deref()
+    let notes = state.results.get(&node.name)?.left_in.as_deref()?;
+    // The first note of a node that was rolled back is always its instance type.
+    if node.result == NodeResult::RolledBack { Some(notes.split_once(", ")?.1) } else { Some(notes) }
 }
 
 /// The phases to show. Those under half a second are omitted.
