@@ -23,7 +23,14 @@ const UPDATES: [&str; 7] = [
 ];
 
 /// Sources that report on requests. Their codes need an entry unless `docs/checks.md` documents them.
-const REQUESTS: [&str; 4] = ["crates/worker/src", "src/runner.rs", "src/cli/store.rs", "src/cli/waiting_requests.rs"];
+const REQUESTS: [&str; 6] = [
+    "crates/worker/src",
+    "src/runner.rs",
+    "src/runner",
+    "src/app/admissions.rs",
+    "src/app/append.rs",
+    "src/app/waiting_requests.rs",
+];
 
 /// camelCase literals that need no entry: a stream name, a field, a preflight check and a stored task result.
 const NOT_CODES: [&str; 4] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted"];
