@@ -96,13 +96,16 @@ pub struct AddedSimArgs {
     pub hardened: bool,
 }
 
-/// The scheduled event options of `sim`.
+/// The options of `sim` for the initial state of the instances.
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct AwsArgs {
     /// Schedule an EC2 instance retirement, one week ahead, for the node with this number (from 1)
     #[arg(long, value_name = "NUMBER", conflicts_with = "ec2_endpoint")]
     pub retire: Option<usize>,
+    /// Simulate a cluster that has just been started [default: the nodes have been up for a month]
+    #[arg(long)]
+    pub just_started: bool,
 }
 
 fn after_help() -> String {
@@ -168,6 +171,9 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
         other @ StageError::Serve(_) => Failure::other(other),
     })?;
+    if aws.just_started {
+        stage.world.with(|world| world.has_run_for(Duration::ZERO));
+    }
     if let Some(number) = aws.retire {
         retire(&stage, number)?;
     }
