@@ -2,7 +2,6 @@
 //! repository's own files.
 
 mod architecture;
-mod asking;
 mod docs_install;
 mod ec2_reactions;
 mod freeze;
@@ -10,6 +9,7 @@ mod fuzzed;
 mod notify;
 mod projections;
 mod report;
+mod request_feedback;
 mod requests;
 mod steering;
 mod supersede;

@@ -338,7 +338,7 @@ fn reached(current: &InHand) -> StatusDetail {
 mod tests {
     use serde_json::json;
 
-    use super::super::stories::HistoryBuilder;
+    use super::super::test_history::HistoryBuilder;
     use super::*;
     use crate::update::event::{NodeFailed, RollbackRequested};
     use crate::update::state::fold;

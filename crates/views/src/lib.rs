@@ -18,9 +18,9 @@ pub mod overview;
 pub mod plan;
 pub mod progress;
 pub mod projected;
-#[cfg(test)]
-mod stories;
 pub mod task_failure;
+#[cfg(test)]
+mod test_history;
 pub mod timeline;
 pub mod trouble;
 pub mod why;

@@ -301,13 +301,13 @@ impl fmt::Display for Overview {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::{self, HistoryBuilder, phases};
+    use super::super::test_history::{self, HistoryBuilder, phases};
     use super::*;
     use crate::update::event::*;
     use crate::update::state::{Body, fold};
 
     fn of(builder: &HistoryBuilder) -> Progress {
-        Progress::of(stories::UPDATE, &fold(&builder.history), &builder.history, builder.now())
+        Progress::of(test_history::UPDATE, &fold(&builder.history), &builder.history, builder.now())
     }
 
     #[test]

@@ -394,7 +394,7 @@ impl fmt::Display for PlanView {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::request;
+    use super::super::test_history::request;
     use super::*;
     use crate::update::event::Window;
 

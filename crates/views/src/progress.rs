@@ -567,13 +567,13 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::{self, HistoryBuilder, phases};
+    use super::super::test_history::{self, HistoryBuilder, phases};
     use super::*;
     use crate::update::event::*;
     use crate::update::state::{NODE_NOT_REACHED, fold};
 
     fn of(builder: &HistoryBuilder) -> Progress {
-        Progress::of(stories::UPDATE, &fold(&builder.history), &builder.history, builder.now())
+        Progress::of(test_history::UPDATE, &fold(&builder.history), &builder.history, builder.now())
     }
 
     #[test]
@@ -603,7 +603,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         let builder = HistoryBuilder::completed();
         let mut state = fold(&builder.history);
         state.types.insert("esdb-1".into(), "m6a.xlarge".into());
-        let progress = Progress::of(stories::UPDATE, &state, &builder.history, builder.now());
+        let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
         assert!(
             progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 running as m6a.xlarge"),
             "{progress}"

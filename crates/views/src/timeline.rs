@@ -297,7 +297,7 @@ pub fn essence(event: &Event) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::HistoryBuilder;
+    use super::super::test_history::HistoryBuilder;
     use super::*;
 
     fn text(history: &[Recorded]) -> String {

@@ -331,14 +331,14 @@ fn ending(state: &State) -> Option<Why> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stories::{self, HistoryBuilder};
+    use super::super::test_history::{self, HistoryBuilder};
     use super::*;
     use crate::aggregate::{Entry, Extension, Spec};
     use crate::update::event::*;
     use crate::update::state::fold;
 
     fn of(builder: &HistoryBuilder) -> Why {
-        why(stories::UPDATE, &fold(&builder.history), builder.now()).expect("the update has not ended")
+        why(test_history::UPDATE, &fold(&builder.history), builder.now()).expect("the update has not ended")
     }
 
     #[test]
@@ -415,7 +415,7 @@ mod tests {
         let at = builder.last().0;
         assert_eq!(
             of(&builder).remedy.unwrap(),
-            format!("to approve: esdb-rollout approve {} --answers {at}", stories::UPDATE)
+            format!("to approve: esdb-rollout approve {} --answers {at}", test_history::UPDATE)
         );
         builder
             .push(PauseRequested::default())
@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn a_rollback_clears_only_an_earlier_pause() {
-        let held = |builder: &HistoryBuilder| held_by_a_person(stories::UPDATE, &fold(&builder.history));
+        let held = |builder: &HistoryBuilder| held_by_a_person(test_history::UPDATE, &fold(&builder.history));
         let mut builder = HistoryBuilder::planned();
         builder.push(PauseRequested::default()).push(PauseRequested::default()).push(UpdatePaused::default());
         builder.push(RollbackRequested::default());
@@ -459,7 +459,7 @@ mod tests {
         assert_eq!(held(&builder), None, "an older worker acknowledges a pause that was requested before the rollback");
         builder.push(PauseRequested::default()).push(UpdatePaused { by: Some("ada".into()), why: None });
         let shown = held(&builder).unwrap().line();
-        assert_eq!(shown, format!("paused: paused by ada; to continue: esdb-rollout resume {}", stories::UPDATE));
+        assert_eq!(shown, format!("paused: paused by ada; to continue: esdb-rollout resume {}", test_history::UPDATE));
         let mut doubted = HistoryBuilder::planned();
         doubted.push(ApprovalAwaited { gate: Gate::DataUnknown, node: None, detail: String::new() });
         doubted.push(RollbackRequested::default());
@@ -493,13 +493,13 @@ mod tests {
         let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
         entries[2].extension = Some(Extension::Accepted(accepted));
         let history: History = entries.into_iter().collect();
-        let why = why_in(stories::UPDATE, history.state(), &history, builder.now()).unwrap();
+        let why = why_in(test_history::UPDATE, history.state(), &history, builder.now()).unwrap();
         assert_eq!(why.line(), "nodeSilent: esdb-2 has not answered; a rollback has been requested");
     }
 
     #[test]
     fn an_ended_update_waits_for_nothing() {
         let builder = HistoryBuilder::completed();
-        assert_eq!(why(stories::UPDATE, &fold(&builder.history), builder.now()), None);
+        assert_eq!(why(test_history::UPDATE, &fold(&builder.history), builder.now()), None);
     }
 }

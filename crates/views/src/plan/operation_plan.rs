@@ -161,7 +161,7 @@ impl Serialize for OperationPlan {
 mod tests {
     use super::*;
     use crate::aggregate::Spec;
-    use crate::stories::request;
+    use crate::test_history::request;
     use crate::update::event::Window;
 
     #[test]
