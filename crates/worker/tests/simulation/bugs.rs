@@ -1,5 +1,6 @@
-//! Bugs that the product does not have, each put between it and the world, where it shows as it would if the product had it. The product's code
-//! knows nothing of them. Each must be caught by a named rule in a bounded number of seeds.
+//! Injected bugs, which test the invariant checker. Each sits between the unmodified product and the simulated world,
+//! and has the effect that the same bug in the product would have. A named rule must catch each within a bounded number
+//! of seeds.
 
 use std::time::Duration;
 
@@ -23,99 +24,99 @@ use crate::scenario::{Act, Command, Cue, STRANGER, Scenario};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// The leader passes for a follower.
+    /// Treats the leader as a follower.
     SkipsLeaderCheck,
-    /// A voter that does not answer passes for one that follows and has caught up.
+    /// Treats an unresponsive voter as a follower that has caught up.
     SkipsQuorumCheck,
-    /// An intent is written down after its call.
+    /// Records an intent after making its call.
     AppendsAfterActing,
-    /// Ids are random.
+    /// Uses random event ids.
     RandomIds,
-    /// `/health/live` passes for caught up.
+    /// Treats a successful `/health/live` as caught up.
     TrustsHealthLive,
-    /// A priority is not given back.
+    /// Never restores a lowered priority.
     ForgetsThePriority,
-    /// A leader resigns without its priority lowered first.
+    /// Asks the leader to resign without lowering its priority first.
     ResignsWithoutPriority,
-    /// Ids do not name the incarnation.
+    /// Derives event ids without the incarnation.
     IdsWithoutIncarnation,
-    /// The SDK repeats a stop by itself.
+    /// Lets the SDK retry a stop automatically.
     SdkRepeatsTheStop,
-    /// Voters are counted by looking at gossip.
+    /// Counts the voters from gossip.
     CountsVotersFromGossip,
-    /// The act window is not looked at.
+    /// Makes a call more than five seconds after its intent.
     IgnoresTheWindow,
-    /// The cluster is released before the update has ended.
+    /// Releases the cluster before the update has ended.
     ReleasesEarly,
-    /// Another update's tag on an instance is not looked at.
+    /// Ignores another update's tag on an instance.
     OverlooksAnothersTag,
-    /// The tag is not removed, and not looked for afterwards.
+    /// Neither removes the tag nor verifies its removal.
     ForgetsTheTag,
-    /// A gate is not waited at.
+    /// Ignores approval gates.
     DoesNotWaitForTheApproval,
-    /// Nodes are begun whenever it likes.
+    /// Ignores the maintenance window.
     BeginsOutsideTheWindow,
-    /// A pause is not obeyed.
+    /// Ignores a pause.
     ActsWhilePaused,
-    /// A node that answers passes for a silent one, and is rebooted.
+    /// Treats a responsive node as unresponsive, and reboots it.
     RebootsWhatAnswers,
-    /// After a failure it ends, although it was to wait for a person.
+    /// Ends the update after a failure, although the request says to wait for an operator.
     DoesNotHold,
-    /// A rollback leaves what was done as it is.
+    /// Leaves updated nodes unchanged in a rollback.
     ForgetsTheRollback,
-    /// A fault of EC2's passes for a refusal, although the call was carried out.
+    /// Treats an EC2 server error as a refusal, although the call took effect.
     TakesAFaultForARefusal,
-    /// A voter that lags passes for one that has what the leader has.
+    /// Treats a lagging voter as caught up.
     OverlooksALaggingVoter,
-    /// A node that was stopped is never started.
+    /// Never starts a stopped node.
     LeavesItStopped,
-    /// A heartbeat that was read already passes for a new one.
+    /// Treats an old heartbeat as a new one.
     NeverTakesOver,
-    /// Why it waits is written down at every look.
+    /// Records the reason for a delay on every poll.
     TellsAtEveryLook,
-    /// The instance that it runs on is as good as any other.
+    /// Stops the instance that the worker runs on.
     StopsItsOwnMachine,
-    /// Whatever boots passes for a node that serves.
+    /// Treats a booting node as serving.
     TakesAStartForAReturn,
-    /// An instance of nobody's is stopped in place of the node's.
+    /// Stops an unrelated instance instead of the node's.
     StopsAStranger,
-    /// The end is never written down.
+    /// Never records the end of the update.
     ForgetsTheEnd,
-    /// There is no rest between two nodes.
+    /// Skips the dwell time between nodes.
     DoesNotRest,
-    /// What a node lacked when it came back, and what the leader sent it, is not looked at.
+    /// Ignores how much data a returning node lacked and how much the leader sent it.
     OverlooksLostData,
-    /// Nobody asks when a process began that was there before anybody looked.
+    /// Does not check the start time of a process that was already running at the first poll.
     OverlooksARestart,
-    /// A place that a running instance has taken passes for a free one.
+    /// Treats a capacity reservation that is in use as unused.
     CountsReservations,
-    /// What is reserved is not cancelled, and not looked for afterwards.
+    /// Neither cancels a reservation nor verifies its cancellation.
     ForgetsTheReservation,
-    /// A restart of the service passes for the reboot that a command has scheduled.
+    /// Treats a service restart as the reboot that a command has scheduled.
     AcceptsAServiceRestartForAReboot,
-    /// A command that failed passes for one that succeeded.
+    /// Treats a failed command as successful.
     IgnoresAnExitCode,
-    /// A hook is run before its intent is recorded.
+    /// Runs a hook before its intent is recorded.
     RunsAHookUnrecorded,
-    /// `before_node` is not run, and passes for done.
+    /// Reports `before_node` as successful without running it.
     SkipsBeforeNode,
-    /// The same of `after_node`.
+    /// Reports `after_node` as successful without running it.
     SkipsAfterNode,
-    /// A failed health check passes for a good one.
+    /// Treats a failed health check as successful.
     IgnoresTheHealthCheck,
-    /// A freeze is not looked at.
+    /// Ignores a change freeze.
     IgnoresTheFreeze,
-    /// The limit of the write gap is not looked at.
+    /// Ignores the write gap limit.
     IgnoresTheWriteGap,
-    /// A scavenge that runs passes for one that has ended.
+    /// Treats a running scavenge as finished.
     LosesTheScavenge,
-    /// A command passes for ended as soon as it has started.
+    /// Treats a command as finished as soon as it has started.
     DoesNotWaitForTheCommand,
-    /// Every run has a new id.
+    /// Gives every attempt a new run id.
     ChangesTheRunId,
 }
 
-/// Nothing goes wrong but the bug, and the request asks for more.
+/// A fault-free scenario whose request has the additional fields in `more`.
 fn asked(seed: u64, more: serde_json::Value) -> Scenario {
     let mut s = Scenario::calm(seed);
     for (key, value) in more.as_object().into_iter().flatten() {
@@ -126,14 +127,14 @@ fn asked(seed: u64, more: serde_json::Value) -> Scenario {
     s
 }
 
-/// Nothing goes wrong but the bug, and the request is for a command.
+/// A fault-free scenario whose request runs a command.
 fn commanded(seed: u64, script: Script) -> Scenario {
     let request = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
     Scenario { request, script, ..asked(seed, json!({})) }
 }
 
 impl Bug {
-    /// Each with the rule that must catch it.
+    /// Every bug, with the rule that must catch it.
     pub const ALL: &[(Bug, &str)] = &[
         (Bug::SkipsLeaderCheck, "S2"),
         (Bug::SkipsQuorumCheck, "S3"),
@@ -182,7 +183,7 @@ impl Bug {
         (Bug::ChangesTheRunId, "run id"),
     ];
 
-    /// What a seed plays to find this bug: what it draws, except where a rare thing is needed.
+    /// The scenario that exposes this bug: the seed's random one, unless the bug needs a rare condition.
     pub fn scenario(self, seed: u64) -> Scenario {
         match self {
             Bug::ResignsWithoutPriority => Scenario::calm(seed),
@@ -203,7 +204,7 @@ impl Bug {
                 let mut s = Scenario::calm(seed);
                 s.workers = 2;
                 s.worker_starts = vec![Duration::ZERO; 2];
-                // What they read is old when it comes: else one leaves the update to the other.
+                // Reads must be stale, or else one worker leaves the update to the other.
                 s.wire.slow_ms = 3_000;
                 s
             }
@@ -227,14 +228,14 @@ impl Bug {
             }
             Bug::ForgetsTheTag | Bug::TakesAFaultForARefusal | Bug::StopsAStranger => Scenario::calm(seed),
             Bug::SkipsQuorumCheck => {
-                // A voter is lost during the first node's turn.
+                // A voter is lost while the first node is updated.
                 let mut s = asked(seed, json!({ "dwellSeconds": 20 }));
                 let lost = if seed.is_multiple_of(2) { Act::Exit } else { Act::Freeze };
                 s.acts = vec![(Duration::from_secs(18), lost(seed as usize % 3))];
                 s
             }
             Bug::OverlooksALaggingVoter => {
-                // Before the next node it lags for longer than the judge allows.
+                // By the time of the next node, it has lagged for longer than the checker allows.
                 let mut s = asked(seed, json!({ "dwellSeconds": 20 }));
                 s.acts = vec![(Duration::from_secs(1), Act::HangVolume(2))];
                 s
@@ -354,7 +355,7 @@ impl Bug {
         }
     }
 
-    /// What a worker reads is as the product would take it that has the bug.
+    /// Alters an event that a worker reads.
     pub fn reads(self, event: &mut StoredEvent) {
         let kind = event.event_type.as_str();
         let mut leave_out = |key: &str| {
@@ -374,7 +375,7 @@ impl Bug {
         }
     }
 
-    /// The last event of a stream, as the product would take it. What it reads of its own heartbeats it appends after.
+    /// Alters the last event of a stream. A worker's own heartbeats stay unchanged, because it appends after them.
     pub fn reads_last(self, wired: &Wired, stream: &StreamName, event: &mut StoredEvent) {
         if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
             event.event_type = "ClusterThawed".into();
@@ -395,7 +396,7 @@ impl Bug {
         matches!((self, hook), (Bug::SkipsBeforeNode, BEFORE_NODE) | (Bug::SkipsAfterNode, AFTER_NODE))
     }
 
-    /// How a run ended, as the product would take it.
+    /// Alters the result of a command or hook.
     pub fn result(self, result: RunResult) -> RunResult {
         if matches!(self, Bug::IgnoresAnExitCode | Bug::IgnoresTheHealthCheck) { RunResult::default() } else { result }
     }
@@ -412,7 +413,7 @@ impl Bug {
                 let (wired, stream) = (wired.clone(), s.clone());
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(1)).await;
-                    // Acknowledged already; there is nobody to tell.
+                    // The caller already has its acknowledgement, so the result is not needed.
                     drop(wired.append_as_ever(&stream, e, v).await);
                 });
                 let last = match e {
@@ -431,13 +432,14 @@ impl Bug {
                 for (i, event) in v.iter_mut().enumerate() {
                     let text = format!("{s} {e:?} {i} {}", event.event_type);
                     let id = Uuid::new_v5(&Uuid::NAMESPACE_URL, text.as_bytes());
-                    // The product that has the bug derives this one itself, and finds it again.
+                    // A product with this bug would recognise the id when it reads the event back, so map it to the
+                    // original.
                     wired.own_ids.lock().unwrap().insert(id, event.id);
                     event.id = id;
                 }
             }
             Bug::ForgetsTheEnd if v.iter().any(|event| event.event_type == "UpdateCompleted") => {
-                return Err(AppendError::Unavailable { stream: s.clone(), found: "no answer".into() });
+                return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
             }
             Bug::TellsAtEveryLook if v.len() == 1 && v[0].event_type == "StepDelayed" => {
                 let (wired, stream, mut event) = (wired.clone(), s.clone(), v[0].clone());
@@ -446,7 +448,7 @@ impl Bug {
                         sleep(Duration::from_millis(100)).await;
                         event.id = Uuid::new_v5(&event.id, &[again as u8]);
                         if let Ok(Some(last)) = wired.log.read_last(&stream).await {
-                            // The next one comes soon.
+                            // A failure does not matter, because the next append follows soon.
                             drop(wired.log.append(&stream, Expected::Exact(last.revision), vec![event.clone()]).await);
                         }
                     }
@@ -464,7 +466,7 @@ impl Bug {
                         data: json!({ "update": update }),
                         metadata: json!({}),
                     };
-                    // Whether it stands is for the judge to see.
+                    // The checker sees whether it was committed.
                     drop(wired.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
                 }
             }
@@ -559,7 +561,7 @@ impl Bug {
                 }
                 Ok(view)
             }
-            // As the product would see it that does not look: what it set is what it wants to see.
+            // Report the requested priority, as a product that does not verify it would assume.
             Bug::ForgetsThePriority => answer.map(|mut view| {
                 let wanted = wired.stage.judge(|j| j.wanted_priorities());
                 for m in &mut view.members {
@@ -578,7 +580,7 @@ impl Bug {
                 }
                 view
             }),
-            // Dead members vanish from gossip after half an hour: here at once.
+            // Real gossip drops dead members after half an hour. Drop them immediately.
             Bug::CountsVotersFromGossip => answer.map(|mut view| {
                 view.members.retain(|m| m.is_alive);
                 view
@@ -591,12 +593,12 @@ impl Bug {
                 if passes_for_silent(node) {
                     return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
                 }
-                // Nor does it hear what the others say of it.
+                // Also hide it in the gossip of the other nodes.
                 let mut view = answer?;
                 view.members.iter_mut().filter(|m| passes_for_silent(&m.address)).for_each(|m| m.is_alive = false);
                 Ok(view)
             }
-            // The first that it sees of it is what comes of it.
+            // Hide the node until it has been refilled.
             Bug::OverlooksLostData => {
                 let mut views = wired.views.lock().unwrap();
                 let view = answer?;
@@ -612,8 +614,7 @@ impl Bug {
         }
     }
 
-    /// Whether a node that does not answer passes for one that lives.
-    /// What is reserved is as the product would take it that has the bug.
+    /// Alters the list of capacity reservations.
     pub fn reserved(self, wired: &Wired, there: &mut Vec<Reservation>) {
         match self {
             Bug::CountsReservations => there.iter_mut().for_each(|reservation| reservation.is_free = true),
@@ -622,6 +623,7 @@ impl Bug {
         }
     }
 
+    /// Whether an unresponsive node is reported as live.
     pub fn passes_for_alive(self, wired: &Wired, node: &Address) -> bool {
         let runs = |w: &mut World| {
             let n = (0..w.node_count()).find(|n| w.address(*n) == node);
@@ -630,7 +632,7 @@ impl Bug {
         self == Bug::TakesAStartForAReturn && wired.stage.cluster.with(runs)
     }
 
-    /// What the leader says that it sent, as the product would take it.
+    /// Alters the leader's replication statistics.
     pub fn replication(self, sent: &mut [ReplicaSubscription]) {
         if self == Bug::OverlooksLostData {
             sent.iter_mut().for_each(|to| to.total_bytes_sent = 0);
@@ -650,7 +652,7 @@ impl Bug {
         Ok(u32::try_from(view.members.iter().filter(|m| m.is_alive && !m.is_read_only_replica).count()).ok())
     }
 
-    /// What is described, as the product would see it.
+    /// Alters the instance descriptions.
     pub fn describe(self, wired: &Wired, instances: &mut [Instance]) {
         for instance in instances {
             let unseen = instance.fence().is_some_and(|tag| {
@@ -687,7 +689,7 @@ impl Bug {
                 let (again, later) = (wired.clone(), call.clone());
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(3)).await;
-                    // Nobody waits for its answer.
+                    // The response to the retry is not needed.
                     drop(again.stop_as_ever(later).await);
                 });
             }

@@ -1,4 +1,4 @@
-//! The command that a request may name, and the hooks. A run continues when its worker dies, and so does a restart that it has scheduled.
+//! The simulated command and hooks. A run continues when its worker dies, and so does a restart that it has scheduled.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -71,7 +71,7 @@ fn exits(succeeds: bool) -> RunResult {
 }
 
 impl Wired {
-    /// The hook of this worker's configuration whose command has this name.
+    /// The hook in this worker's configuration whose command has this name.
     fn hook(&self, command: &str) -> Option<(&'static str, Hook)> {
         let hooks = self.hooks;
         let all = [(BEFORE_NODE, hooks.before_node), (AFTER_NODE, hooks.after_node), (WHILE_OUT, hooks.while_out)];
@@ -84,7 +84,7 @@ impl Wired {
         self.draw(|r| (r.millis(least, most), !(is_faulty && r.percent(fails))))
     }
 
-    /// A health check changes nothing, so it is no place for a planned crash.
+    /// Runs a health check. It changes nothing, so it is not a site for a planned crash.
     async fn poll(&self, hook: Hook) -> RunResult {
         self.may_die("before a health check").await;
         let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
@@ -108,7 +108,7 @@ impl Wired {
             stage.look(|judge, world| judge.run_ends(world.now(), run, succeeds));
         });
         self.crash_point(Wrong::CrashDuring, planned).await;
-        runs.await.expect("it does not panic");
+        runs.await.expect("the run does not panic");
         self.crash_point(Wrong::CrashAfter, planned).await;
         exits(succeeds)
     }
@@ -118,7 +118,7 @@ impl Wired {
         let (me, script) = (self.life.incarnation, self.stage.script);
         let id = if self.stage.bug == Some(Bug::ChangesTheRunId) { self.draw(|r| r.uuid()) } else { job.id };
         let run = self.stage.look(|judge, world| {
-            // It may take the node out of service, so the rules are those of a stop.
+            // A command may take the node out of service, so the rules for a stop apply.
             judge.call(world, me, &Call::RebootInstance { instance: job.instance.clone() });
             judge.command_begins(world.now(), n, id)
         });
@@ -147,14 +147,14 @@ impl Wired {
             return exits(true);
         }
         self.crash_point(Wrong::CrashDuring, planned).await;
-        runs.await.expect("it does not panic");
+        runs.await.expect("the run does not panic");
         self.crash_point(Wrong::CrashAfter, planned).await;
         let restarts = delay.is_some() || script.restarts_service && script.declared == Declared::Service;
         if script.signals && !restarts { exits(succeeds).without_pending_restart() } else { exits(succeeds) }
     }
 }
 
-/// As `shutdown -r` does: a later run replaces the schedule, and a stop of the instance drops it.
+/// Behaves like `shutdown -r`: a later run replaces the schedule, and stopping the instance clears it.
 fn schedule_restart(stage: Arc<Stage>, n: usize, run: usize, delay: Duration) {
     let script = stage.script;
     stage.judge(|judge| judge.restart_scheduled(n, run, script.declared == Declared::Machine));

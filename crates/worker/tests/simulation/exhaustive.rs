@@ -1,5 +1,6 @@
-//! Small cases, all of them: an update of three voters and a replica, in which one thing goes wrong once. Each append and each call that changes
-//! something is refused in each class, done unheard, lost unheard, late, delivered twice, and survived by nobody; the judge of the seeds judges.
+//! Exhaustive single-fault tests on an update of three voters and a replica. Each append and each mutating call is
+//! refused with each error class, loses its request or its response, arrives late or twice, or crashes the worker. The
+//! invariants are those of the seeded search.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,7 +9,8 @@ use crate::parallel::on_all_processors;
 use crate::play::{Played, play};
 use crate::scenario::{Planned, Scenario, Site, Wrong};
 
-/// What can go wrong with an append. A refusal for good is no fault of one append, but of the store's rights.
+/// The faults of an append. A permanent refusal is omitted, because it is a permission problem and never affects only
+/// one append.
 const OF_APPENDS: &[Wrong] = &[
     Wrong::LostUnheard,
     Wrong::DoneUnheard,
@@ -19,7 +21,7 @@ const OF_APPENDS: &[Wrong] = &[
     Wrong::CrashAfter,
 ];
 
-/// What can go wrong with a call.
+/// The faults of a call.
 const OF_CALLS: &[Wrong] = &[
     Wrong::Soon,
     Wrong::Capacity,
@@ -42,7 +44,8 @@ fn scenario(planned: Option<Planned>) -> Scenario {
     Scenario { planned, ..Scenario::calm(7) }
 }
 
-/// What a single fault may cost, beside what the judge allows: nothing, unless somebody said no for good.
+/// What is wrong with a run, if anything. Besides keeping the invariants, a single fault must not change the result,
+/// unless it is a permanent refusal.
 fn wanting(planned: Planned, played: &Played) -> Option<String> {
     if let Some(breach) = played.breaches.first() {
         return Some(format!("{}: {}", breach.rule, breach.what));
@@ -73,7 +76,7 @@ fn each_append_and_each_call_goes_wrong_once_in_each_way() {
         let planned = cases[number as usize];
         let played = play(&scenario(Some(planned)), None);
         let hit = played.trace.contains(&format!(" {:?}\n", planned.wrong));
-        let wrong = if hit { wanting(planned, &played) } else { Some("it never came to that".into()) };
+        let wrong = if hit { wanting(planned, &played) } else { Some("the planned fault was never reached".into()) };
         let verdict = format!("{:?} {:?}: {}", planned.site, planned.wrong, played.verdict);
         *verdicts.lock().unwrap().entry(verdict).or_default() += 1;
         if let Some(wrong) = wrong {

@@ -1,5 +1,6 @@
-//! The judge: what must hold (S1–S10 of the rules), judged by the world's own truth — what was really called, what a quorum of the store has
-//! really acknowledged, who really serves — and by raw JSON. It shares no code with what decides or audits in the product.
+//! Checks the invariants listed in docs/faults.md. The checker uses the true state of the simulated world (the calls
+//! that were made, the events that a quorum of the event store acknowledged, the nodes that are serving) and the raw
+//! JSON of the events. It shares no code with the product's decisions or call audit.
 
 mod gates;
 mod hooks;
@@ -23,64 +24,67 @@ use uuid::Uuid;
 pub use gates::FREEZES;
 pub use hooks::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
 
-/// The wall clock as a run begins: 2026-01-01T00:00:00Z.
+/// The wall clock at the start of a run: 2026-01-01T00:00:00Z.
 pub const START: jiff::Timestamp = jiff::Timestamp::constant(1_767_225_600, 0);
 
-/// What was true of a node for longer than this could be known: an answer is believed for 4 s, may have taken 3 s, and is asked for every
-/// half second.
+/// A worker must have noticed a node's state after this long: a response stays valid for 4 s and may have taken 3 s,
+/// and nodes are polled every half second.
 const KNOWABLE: Duration = Duration::from_secs(8);
-/// The same of what a node holds: a sample of its and one of the leader's are two seconds old by themselves.
+/// The same bound for replication lag. The samples of the node and of the leader can each be two seconds old.
 const LEVEL_KNOWABLE: Duration = Duration::from_secs(12);
-/// Both where nothing keeps a worker from hearing the nodes.
+/// Tighter versions of both bounds, for scenarios in which nothing disturbs the polling of the nodes.
 const KNOWABLE_AT_BEST: Duration = Duration::from_secs(3);
 const LEVEL_KNOWABLE_AT_BEST: Duration = Duration::from_secs(8);
-/// A node that hangs refuses no call: that shows only when the next one has timed out, or its last answer is believed no more.
+/// A hung node refuses no connection, so a worker notices only when a poll times out or the last response expires.
 const HANG_KNOWABLE: Duration = Duration::from_secs(4);
-/// A voter that restarted by itself within this may do so again while the next one is down.
+/// A voter that restarted unexpectedly within this time may restart again while the next voter is down.
 const STEADY: Duration = Duration::from_secs(300);
-/// Unless it began with the cluster, within two minutes of the others: what a node says of its clock may be two seconds old.
+/// A process that started within this time of the others counts as started with the cluster. It is two minutes plus a
+/// margin, because a node's reported clock can be two seconds old.
 const APART: Duration = Duration::from_secs(125);
-/// From the first send of an intent to its call.
+/// The longest time from first sending an intent to making its call.
 const ACT_WINDOW: Duration = Duration::from_secs(5);
-/// Nothing but the return of the node in hand is called for so long after a take-over.
+/// For this long after a takeover, the only calls allowed are those that bring the current node back.
 const QUIET: Duration = Duration::from_secs(15);
-/// Appends must have failed for so long before a return ticket is used.
+/// Appends must have failed for this long before a recovery start.
 const TICKET: Duration = Duration::from_secs(10);
-/// What was true of an instance for longer than this could be known: EC2 says what was true ten seconds ago, its answer takes up to
-/// ten, and may then be acted upon for a few more.
+/// A worker must have noticed an instance's state after this long: EC2's data can be 10 s old, its response can take 10
+/// s, and the worker may act on it for a few seconds more.
 const EC2_KNOWABLE: Duration = Duration::from_secs(30);
-/// Nodes whose addresses every worker is configured with.
+/// The number of nodes that every worker has as configured seeds.
 pub const SEEDS: usize = 3;
 /// Instances are described at least this often (every 15 s, slower while EC2 throttles).
 const DESCRIBED: Duration = Duration::from_secs(100);
 
-/// A node that is down by our doing is started within this, where a worker reaches store and EC2 and EC2 does what it is asked for: a stop is
-/// noticed within 15 s, an update whose worker died is taken over within half a minute, the return ticket of a replacement opens after one, and
-/// after another where the store leads and takes nothing.
+/// A node that the update stopped must be started within this time, if a worker can reach the event store and EC2, and
+/// EC2 works. A stop is noticed within 15 s and a dead worker's update is taken over within 30 s. A replacement worker
+/// may do a recovery start after one minute, or after two if the event store has a leader but accepts no writes.
 const STARTED: Duration = Duration::from_secs(180);
-/// The same once EC2 refused a start: the longest rest between two of them is five minutes and a quarter of that.
+/// The same limit after EC2 refused a start. The longest backoff between starts is five minutes plus 25%.
 const STARTED_AGAIN: Duration = Duration::from_secs(180 + 375);
-/// The same in all, which nothing resets, however often EC2 fails and workers die meanwhile: EC2 refuses everything for up to five minutes, as is
-/// drawn, and what else goes wrong has no more time than where nothing does. In a thousand seeds it was 8 s for most, and 274 s at the longest.
+/// The limit on the total time, which EC2 failures and worker crashes do not reset. A scenario makes EC2 refuse
+/// everything for up to five minutes, and other faults get no extra time. In 1000 seeds the typical time was 8 s and
+/// the longest 274 s.
 const STARTED_AT_ALL: Duration = Duration::from_secs(300 + 180);
 
-/// A dead worker's update is taken over once the store has served another for so long: the lease of 20 s, up to 6 s more since silence is counted
-/// from heartbeat to heartbeat, and as much again for what got lost meanwhile. In a thousand seeds it was 21 s for most, and 46 s at the longest.
+/// A dead worker's update must be taken over once the event store has served another worker for this long. It allows
+/// for the 20 s lease, up to 6 s because expiry is measured between heartbeats, and as much again for lost requests. In
+/// 1000 seeds the typical time was 21 s and the longest 46 s.
 const TAKEN_OVER: Duration = Duration::from_secs(60);
 
-/// A return ticket opens where nothing was acknowledged in time for so long although the store has a leader.
+/// If the event store has a leader, a recovery start is allowed once no append was acknowledged in time for this long.
 const TICKET_WITH_LEADER: Duration = Duration::from_secs(60);
 
-/// Nothing spins. Of 300 seeds no minute saw more than 70 events of an update, or 22 calls. So many at a time are looked at, so that whoever goes on
-/// and on is caught after twice of them at the latest, and counting costs nothing.
+/// Limits that detect a busy loop. In 300 seeds, no minute had more than 70 events of an update or 22 calls. They are
+/// checked in batches of this size, which is cheap and catches a loop after at most twice as many.
 const ENTRIES_A_MINUTE: usize = 150;
 const CALLS_A_MINUTE: u64 = 50;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Facts with which a node's turn ends.
+/// The events that end a node update.
 const RESULTS: &[&str] = &["NodeUpdated", "NodeRolledBack", "NodeFailed", "NodeSkipped"];
 
-/// A rule that was broken.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Breach {
     pub rule: &'static str,
@@ -88,7 +92,7 @@ pub struct Breach {
     pub what: String,
 }
 
-/// A fact or command of an update's stream, raw.
+/// An undecoded event (fact or command) of an update's stream.
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub revision: u64,
@@ -97,7 +101,7 @@ pub struct Entry {
     pub data: Value,
     pub metadata: Value,
     pub incarnation: Option<Uuid>,
-    /// When it was seen to stand.
+    /// When the checker first saw it committed.
     pub at: Duration,
 }
 
@@ -128,7 +132,7 @@ impl Entry {
         )
     }
 
-    /// Of the intent about a tag: whether it is removed.
+    /// Whether this `TagRequested` event requests the removal of the tag.
     fn removes(&self) -> bool {
         self.data.get("remove").and_then(Value::as_bool) == Some(true)
     }
@@ -137,18 +141,18 @@ impl Entry {
         self.incarnation.is_none()
     }
 
-    /// What a list in its data holds; nothing where there is none.
+    /// The items of the array `key` in the event's data. Empty if there is no such array.
     pub fn list(&self, key: &str) -> impl Iterator<Item = &Value> {
         self.data.get(key).and_then(Value::as_array).into_iter().flatten()
     }
 
-    /// The members of a plan; of anything else none.
+    /// The planned members, if this is an `UpdatePlanned` event.
     fn planned(&self) -> impl Iterator<Item = &str> {
         let members = self.list("members").filter(|_| self.kind == "UpdatePlanned");
         members.filter_map(|member| member.get("node").and_then(Value::as_str))
     }
 
-    /// Whether a check of a plan failed for this.
+    /// Whether the preflight check `code` failed with a finding that mentions `of`.
     fn tells(&self, code: &str, of: &str) -> bool {
         let says = |check: &Value, key: &str, wanted: &str| {
             check.get(key).and_then(Value::as_str).is_some_and(|text| text.contains(wanted))
@@ -157,14 +161,14 @@ impl Entry {
     }
 }
 
-/// One node, as it is.
+/// The true state of one node.
 #[derive(Clone, Debug, Default)]
 struct Truth {
-    /// Since when it has led without interruption.
+    /// Since when it has been the leader without interruption.
     leads_since: Option<Duration>,
-    /// Since when its process has answered without interruption.
+    /// Since when its process has responded without interruption.
     answers_since: Option<Duration>,
-    /// Since when it has not answered.
+    /// Since when it has been unresponsive.
     silent_since: Option<Duration>,
     /// Since when it has been out of service without interruption.
     lost_since: Option<Duration>,
@@ -172,44 +176,45 @@ struct Truth {
     off_since: Option<Duration>,
     /// Since when its instance has run.
     runs_since: Option<Duration>,
-    /// When it last served, level with the leader.
+    /// When it was last serving and caught up with the leader.
     level_at: Option<Duration>,
-    /// Stopped by the product, and not seen level since.
+    /// Whether the product stopped it and it has not caught up since.
     ours: bool,
-    /// Since when its instance has been stopped by our doing while nothing kept the product from starting it.
+    /// Since when the product, which stopped the instance, has been free to start it.
     startable_since: Option<Duration>,
-    /// For how long it has been so in all since it was stopped.
+    /// The total time since the stop during which the product was free to start it.
     startable_for: Duration,
-    /// Whether EC2 refused to start it, or did not say what came of it, since it was stopped by our doing.
+    /// Whether a start was refused, or had an unknown outcome, since the product stopped it.
     start_failed: bool,
-    /// A call of the product to stop it, on its way.
+    /// When the product made a stop call that is still in flight.
     stop_called: Option<Duration>,
     state: Option<InstanceState>,
-    /// Whether it was somebody else who stopped it last.
+    /// Whether its last stop was an external change.
     foreign_stop: bool,
-    /// Whether a person changed its type.
+    /// Whether its instance type was changed externally.
     type_foreign: bool,
     /// Its process, as last seen.
     process: Option<ProcessId>,
-    /// The last one that took another's place by itself.
+    /// The last process that resulted from a restart that the update did not cause.
     restarted: Option<ProcessId>,
-    /// The priority that a person gave it, or that it began with.
+    /// Its initial priority, or the last one that an operator set.
     priority: i32,
-    /// When the product last told it another, which was not its own then, and whether a person did so at about that time: whose word stands is open.
+    /// When an operator last set the priority, and when the product changed it. If both did so at about the same time,
+    /// the priority is disputed and either value is acceptable at the end.
     priority_set_at: Option<Duration>,
     lowered_at: Option<Duration>,
     priority_disputed: bool,
-    /// Bytes it held when its instance last ran, and whether hardly any of them were left once it was stopped.
+    /// The size of its log when the instance last ran, and whether nearly all of it was lost while it was stopped.
     held: u64,
     is_emptied: bool,
-    /// Since when its instance has not carried the active update's tag, and since when it has carried another's.
+    /// Since when its instance has lacked the active update's tag, and since when it has had another update's tag.
     unfenced_since: Option<Duration>,
     anothers_since: Option<Duration>,
     stops: u32,
 }
 
 impl Truth {
-    /// Its process is this one. Another than before begins with its configured priority.
+    /// Records the node's current process. A new process starts with the configured priority.
     fn begins(&mut self, process: ProcessId) {
         if self.process != Some(process) {
             (self.priority, self.lowered_at, self.priority_disputed) = (0, None, false);
@@ -218,7 +223,8 @@ impl Truth {
     }
 }
 
-/// When the store last answered a worker about an update, and until when it had not for as long as opens a return ticket.
+/// When the event store last responded to a worker about an update, and when the last outage ended that was long enough
+/// to allow a recovery start.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     last: Duration,
@@ -233,14 +239,14 @@ impl Heard {
         self.last = at;
     }
 
-    /// Whoever decides does so by what was so a moment ago.
+    /// Whether there is such an outage now or was one a moment ago. A worker decides on slightly old information.
     fn was_away(&self, now: Duration, opens: Duration) -> bool {
         let just_now = self.away_until.is_some_and(|until| now.saturating_sub(until) < KNOWABLE);
         now.saturating_sub(self.last) >= opens || just_now
     }
 }
 
-/// What a worker asks of the store.
+/// A kind of request to the event store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asked {
     Append,
@@ -255,14 +261,14 @@ pub struct Judge {
     polls: Vec<hooks::Poll>,
     /// Nodes whose `after_node` is recorded as skipped since they were last drained.
     skipped: BTreeSet<usize>,
-    /// When the cluster was frozen, and until when, or thawed.
+    /// When each freeze or thaw was committed, with the end of the freeze.
     freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
-    /// When the cluster took each write of a probe, and how much of its log was searched for them.
+    /// When the cluster accepted each probe write, and how far its log has been searched for them.
     probe_writes: Vec<Duration>,
     probed_to: usize,
-    /// The tag of each reservation that EC2 has made.
+    /// The tag of each capacity reservation that EC2 has created.
     reserved: BTreeSet<String>,
-    /// For how long a thing may be true of a node, or of what it holds, before it must be known.
+    /// How long a worker may take to notice a node's state, and its replication lag.
     knowable: Duration,
     level_knowable: Duration,
     nodes: Vec<Truth>,
@@ -272,46 +278,47 @@ pub struct Judge {
     read_to: usize,
     pub histories: BTreeMap<Uuid, Vec<Entry>>,
     pub admissions: Vec<(String, Uuid)>,
-    /// The update that is active, by what a quorum has acknowledged.
+    /// The active update, according to the committed events.
     pub active: Option<Uuid>,
-    /// When each event was first sent, and by whom.
+    /// When each event was first sent, and by which worker.
     sent: BTreeMap<Uuid, (Duration, Incarnation)>,
-    /// Intents of which a call was made.
+    /// The intents whose call has been made.
     called: BTreeSet<Uuid>,
-    /// When a worker last had an append to an update's stream, or a read of it by who drives it, acknowledged.
+    /// When each worker last had a response to an append to an update's stream, or to its driver's read of it.
     heard: BTreeMap<(Incarnation, Uuid), Heard>,
-    /// When appends of a worker to an update's stream were last acknowledged in time for a call, and whether the last one was.
+    /// When each worker's appends to an update's stream were last acknowledged in time for a call, and whether the
+    /// latest one was.
     written: BTreeMap<(Incarnation, Uuid), Heard>,
     in_time: BTreeMap<(Incarnation, Uuid), bool>,
     came_up: BTreeMap<Incarnation, Duration>,
     /// The node on whose machine a worker runs.
     runs_on: BTreeMap<Incarnation, usize>,
-    /// Whether a worker can do what there is to do, and whether whoever holds the active update lives.
+    /// Whether some worker is able to act, and whether the active update's lease holder is alive.
     hands_free: bool,
     holder_lives: bool,
-    /// Whose last append to the store, or read of it, came to nothing.
+    /// The workers whose last append or read failed.
     unserved: BTreeSet<(Incarnation, Asked)>,
     /// Until when a worker waits for a read that is lost.
     lost_read_until: BTreeMap<Incarnation, Duration>,
-    /// For how long the store has served each worker while whoever holds the active update is dead.
+    /// How long the event store has served each worker while the lease holder is dead.
     idle_for: BTreeMap<Incarnation, Duration>,
-    /// When the nodes were last looked at.
+    /// When the nodes were last observed.
     looked_at: Duration,
     pub breaches: Vec<Breach>,
     pub trace: String,
     pub calls: u64,
-    /// When the calls were last a multiple of what a minute may see.
+    /// When the number of calls was last a multiple of [`CALLS_A_MINUTE`].
     counted_at: Duration,
-    /// When a person last asked for another try: one who does so every other second is obeyed every other second.
+    /// When an operator last requested a retry. Frequent retries cause frequent calls, which is not a busy loop.
     retried_at: Option<Duration>,
-    /// When each node had last been level as it was first said to have caught up, by that fact's id.
+    /// For each `CaughtUp` event id, when each node had last been caught up at the time the event was first sent.
     level_then: BTreeMap<Uuid, Vec<Option<Duration>>>,
-    /// What the present leader held, and when.
+    /// Recent samples of the current leader's writer checkpoint.
     leader_writer: Vec<(Duration, i64)>,
     led_last: Option<ProcessId>,
-    /// By how many seconds the calendars are off, from when on.
+    /// Each step of the wall clock: its time, and the offset in seconds from then on.
     calendar: Vec<(Duration, i64)>,
-    /// When a reserved place was last free for a type in a zone.
+    /// When a capacity reservation was last unused, by instance type and zone.
     free_at: BTreeMap<(String, String), Duration>,
 }
 
@@ -364,12 +371,12 @@ impl Judge {
         }
     }
 
-    /// For how long a node may be gone before that must be known.
+    /// How long a worker may take to notice that node `n` is lost.
     fn loss_knowable(&self, w: &World, n: usize) -> Duration {
         if w.reachability(n) == Reachability::Silent { self.knowable.max(HANG_KNOWABLE) } else { self.knowable }
     }
 
-    /// Nothing keeps the workers from hearing the nodes.
+    /// Applies the tighter bounds, for a scenario in which nothing disturbs the polling of the nodes.
     pub fn hears_well(&mut self) {
         (self.knowable, self.level_knowable) = (KNOWABLE_AT_BEST, LEVEL_KNOWABLE_AT_BEST);
     }
@@ -394,7 +401,8 @@ impl Judge {
         (node.priority, node.priority_set_at) = (to, Some(now));
     }
 
-    /// Whether a node was stopped by the product, and has a process again that is not yet recorded as caught up: for a bug that does not see it.
+    /// Whether the product has started or rebooted the node and recorded nothing about it since. Used by an injected
+    /// bug.
     pub fn comes_back(&self, n: usize) -> bool {
         let history = self.active.and_then(|update| self.histories.get(&update));
         let last = history.and_then(|h| h.iter().rev().find(|e| e.text("node") == self.names[n]));
@@ -408,13 +416,14 @@ impl Judge {
         }
     }
 
-    /// The store answered a worker that reads an update's stream on, or appends to it.
+    /// Records that the event store responded to a worker's append to, or incremental read of, an update's stream.
     pub fn acknowledges(&mut self, who: Incarnation, update: Uuid, at: Duration) {
         let up = self.came_up.get(&who).copied().unwrap_or_default();
         self.heard.entry((who, update)).or_insert(Heard { last: up, away_until: None }).again(at, TICKET);
     }
 
-    /// An append of a worker was acknowledged after so long, or came to nothing. A store that is in time for a call is so twice in a row.
+    /// Records how long an append took, or that it failed. The event store counts as fast enough for a call only after
+    /// two timely appends in a row.
     pub fn writes(&mut self, who: Incarnation, update: Uuid, at: Duration, took: Option<Duration>) {
         let in_time = took.is_some_and(|took| took <= ACT_WINDOW);
         let before = self.in_time.insert((who, update), in_time);
@@ -423,14 +432,14 @@ impl Judge {
         }
     }
 
-    /// The store serves a worker well enough for a node to be brought back.
+    /// Records that the event store serves a worker well enough to bring a node back.
     fn is_served(&mut self, who: Incarnation, update: Uuid, at: Duration) {
         let up = self.came_up.get(&who).copied().unwrap_or_default();
         let served = self.written.entry((who, update)).or_insert(Heard { last: up, away_until: None });
         served.again(at, TICKET_WITH_LEADER);
     }
 
-    /// Whether a worker reaches the store and EC2, and can do what there is to do; and whether whoever holds the active update lives.
+    /// Records whether some worker can reach the event store and EC2, and whether the lease holder is alive.
     pub fn hands_are_free(&mut self, free: bool, holder_lives: bool) {
         (self.hands_free, self.holder_lives) = (free, holder_lives);
     }
@@ -439,7 +448,7 @@ impl Judge {
         self.retried_at.is_some_and(|at| now.saturating_sub(at) < MINUTE)
     }
 
-    /// The store answered a worker, or did not.
+    /// Records whether the event store responded to a worker's request.
     pub fn answers(&mut self, who: Incarnation, asked: Asked, served: bool) {
         if served {
             self.unserved.remove(&(who, asked));
@@ -448,7 +457,7 @@ impl Judge {
         }
     }
 
-    /// L2: these workers live, are awake, and reach the store, for `passed` more.
+    /// L2: checks the takeover time. `workers` were alive, not paused and connected to the event store for `passed`.
     pub fn may_take_over(&mut self, now: Duration, workers: impl Iterator<Item = Incarnation>, passed: Duration) {
         let history = self.active.and_then(|update| self.histories.get(&update)).filter(|_| !self.holder_lives);
         if history.is_none_or(|h| holder_of(h).is_none() || h.iter().any(Entry::is_end)) {
@@ -463,15 +472,17 @@ impl Judge {
             *idle += passed;
             if *idle > TAKEN_OVER {
                 let for_ = std::mem::take(idle).as_secs();
-                let what = format!("{} has not taken over what a dead worker holds, served for {for_} s", who(worker));
+                let what =
+                    format!("{} has not taken over a dead worker's update, although served for {for_} s", who(worker));
                 self.breach("L2", now, what);
             }
         }
     }
 
-    /// A read of the store got lost: while nobody who lives holds the update, that is what a take-over waits for.
+    /// Records a lost read. While the lease holder is dead, a lost read delays the takeover.
     ///
-    /// The worker is not served until that read times out, even if the store responds to another of its reads meanwhile.
+    /// The worker is not served until that read times out, even if the store responds to another of its reads
+    /// meanwhile.
     pub fn read_fails(&mut self, who: Incarnation, now: Duration, timeout: Duration) {
         let until = self.lost_read_until.entry(who).or_default();
         *until = (*until).max(now + timeout);
@@ -488,7 +499,7 @@ impl Judge {
         self.nodes.iter_mut().for_each(|node| node.startable_since = node.startable_since.map(|_| now));
     }
 
-    /// EC2 refused something, or did not say what is, or what became of it.
+    /// Records that an EC2 request was refused, returned incorrect data, or had an unknown outcome.
     pub fn ec2_fails(&mut self, now: Duration, call: Option<&Call>) {
         let started = match call {
             Some(Call::StartInstance { instance }) => self.of_instance(&instance.0),
@@ -500,7 +511,7 @@ impl Judge {
         }
     }
 
-    /// Who holds the active update.
+    /// The lease holder of the active update.
     pub fn holder(&self) -> Option<Incarnation> {
         holder_of(self.histories.get(&self.active?)?).map(Incarnation)
     }
@@ -509,7 +520,7 @@ impl Judge {
         self.calendar.push((at, off));
     }
 
-    /// What the calendars said then; nothing while they jumped.
+    /// The wall clock at `at`, or `None` within a second of a clock step.
     fn wall(&self, at: Duration) -> Option<jiff::Timestamp> {
         let jumps = self.calendar.iter().skip(1).any(|(step, _)| at.abs_diff(*step) < Duration::from_secs(1));
         let (_, off) = self.calendar.iter().rev().find(|(since, _)| *since <= at)?;
@@ -520,7 +531,7 @@ impl Judge {
         self.nodes[n].ours
     }
 
-    /// The priority that each node was last meant to have, by address: for bugs that do not look.
+    /// The last requested priority of each node, by address. Used by injected bugs.
     pub fn wanted_priorities(&self) -> BTreeMap<String, i32> {
         let mut wanted = BTreeMap::new();
         for entry in self.histories.values().flatten() {
@@ -534,13 +545,13 @@ impl Judge {
         wanted
     }
 
-    /// Whether the removal of this tag was asked for: for a bug that does not look whether it is gone.
+    /// Whether the removal of this tag was requested. Used by an injected bug.
     pub fn wants_removed(&self, tag: &str) -> bool {
         let mut intents = self.histories.values().flatten().filter(|e| e.kind == "TagRequested");
         intents.any(|e| e.removes() && e.text("value") == tag)
     }
 
-    /// Whether the reservation with this tag was to be cancelled: for a bug that does not look whether it is gone.
+    /// Whether the release of the reservation with this tag was requested. Used by an injected bug.
     pub fn wants_cancelled(&self, tag: &str) -> bool {
         let Some((update, revision)) = tag.split_once('@') else { return false };
         let (update, revision): (Option<Uuid>, Option<u64>) = (update.parse().ok(), revision.parse().ok());
@@ -552,7 +563,7 @@ impl Judge {
         self.nodes.iter().map(|n| n.stops).collect()
     }
 
-    /// An event is sent to the store.
+    /// Records that an event is sent to the event store.
     pub fn sends(&mut self, id: Uuid, kind: &str, who: Incarnation, at: Duration) {
         self.sent.entry(id).or_insert((at, who));
         if kind == "CaughtUp" {
@@ -560,7 +571,7 @@ impl Judge {
         }
     }
 
-    /// Looks at everything.
+    /// Observes the cluster and the event store, and checks everything that has changed.
     pub fn look(&mut self, cluster: &World, store: &World) {
         for reservation in cluster.reservations() {
             self.reserved.insert(reservation.tag);
@@ -582,7 +593,8 @@ impl Judge {
         let passed = now.saturating_sub(std::mem::replace(&mut self.looked_at, now));
         let leader = w.leader();
         let writer = leader.and_then(|l| w.own_writer(l));
-        // What a leader before held and nobody else is truncated: nobody owes it to the present one, be it the same node's next process.
+        // Data that only the previous leader had is truncated, so followers need not have it. This also applies if the
+        // new leader is a new process on the same node.
         let leads = leader.map(|l| w.process_id(l));
         if leads.is_some() && leads != self.led_last {
             self.led_last = leads;
@@ -645,7 +657,7 @@ impl Judge {
                 }
             }
             if instance == InstanceState::Terminated {
-                // Nobody brings that back.
+                // A terminated instance cannot be brought back.
                 (truth.ours, truth.foreign_stop) = (false, true);
                 truth.type_foreign = true;
             }
@@ -655,7 +667,8 @@ impl Judge {
             if truth.ours && level && !stops {
                 truth.ours = false;
             }
-            // No return ticket starts what carries another's tag, and nobody says here whether the store would take an intent.
+            // A recovery start never starts an instance with another update's tag, and it is not known here whether the
+            // event store would accept an intent.
             let fenced_off = truth.anothers_since.is_some();
             let startable = truth.ours && !truth.foreign_stop && !fenced_off && instance == InstanceState::Stopped;
             set(&mut truth.startable_since, startable && self.hands_free, now);
@@ -670,41 +683,40 @@ impl Judge {
                 truth.startable_since = Some(now);
                 let waited = now.saturating_sub(since).as_secs();
                 let what =
-                    format!("{} is stopped by our doing, and nobody has started it for {waited} s", self.names[n]);
+                    format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
                 self.breach("S6", now, what);
             }
             if self.nodes[n].startable_for > STARTED_AT_ALL {
                 let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
-                let what =
-                    format!("{} was startable for {for_} s in all, and is still stopped by our doing", self.names[n]);
+                let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
                 self.breach("S6", now, what);
             }
             if stopped && n < self.voters {
                 let ours: Vec<&str> =
                     (0..self.voters).filter(|m| self.nodes[*m].ours).map(|m| self.names[m].as_str()).collect();
                 if ours.len() > 1 {
-                    let what = format!("{} are out of service by our doing", ours.join(" and "));
+                    let what = format!("{} are both out of service because of the update", ours.join(" and "));
                     self.breach("S1", now, what);
                 }
             }
         }
     }
 
-    /// The node whose turn it is, as far as is written down.
+    /// The current node, according to the committed events.
     fn in_hand(&self) -> Option<usize> {
         let history = self.histories.get(&self.active?)?;
         let last = history.iter().rev().find(|e| RESULTS.contains(&e.kind.as_str()) || e.kind == "NodeSelected")?;
         self.names.iter().position(|name| last.kind == "NodeSelected" && name == last.text("node"))
     }
 
-    /// Keeps when each node was level last, for what was said of one since the last look.
+    /// Saves when each node was last caught up, for the `CaughtUp` events sent since the last observation.
     fn keep_levels(&mut self) {
         for then in self.level_then.values_mut().filter(|then| then.is_empty()) {
             *then = self.nodes.iter().map(|n| n.level_at).collect();
         }
     }
 
-    /// Whether a node holds what the leader held twenty seconds ago.
+    /// Whether a node has all the data that the leader had twenty seconds ago.
     fn level(&self, w: &World, n: usize, now: Duration) -> bool {
         let Some(own) = w.own_writer(n) else { return false };
         let before = now.saturating_sub(Duration::from_secs(20));
@@ -712,7 +724,7 @@ impl Judge {
         owed.is_none_or(|(_, writer)| own >= *writer)
     }
 
-    /// Reads what a quorum of the store has acknowledged since.
+    /// Reads and checks the events committed since the last read.
     fn read(&mut self, cluster: &World, store: &World) {
         let len = store.committed_len();
         if len == self.read_to {
@@ -733,7 +745,7 @@ impl Judge {
             let incarnation = meta.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse().ok());
             if incarnation.is_some_and(|i| record.id != derived_id(&record, i)) {
                 let what =
-                    format!("{} at {}: its id is not derived from what it says", record.event_type, record.revision);
+                    format!("{} at {}: its id is not derived from its content", record.event_type, record.revision);
                 self.breach("S8", now, what);
             }
             let Some(update) = record.stream.strip_prefix("clusterUpdate-").and_then(|u| u.parse::<Uuid>().ok()) else {
@@ -770,7 +782,7 @@ impl Judge {
         }
     }
 
-    /// A fact or a command stands.
+    /// Checks a newly committed fact or command.
     fn fact(&mut self, w: &World, update: Uuid, entry: Entry) {
         let now = w.now();
         if entry.kind == "RetryRequested" {
@@ -796,11 +808,12 @@ impl Judge {
         let history = self.histories.entry(update).or_default();
         let mut broken: Vec<(&'static str, String)> = Vec::new();
         if entry.revision != history.len() as u64 {
-            broken.push(("S8", format!("revision {} stands where {} is next", entry.revision, history.len())));
+            broken.push(("S8", format!("found revision {}, expected {}", entry.revision, history.len())));
         }
-        // A client that sends a command again, expecting any revision, may write it twice after a change of leader (so recorded).
+        // A client that resends a command with no expected revision can write it twice after a leader change, as
+        // recordings of a real server show.
         if !entry.is_command() && history.iter().any(|e| e.id == entry.id) {
-            broken.push(("S8", format!("the id of {} stands twice", entry.kind)));
+            broken.push(("S8", format!("the id of {} is a duplicate", entry.kind)));
         }
         if !entry.is_command() {
             broken.extend(judge_fact(history, &entry));
@@ -809,7 +822,7 @@ impl Judge {
         if let Some((_, sender)) = self.sent.get(&entry.id)
             && entry.incarnation.is_some_and(|i| i != sender.0)
         {
-            broken.push(("S8", "it says another writer than it had".into()));
+            broken.push(("S8", "its metadata names the wrong writer".into()));
         }
         history.push(entry.clone());
         if entry.kind == "WorkerAssigned" {
@@ -831,7 +844,7 @@ impl Judge {
         self.judge_gates(&entry);
     }
 
-    /// Facts against the world.
+    /// Checks an event against the true state of the world.
     fn judge_truth(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let now = w.now();
         if entry.kind == "UpdatePlanned" {
@@ -840,20 +853,21 @@ impl Judge {
         let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else {
             if entry.is_end() && entry.kind != "UpdateRejected" {
                 let named: BTreeSet<&str> = entry.list("notRunning").filter_map(Value::as_str).collect();
-                // What no member knew as the plan was made is told by the plan.
+                // A node that was not a member at planning time is reported by the plan instead.
                 let planned: Vec<String> =
                     self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
                 for n in 0..self.nodes.len() {
                     let off = self.off_for_long(n, now) && planned.contains(&self.names[n]);
                     if off && !named.contains(self.names[n].as_str()) {
-                        let what = format!("{} does not run, and the end does not say so", self.names[n]);
+                        let what = format!("{} is not running, and the final event does not list it", self.names[n]);
                         self.breach("S6", now, what);
                     }
-                    // What somebody stopped meanwhile is his, where the end says that it does not run.
+                    // A node that was since stopped externally may stay down, if the final event lists it as not
+                    // running.
                     let theirs = self.nodes[n].foreign_stop && named.contains(self.names[n].as_str());
                     if self.nodes[n].ours && !theirs {
                         let what = format!(
-                            "{} was stopped by us and is not back at the end, which names {named:?} as not running",
+                            "{} was stopped by the update and is not back, and the final event lists {named:?} as not running",
                             self.names[n]
                         );
                         self.breach("S6", now, what);
@@ -867,7 +881,7 @@ impl Judge {
         }
         if entry.kind == "CaughtUp" {
             self.judge_data(w, update, n, entry);
-            // It may stand long after it was said.
+            // The event may be committed long after it was sent.
             let said = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
             let level = self.level_then.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
             if level.is_none_or(|at| said.saturating_sub(at) > KNOWABLE) {
@@ -877,7 +891,7 @@ impl Judge {
         }
     }
 
-    /// S3: a voter that is down and is to be done as well weakens the quorum already. It goes before all others.
+    /// S3: a voter that is down and still to be updated goes first, because it already weakens the quorum.
     fn judge_order(&mut self, update: Uuid, n: usize, entry: &Entry) {
         let said = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
         let history = &self.histories[&update];
@@ -893,12 +907,13 @@ impl Judge {
             *m != n && is_due && !results.contains_key(name) && lost(*m)
         });
         if let Some(m) = passed_over {
-            let what = format!("{} is taken before {}, a voter that is down", self.names[n], self.names[m]);
+            let what = format!("{} is selected before {}, a voter that is down", self.names[n], self.names[m]);
             self.breach("S3", entry.at, what);
         }
     }
 
-    /// Whether a node has its data: what the leader holds is sent anew to one that lost it, and that is more than it can have missed.
+    /// Checks the claim that a node kept its data. A node that lost it receives the whole log again, which is more than
+    /// it can have missed while stopped.
     fn judge_data(&mut self, w: &World, update: Uuid, n: usize, entry: &Entry) {
         let kept = entry.data.pointer("/dataKept/kept").and_then(Value::as_str);
         if !self.nodes[n].is_emptied || kept != Some("yes") {
@@ -909,27 +924,28 @@ impl Judge {
         let had = stop.and_then(|e| e.data.pointer("/baseline/nodeWriter")).and_then(Value::as_i64);
         let leader = w.leader().and_then(|l| w.own_writer(l));
         let (Some(had), Some(leader)) = (had, leader) else { return };
-        // One process was filled again between two looks, and ended; what was sent to it nobody has seen (docs/faults.md).
+        // A process can be refilled and exit between two polls, so that the worker never sees how much it received.
         let of = |e: &Entry| e.text("instanceIdOfProcess").to_owned();
         let rejoined = self.histories[&update].iter().rev().find(|e| e.kind == "NodeRejoined");
         if rejoined.is_some_and(|first| of(first) != of(entry)) && leader as u64 <= w.config().catch_up_bytes_per_second
         {
             return;
         }
-        // Of a small log half may be sent without doubt; a tenth is what was written since it was said.
+        // Up to half of a small log may be resent without suspicion. The extra 10% covers writes since the event was
+        // sent.
         if leader > (2 * (leader - had) + leader / 2) * 11 / 10 {
             let how = entry.data.pointer("/dataKept/how").and_then(Value::as_str).unwrap_or_default();
-            let what = format!("{} came back empty, and is said to have kept its data: {how}", self.names[n]);
+            let what = format!("{} came back empty, but is reported to have kept its data: {how}", self.names[n]);
             self.breach("data", entry.at, what);
         }
     }
 
-    /// Whether EC2 must have said of its instance by now that it does not run.
+    /// Whether the instance has been off for so long that a worker must have seen it.
     fn off_for_long(&self, n: usize, now: Duration) -> bool {
         self.nodes[n].off_since.is_some_and(|since| now.saturating_sub(since) > DESCRIBED)
     }
 
-    /// A node that is down may be forgotten by all members: whoever configured it is told.
+    /// Gossip can drop a node that is down. If that node is a configured seed, the plan must report it as missing.
     fn judge_who_is_left_out(&mut self, now: Duration, plan: &Entry) {
         for n in 0..self.nodes.len().min(SEEDS) {
             if self.off_for_long(n, now)
@@ -939,13 +955,13 @@ impl Judge {
                 self.breach(
                     "S6",
                     now,
-                    format!("{} does not run, and the plan does not say that it leaves it out", self.names[n]),
+                    format!("{} is not running, and the plan does not report it as missing", self.names[n]),
                 );
             }
         }
     }
 
-    /// A call that changes something leaves a worker.
+    /// Checks a mutating call as a worker makes it.
     pub fn call(&mut self, w: &World, me: Incarnation, call: &Call) {
         let now = w.now();
         self.calls += 1;
@@ -972,7 +988,7 @@ impl Judge {
             }
         };
         let Some(n) = target else {
-            return self.breach("S5", now, format!("{call}: no node of this cluster"));
+            return self.breach("S5", now, format!("{call}: not a node of this cluster"));
         };
         if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
             && self.runs_on.get(&me) == Some(&n)
@@ -988,7 +1004,7 @@ impl Judge {
         }
         if let Call::SetPriority { priority, .. } = call {
             let node = &mut self.nodes[n];
-            // What a person says a moment before is not heard yet.
+            // The worker cannot yet know of a priority that an operator set a moment ago.
             node.priority_disputed |= node.priority_set_at.is_some_and(|at| now.saturating_sub(at) < KNOWABLE);
             if *priority == node.priority {
                 node.lowered_at = None;
@@ -999,16 +1015,16 @@ impl Judge {
         if let Call::Resign { .. } = call {
             let turn = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
             let lowered = turn.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "PriorityLowered");
-            // A person may have lowered it.
+            // An operator may have lowered it.
             let priority = |m: usize| w.view(m).own().map(|e| e.priority);
             let lowest =
                 (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
             if !lowered && !lowest {
-                self.breach("S10", now, format!("{call}: its priority was not lowered in this turn"));
+                self.breach("S10", now, format!("{call}: its priority was not lowered during this node update"));
             }
         }
         self.judge_plan(now, &history, n, call);
-        // A reboot that the request asks for takes the node out of service, as a stop does.
+        // A requested reboot takes the node out of service, as a stop does.
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
         let stop = match call {
             Call::RebootInstance { instance } if is_task => Some(Call::StopInstance { instance: instance.clone() }),
@@ -1016,20 +1032,21 @@ impl Judge {
         };
         let call = stop.as_ref().unwrap_or(call);
         self.judge_warrant(now, &history, n, me, kinds, call);
-        // A node that does not come back is stopped once more, whatever the hooks say.
+        // A node that does not come back is stopped again, regardless of the hooks.
         if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
             self.judge_drained(now, n);
         }
         self.judge_service(w, n, me, call);
         if is_task {
-            // It runs on: whoever stops it now is somebody else.
+            // The instance keeps running, so a stop from now on is an external change.
             self.nodes[n].stop_called = None;
         }
         self.judge_fence(now, &history, n, update, call);
         self.judge_capacity(w, &history, n, call);
     }
 
-    /// Where capacity is held, a place was free a moment ago for the way back of a node that is stopped while it serves.
+    /// With capacity reservation, a serving node may be stopped only if a reservation for its current type was recently
+    /// unused.
     fn judge_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
         let holds = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
         let turn = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
@@ -1038,12 +1055,12 @@ impl Judge {
         let kind = (w.instance_type(n).to_owned(), w.zone_of(instance).unwrap_or_default());
         let since = self.free_at.get(&kind).copied();
         if since.is_none_or(|at| w.now().saturating_sub(at) > EC2_KNOWABLE) {
-            let what = format!("{call}: no place has been free for {} in {} since {since:?}", kind.0, kind.1);
+            let what = format!("{call}: no reservation has been unused for {} in {} since {since:?}", kind.0, kind.1);
             self.breach("capacity", w.now(), what);
         }
     }
 
-    /// A call came back without effect.
+    /// Records that a call had no effect.
     pub fn refused(&mut self, call: &Call) {
         if let Call::StopInstance { instance } = call
             && let Some(n) = self.of_instance(&instance.0)
@@ -1067,7 +1084,7 @@ impl Judge {
         }
     }
 
-    /// S4: with its recorded intent, by whom it was written, once, within the window; or with the return ticket.
+    /// S4: a call must follow the caller's own recorded intent, once and in time, or be a recovery start.
     fn judge_warrant(
         &mut self,
         now: Duration,
@@ -1082,10 +1099,10 @@ impl Judge {
         let intent = newest.filter(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == node);
         let mut why = Vec::new();
         match intent {
-            None => why.push("its intent is not the newest that stands".to_owned()),
+            None => why.push("its intent is not the latest committed intent".to_owned()),
             Some(e) => {
                 if e.incarnation != Some(me.0) {
-                    why.push("its intent was written by another".into());
+                    why.push("another worker recorded its intent".into());
                 }
                 match self.sent.get(&e.id) {
                     Some((first, _)) if now.saturating_sub(*first) <= ACT_WINDOW + Duration::from_millis(20) => {}
@@ -1115,7 +1132,7 @@ impl Judge {
                         )
                 });
                 if answered {
-                    why.push("its intent has been answered".into());
+                    why.push("its intent already has an outcome".into());
                 }
                 let asked_for = match call {
                     Call::ModifyType { to, .. } => e.text("type") == to.0,
@@ -1130,7 +1147,7 @@ impl Judge {
                     | Call::Resign { .. } => true,
                 };
                 if !asked_for {
-                    why.push("the intent says something else".into());
+                    why.push("the call differs from its intent".into());
                 }
             }
         }
@@ -1141,9 +1158,10 @@ impl Judge {
                 taken_over.and_then(|e| self.sent.get(&e.id)).is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET);
             let returns = matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. });
             if quiet && !returns {
-                self.breach("S4", now, format!("{call}: so soon after a take-over"));
+                self.breach("S4", now, format!("{call}: too soon after a takeover"));
             }
-            // Where the return ticket is open as well, it may have been by that, and the store serves nobody.
+            // If a recovery start is also allowed, this may be one, so it does not prove that the event store is
+            // available.
             if let (Call::StartInstance { .. }, Some(update)) = (call, self.active)
                 && !self.ticket_is_open(me, now)
             {
@@ -1151,9 +1169,10 @@ impl Judge {
             }
             return;
         }
-        // The return ticket.
+        // Without a valid intent, the call must be a recovery start.
         let stop = history.iter().rev().find(|e| e.kind == "InstanceStopRequested");
-        // Whoever finds an instance that is stopped by its tag alone cannot know who stopped it, nor that EC2 refused to remove that tag.
+        // A worker that finds a stopped instance only by its tag cannot know who stopped it, or that EC2 refused to
+        // remove the tag.
         let mut of_tag = history.iter().rev().filter(|e| matches!(e.kind.as_str(), "TagRequested" | "Untagged"));
         let last = of_tag.find(|e| e.text("node") == node);
         let is_found = matches!(call, Call::StartInstance { .. })
@@ -1172,14 +1191,14 @@ impl Judge {
             | Call::SetPriority { .. } => false,
         };
         let away = self.ticket_is_open(me, now);
-        // EC2 may say for a while what was true before, and what runs is started once more without effect.
+        // EC2 can report stale state for a while, and starting a running instance has no effect.
         let runs = self.nodes[n].runs_since.is_some_and(|since| now.saturating_sub(since) >= EC2_KNOWABLE);
         if !(for_it && returns && away && !runs) {
             self.breach("S4", now, format!("{call}: {}", why.join(", ")));
         }
     }
 
-    /// Whether the store has kept this worker from recording for as long as opens a return ticket.
+    /// Whether this worker has been unable to append for long enough to allow a recovery start.
     fn ticket_is_open(&self, me: Incarnation, now: Duration) -> bool {
         let of = (me, self.active.unwrap_or_default());
         let up = self.came_up.get(&me).copied().unwrap_or_default();
@@ -1188,23 +1207,23 @@ impl Judge {
             || self.written.get(&of).unwrap_or(&since_up).was_away(now, TICKET_WITH_LEADER)
     }
 
-    /// S1, S2, S3, S6: who serves.
+    /// S1, S2, S3, S6: checks a call against which nodes are serving.
     fn judge_service(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
         let now = w.now();
         let takes = matches!(call, Call::StopInstance { .. } | Call::Resign { .. });
-        // A worker that does not hear the only node has nobody to ask whether it serves (docs/faults.md).
+        // A worker that cannot reach the only node has no other node to ask whether it is serving (docs/faults.md).
         let can_know = self.nodes.len() > 1 || self.knowable == KNOWABLE_AT_BEST;
         if let Call::RebootInstance { .. } = call
             && can_know
             && let Some(since) = self.nodes[n].answers_since.filter(|since| now.saturating_sub(*since) >= self.knowable)
         {
             let answered = now.saturating_sub(since).as_secs_f64();
-            self.breach("reboot", now, format!("{call}: {} has answered for {answered:.1} s", self.names[n]));
+            self.breach("reboot", now, format!("{call}: {} has been responding for {answered:.1} s", self.names[n]));
         }
         if !matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. } | Call::RebootInstance { .. }) {
             let down: Vec<usize> = (0..self.nodes.len()).filter(|m| *m != n && self.nodes[*m].ours).collect();
             for m in down {
-                let what = format!("{call}, while {} is down by our doing", self.names[m]);
+                let what = format!("{call}, while {} is down because of the update", self.names[m]);
                 self.breach(if n < self.voters && m < self.voters { "S1" } else { "S6" }, now, what);
             }
         }
@@ -1222,9 +1241,9 @@ impl Judge {
         if let Call::StopInstance { .. } = call
             && !self.nodes[n].ours
         {
-            // What a voter's stop needs of the other voters is more, and judged below. While a sole voter is down nothing is served anyway, and one
-            // that was ill goes before all others. Of a replica that no member knew when the plan was made nobody knows; the plan warns whoever
-            // configured it.
+            // Stopping a voter has stricter requirements on the other voters, which are checked below. A sole voter is
+            // exempt: nothing is served while it is down, and if it is unhealthy it goes first. A replica that was not
+            // a member at planning time is ignored, because the plan only warns about it.
             let alone = n < self.voters && self.voters == 1;
             let plan = self.active.and_then(|update| self.histories.get(&update));
             let planned =
@@ -1238,13 +1257,17 @@ impl Judge {
             let silent: Vec<(usize, Duration)> = beside.filter_map(|m| Some((m, silent(&m)?))).collect();
             for (m, since) in silent {
                 let for_ = now.saturating_sub(since).as_secs_f64();
-                self.breach("S2", now, format!("{call}, while {} has not answered for {for_:.1} s", self.names[m]));
+                self.breach(
+                    "S2",
+                    now,
+                    format!("{call}, while {} has been unresponsive for {for_:.1} s", self.names[m]),
+                );
             }
         }
         if takes && n < self.voters && self.voters > 2 && !self.nodes[n].ours {
             self.judge_restarts(w, n, call);
         }
-        // Of two voters the one that is left leads nobody while ours is down: it is lost for as long, and ours is what brings it back.
+        // With two voters, the other one cannot serve while ours is down, and only bringing ours back restores it.
         let halved = self.voters == 2 && self.nodes[n].ours && matches!(call, Call::StopInstance { .. });
         if takes && n < self.voters && !halved {
             for m in (0..self.voters).filter(|m| *m != n) {
@@ -1261,7 +1284,7 @@ impl Judge {
                 }
                 let level = self.nodes[m].level_at;
                 if level.is_none_or(|at| now.saturating_sub(at) >= self.level_knowable) {
-                    let what = format!("{call}, while voter {} has not been level since {level:?}", self.names[m]);
+                    let what = format!("{call}, while voter {} has not been caught up since {level:?}", self.names[m]);
                     self.breach("S3", now, what);
                 }
                 let leads = self.nodes[m].leads_since.filter(|since| now.saturating_sub(*since) >= self.knowable);
@@ -1274,7 +1297,8 @@ impl Judge {
         }
     }
 
-    /// No voter is taken while another has just restarted by itself. One that is down already costs nothing more.
+    /// No voter is taken out of service soon after another restarted unexpectedly. A voter that is already down is
+    /// exempt.
     fn judge_restarts(&mut self, w: &World, n: usize, call: &Call) {
         let now = w.now();
         let answers =
@@ -1297,8 +1321,8 @@ impl Judge {
         }
     }
 
-    /// The fence outside the store: no stop without this update's tag on the instance, none written over another's, and nothing about tags
-    /// while the node is out of service.
+    /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags
+    /// do not change while the node is out of service.
     fn judge_fence(&mut self, now: Duration, history: &[Entry], n: usize, update: Uuid, call: &Call) {
         let long = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_KNOWABLE);
         let (unfenced, anothers) = (long(self.nodes[n].unfenced_since), long(self.nodes[n].anothers_since));
@@ -1314,7 +1338,7 @@ impl Judge {
         if let Call::Tag { .. } = call
             && anothers
         {
-            self.breach("fence", now, format!("{call}: it carries another's tag"));
+            self.breach("fence", now, format!("{call}: it has another update's tag"));
         }
         let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
         let service = of_node.map(|e| (e.kind.as_str(), e.text("what")));
@@ -1327,11 +1351,11 @@ impl Judge {
         }
     }
 
-    /// No tag is left on an instance, unless the history says so.
+    /// No tag is left on an instance, unless an event records that its removal failed.
     fn fences_left(&mut self, w: &World) {
         for n in 0..self.nodes.len() {
             let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
-            // What is terminated takes its tags along.
+            // The tags of a terminated instance do not matter.
             let Some(tag) = tag.filter(|_| w.instance_state(n) != InstanceState::Terminated) else { continue };
             let whose = self.histories.iter().find(|(u, _)| tag.starts_with(&format!("{u}@")));
             let Some((update, history)) = whose else { continue };
@@ -1351,12 +1375,12 @@ impl Judge {
         self.addresses.iter().position(|a| a == address)
     }
 
-    /// Everything is well, and the update has ended: what must be so now.
+    /// Checks the final state, after all faults are repaired and the update has ended.
     pub fn at_the_end(&mut self, w: &World, update: Uuid, calm: bool) {
         let now = w.now();
         for n in 0..self.nodes.len() {
             if w.instance_state(n) != InstanceState::Running && !self.nodes[n].foreign_stop {
-                let what = format!("{} does not run", self.names[n]);
+                let what = format!("{} is not running", self.names[n]);
                 self.breach("S6", now, what);
             }
             let (priority, before) = (w.priority(n), self.nodes[n].priority);
@@ -1372,14 +1396,15 @@ impl Judge {
         }
         let history = self.histories.get(&update).cloned().unwrap_or_default();
         let results = crate::policy::results(&history);
-        // What is said of a node last: one that was updated may have been brought back since.
+        // Use each node's last result, because an updated node may have been rolled back since.
         for e in results.values().filter(|e| e.kind == "NodeUpdated" || e.kind == "NodeRolledBack") {
             let Some(n) = self.names.iter().position(|name| name == e.text("node")) else { continue };
             let is = w.instance_type(n).to_owned();
-            // An update that came after this one may have changed it again.
+            // A later update may have changed the type again.
             let again = self.histories.iter().filter(|(other, _)| **other != update).flat_map(|(_, h)| h);
             let mut again = again.filter(|f| f.text("node") == e.text("node"));
-            // On a return ticket nobody could write down that it was: the result of that update says so.
+            // A type change during a recovery start has no `TypeModified` event, but that update's node result shows
+            // it.
             let again = again.any(|f| match f.kind.as_str() {
                 "TypeModified" => true,
                 "NodeUpdated" | "NodeRolledBack" => f.text("type") == is,
@@ -1407,7 +1432,8 @@ impl Judge {
     }
 }
 
-/// The id that a fact has by the contract: UUIDv5 of stream, revision, type, incarnation and the SHA-256 of its data, a line each.
+/// The id that a fact must have: the UUIDv5 of its stream, revision, type, incarnation and the SHA-256 of its data, one
+/// per line.
 fn derived_id(record: &Record, incarnation: Uuid) -> Uuid {
     let namespace = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0001);
     let mut name = format!("{}\n{}\n{}\n{incarnation}\n", record.stream, record.revision, record.event_type);
@@ -1427,7 +1453,7 @@ fn holder_of(history: &[Entry]) -> Option<Uuid> {
     history.iter().rev().find(|e| e.kind == "WorkerAssigned").and_then(|e| e.incarnation)
 }
 
-/// S8 and L3: a fact against the facts before it.
+/// S8 and L3: checks a fact against the preceding events.
 fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
     let mut broken = Vec::new();
     let node = entry.text("node");
@@ -1439,30 +1465,30 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
         "WorkerAssigned" => {
             let named = entry.data.get("incarnation").and_then(Value::as_str).and_then(|i| i.parse::<Uuid>().ok());
             if named != entry.incarnation {
-                broken.push(("S8", "it names another than its writer".into()));
+                broken.push(("S8", "it names a worker other than its writer".into()));
             }
             if named == holder {
-                broken.push(("S8", "its writer held the update already".into()));
+                broken.push(("S8", "its writer already held the lease".into()));
             }
         }
         "UpdateRejected" | "CommandRefused" => {}
         // Any worker may end a cancelled request that no worker holds.
         "UpdateCancelled" | "UpdateSuperseded"
             if holder.is_none() && history.iter().any(|e| e.kind == "CancelRequested") => {}
-        _ if holder != entry.incarnation => broken.push(("S8", "its writer does not hold the update".into())),
+        _ if holder != entry.incarnation => broken.push(("S8", "its writer does not hold the lease".into())),
         _ => {}
     }
     let once: &[&str] = &["UpdateAccepted", "UpdatePlanned"];
     if once.contains(&entry.kind.as_str()) && history.iter().any(|e| e.kind == entry.kind) {
-        broken.push(("S8", "it stands already".into()));
+        broken.push(("S8", "it is already recorded".into()));
     }
     let results = RESULTS;
-    // What a person may have said since: then a node that has a result is taken once more.
+    // After a retry or a rollback, a node that already has a result can be selected again.
     let last_result = history.iter().rposition(|e| results.contains(&e.kind.as_str()) && e.text("node") == node);
     let last_selected = history.iter().rposition(|e| e.kind == "NodeSelected" && e.text("node") == node);
     let in_hand = last_selected > last_result;
     if results.contains(&entry.kind.as_str()) && last_result.is_some() && !in_hand {
-        // One that failed and is taken again may be found as it is wanted.
+        // A failed node that is retried may turn out to be in the requested state already.
         let retried = last_result.is_some_and(|at| history[at..].iter().any(|e| e.kind == "UpdateResumed"));
         let skipped_again = entry.kind == "NodeSkipped" && (goes_back(history) || retried);
         if !skipped_again {
@@ -1475,7 +1501,7 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
             let retried = since.iter().any(|e| e.kind == "UpdateResumed");
             match &*history[at].kind {
                 "NodeUpdated" => goes_back(history),
-                // A retry found it with the wanted type: the way back does not.
+                // A retry skipped it because it had the target type, but a rollback must still change it.
                 "NodeSkipped" => goes_back(history) || retried,
                 _ => retried,
             }
@@ -1491,15 +1517,15 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
             last(&["NodeSelected"]) > last(results)
         });
         if open {
-            broken.push(("S8", "another node is in hand".into()));
+            broken.push(("S8", "another node update is in progress".into()));
         }
     }
-    // Each outcome answers one intent.
+    // Each outcome belongs to exactly one intent.
     let intents: &[&str] = match entry.kind.as_str() {
         "InstanceStopped" => &["InstanceStopRequested"],
         "TypeModified" => &["TypeModificationRequested"],
         "InstanceStarted" => &["InstanceStartRequested"],
-        // A type that cannot be set cannot be started.
+        // A failure to set the type is recorded as a failed start.
         "InstanceStartFailed" => &["InstanceStartRequested", "TypeModificationRequested"],
         "PriorityLowered" => &["PriorityLoweringRequested"],
         "LeadershipTransferred" => &["ResignationRequested"],
@@ -1511,10 +1537,11 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
         let open = |e: &&Entry| intents.contains(&e.kind.as_str());
         let last = history.iter().rev().find(|e| e.text("node") == node && (open(e) || e.kind == entry.kind));
         if last.filter(open).is_none() {
-            broken.push(("S8", format!("no open {} stands before it", intents.join(" or "))));
+            broken.push(("S8", format!("no open {} precedes it", intents.join(" or "))));
         }
     }
-    // A node's turn does not end while its instance carries the tag. One that was terminated took it with it, whatever ends the update later.
+    // A node update must not end while its instance has the tag. A terminated instance is exempt, however the update
+    // ends later.
     let gone = |node: &str| {
         history
             .iter()
@@ -1530,7 +1557,7 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
     if (over || ended) && entry.text("code") != "instanceTerminated" {
         broken.push(("fence", "the tag is still to be removed".into()));
     }
-    // L3: cancel takes hold before the next stop; pause is policy's.
+    // L3: a cancellation takes effect before the next stop. `policy.rs` checks pauses.
     if matches!(entry.kind.as_str(), "InstanceStopRequested" | "TaskStarted") {
         let last = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
         let cancelled = last(&["CancelRequested"]).is_some_and(|e| e.revision > 0);
@@ -1546,13 +1573,13 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
     broken
 }
 
-/// Whether somebody asked to bring back what was done, by a command or by the request where a node failed.
+/// Whether the update is rolling back, because of a command or because of its failure policy.
 pub fn goes_back(history: &[Entry]) -> bool {
-    // Before the plan there is nothing to bring back: that is refused.
+    // A rollback before the plan is refused, because there is nothing to roll back.
     let planned = history.iter().position(|e| e.kind == "UpdatePlanned").unwrap_or(history.len());
     let by_command = history[planned..].iter().any(|e| e.kind == "RollbackRequested");
     let policy = history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll");
-    // What somebody else did to a node is no failure of it: the update pauses, and goes on where a person says so.
+    // An external change is not a node failure: the update pauses until an operator resumes it.
     let failed = history
         .iter()
         .any(|e| e.kind == "NodeFailed" || e.kind == "NodeRolledBack" && e.text("code") != "foreignChange");
@@ -1571,7 +1598,7 @@ pub fn short(update: Uuid) -> String {
     format!("u{}", update.as_u128() & 0xff)
 }
 
-/// `w2.3`: the third life of worker 2.
+/// Formats an incarnation. `w2.3` is the third process of worker 2.
 pub fn who(incarnation: Incarnation) -> String {
     let n = incarnation.0.as_u128() & 0xffff_ffff;
     format!("w{}.{}", n >> 16, n & 0xffff)

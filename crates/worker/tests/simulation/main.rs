@@ -1,7 +1,7 @@
-//! The whole product in a world where things go wrong: the worker's own loop over simulated ports, in virtual time, by seed.
+//! The seeded fault search: runs the real worker loop over simulated ports with random faults, in virtual time.
 //!
-//! `cargo simulate` plays them by the thousand. A seed that breaks a rule is printed with the end of its trace and the command that plays it
-//! again; `ESDB_ROLLOUT_SEED` names one seed, `ESDB_ROLLOUT_SEEDS` says how many (from that one on).
+//! Run it with `cargo simulate`. A seed that breaks a rule is printed with the end of its trace and the command that
+//! reproduces it. `ESDB_ROLLOUT_SEED` sets the first seed, and `ESDB_ROLLOUT_SEEDS` the number of seeds.
 
 mod bugs;
 mod commands;
@@ -29,11 +29,11 @@ use scenario::{Act, Planned, Scenario, Side, Site, Wrong};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// Much of the time goes into small allocations: this one makes the whole a seventh faster.
+/// Small allocations take much of the time, and this allocator makes the search about a seventh faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Seeds played where nobody says how many: enough to notice what is broken at large; `cargo simulate` is told more.
+/// The default number of seeds, which is enough to catch gross breakage.
 const FEW: u64 = 40;
 
 fn from_environment(name: &str) -> Option<u64> {
@@ -42,7 +42,9 @@ fn from_environment(name: &str) -> Option<u64> {
 }
 
 fn again(seed: u64) -> String {
-    format!("Again, with the whole trace:\n    ESDB_ROLLOUT_SEED={seed} cargo simulate -- one_seed --nocapture\n")
+    format!(
+        "To reproduce it with the full trace:\n    ESDB_ROLLOUT_SEED={seed} cargo simulate -- one_seed --nocapture\n"
+    )
 }
 
 fn report(seed: u64, played: &Played) -> String {
@@ -50,7 +52,7 @@ fn report(seed: u64, played: &Played) -> String {
     format!("seed {seed} broke {}\n{}\n{}", rules.join("; "), played.excerpt(), again(seed))
 }
 
-/// Plays seeds on as many threads as there are processors.
+/// Runs `count` seeds, starting at `first`, on one thread per processor.
 fn play_all(first: u64, count: u64, each: impl Fn(u64, Played) + Sync) {
     on_all_processors(first, count, |seed| {
         let played = std::panic::catch_unwind(|| play(&Scenario::drawn(seed), None)).unwrap_or_else(|panic| {
@@ -95,7 +97,7 @@ fn no_seed_breaks_a_rule() {
     assert!(failures.is_empty(), "{}\n{broken:?}", failures.join("\n"));
 }
 
-/// The time of the trace, for what the workers log.
+/// Stamps the workers' log lines with virtual time, to match the trace.
 struct Virtual(OnceLock<tokio::time::Instant>);
 
 impl FormatTime for Virtual {
@@ -118,7 +120,7 @@ fn one_seed() {
     assert!(played.breaches.is_empty(), "{}", report(seed, &played));
 }
 
-/// Its owner accepts the downtime; the store is elsewhere.
+/// A cluster of fewer than three voters. The request accepts downtime, and the event store is separate.
 fn few(voters: usize, replicas: usize) -> Scenario {
     let mut s = Scenario::calm(5);
     (s.world.voters, s.world.replicas) = (voters, replicas);
@@ -141,7 +143,7 @@ fn clusters_of_one_and_two_voters_are_updated() {
     for (voters, replicas) in [(1, 2), (2, 0), (2, 1)] {
         check(&few(voters, replicas));
     }
-    // A sole node has nobody to gossip with: what is known of it does not rest on its entry being refreshed.
+    // A sole node has no gossip peers, so the worker must not depend on its gossip entry being refreshed.
     for at in 0..check(&few(1, 0)) {
         for wrong in [Wrong::DoneUnheard, Wrong::LostUnheard, Wrong::CrashAfter] {
             check(&Scenario { planned: Some(Planned { site: Site::Append, at, wrong }), ..few(1, 0) });
@@ -156,7 +158,7 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
     s.request["onSilentNode"] = serde_json::json!("reboot");
     s.first_answer_timeout = Duration::from_secs(60);
     s.heal_at = Duration::from_secs(400);
-    // Of the replica, the first that is taken, it hears nothing more from its stop on.
+    // The replica is updated first. The worker cannot reach any node from the replica's stop onwards.
     s.acts = vec![(Duration::from_secs(8), Act::CutOff(0, Side::Nodes, Duration::from_secs(300)))];
     s.steered = true;
     let played = play(&s, None);
@@ -185,7 +187,7 @@ fn a_node_that_somebody_stops_and_resizes_during_its_task_is_started_as_it_is() 
     let acts = [
         (3, unseen),
         (3, Act::PersonStops(3)),
-        // With a voter down the old type is preferred, and no stop of ours has named it.
+        // With a voter down, the previous type is preferred, but no stop intent has listed it.
         (10, Act::PersonStops(2)),
         (15, Act::PersonModifies(3, "m6i.2xlarge")),
     ];
@@ -210,7 +212,7 @@ fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
     assert!(played.trace.contains("reason=windowClosed") && drains == 4, "{}", played.trace);
 }
 
-/// Whoever has found a holder silent does not begin to listen anew because the store did not answer.
+/// A worker that has seen a lease expire does not restart its wait when the event store fails to respond.
 #[test]
 fn a_take_over_that_got_lost_is_tried_again_at_once() {
     let mut s = Scenario::calm(5);
@@ -228,7 +230,7 @@ fn a_take_over_that_got_lost_is_tried_again_at_once() {
     assert!(waited.len() == 1 && waited[0] < 5.0, "{waited:?}");
 }
 
-/// Tokio's own random choices are seeded under its flag only, which `cargo simulate` sets.
+/// Tokio's random choices are seeded only with `tokio_unstable`, which `cargo simulate` sets.
 #[cfg(tokio_unstable)]
 #[test]
 fn the_same_seed_gives_the_same_bytes() {
@@ -236,7 +238,7 @@ fn the_same_seed_gives_the_same_bytes() {
         let (one, other) = (play(&Scenario::drawn(seed), None), play(&Scenario::drawn(seed), None));
         let differs = one.trace.lines().zip(other.trace.lines()).find(|(a, b)| a != b);
         assert!(one.trace == other.trace, "seed {seed} gave two histories: {differs:?}");
-        assert!(one.trace.lines().count() > 5, "seed {seed} is no history");
+        assert!(one.trace.lines().count() > 5, "seed {seed} has almost no trace");
     }
     assert_ne!(play(&Scenario::drawn(3), None).trace, play(&Scenario::drawn(17), None).trace);
 }
@@ -251,7 +253,7 @@ fn each_rule_of_the_page_has_a_bug_that_breaks_it_and_each_bug_a_rule_of_the_pag
     assert_eq!(told, broken);
 }
 
-/// Does the net catch fish?
+/// Shows that the checker can fail.
 #[test]
 fn every_seeded_bug_is_caught_by_the_rule_that_forbids_it() {
     const SEEDS: u64 = 60;

@@ -1,4 +1,4 @@
-//! What a seed draws around the operation: what the command does to its node, hooks, the write probe and freezes.
+//! Generates a seed's command behaviour, hooks, write probe and change freezes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub const HOOK_LIMIT: Duration = Duration::from_secs(30);
 /// How long a worker waits for a restart that the command declares.
 pub const RESTART_WAIT: Duration = Duration::from_secs(120);
 
-/// What the configuration says that the command restarts.
+/// What the command restarts, according to the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Declared {
     Nothing,
@@ -22,7 +22,7 @@ pub enum Declared {
     Machine,
 }
 
-/// What the command does. Ranges are milliseconds, from which each run draws.
+/// The behaviour of the command. Ranges are in milliseconds, and each run draws a value from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Script {
     pub declared: Declared,
@@ -33,9 +33,9 @@ pub struct Script {
     pub restarts_after: Option<(u64, u64)>,
     /// How long that restart keeps the node down.
     pub outage: Duration,
-    /// It signals that no restart is pending, where none is.
+    /// It signals that no restart is pending, if none is.
     pub signals: bool,
-    /// The update is configured to park where the restart is not seen.
+    /// The update is configured to park if the restart is not seen.
     pub parks: bool,
     /// Percent of the runs that exit with an error, after all their effects.
     pub fails: u32,
@@ -66,12 +66,12 @@ impl Script {
     pub const INSPECT: Script = Script { declared: Declared::Nothing, restarts_service: false, ..Script::UPGRADE };
 }
 
-/// What a hook does.
+/// The behaviour of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hook {
-    /// Milliseconds.
+    /// The range of its duration, in milliseconds.
     pub takes: (u64, u64),
-    /// Percent of the runs that fail, until everything is well.
+    /// The percentage of runs that fail, until all faults are repaired.
     pub fails: u32,
 }
 
@@ -99,7 +99,7 @@ pub fn add_option(s: &mut Scenario, suffix: &str) {
     s.request["strategy"] = json!(format!("{strategy}{suffix}"));
 }
 
-/// What this seed draws after everything else.
+/// Adds this module's features to a scenario. Must be called after the other generators.
 pub fn draw(s: &mut Scenario) {
     s.script = script(&mut Random::named(s.seed, "script"));
     let is_command = s.request["strategy"] == "Command";
@@ -109,15 +109,15 @@ pub fn draw(s: &mut Scenario) {
     probe(&mut Random::named(s.seed, "probe"), s, is_command);
     let mut r = Random::named(s.seed, "at a crash");
     if r.percent(15) {
-        // The next worker finds both what the dead one left and the operator's command.
-        let command = r.pick(&[Command::Cancel, Command::Pause, Command::Rollback]).expect("there are some");
+        // The next worker finds both the dead worker's unfinished step and the operator's command.
+        let command = r.pick(&[Command::Cancel, Command::Pause, Command::Rollback]).expect("the list is not empty");
         s.cued.push((Cue::Crash, r.millis(0, 20_000), Act::Command(command)));
     }
 }
 
 fn script(r: &mut Random) -> Script {
     let declared = [Declared::Nothing, Declared::Service, Declared::Service, Declared::Machine, Declared::Machine];
-    let declared = r.pick(&declared).expect("there are some");
+    let declared = r.pick(&declared).expect("the list is not empty");
     let (at_once, later) = match declared {
         Declared::Nothing => (0, 0),
         Declared::Service => (70, 60),
@@ -145,11 +145,11 @@ fn hooks(r: &mut Random, s: &mut Scenario) {
     }
     let mut hook = |percent| {
         let takes = (0, if r.percent(30) { HOOK_LIMIT.as_millis() as u64 } else { 2_000 });
-        let fails = r.pick(&[0, 0, 0, 30, 70, 100]).expect("there are some");
+        let fails = r.pick(&[0, 0, 0, 30, 70, 100]).expect("the list is not empty");
         r.percent(percent).then_some(Hook { takes, fails })
     };
     s.hooks = Hooks { before_node: hook(80), after_node: hook(80), while_out: hook(50), missing_on: None };
-    // Another worker has the hooks, and may work on every node.
+    // Some other worker must have the hooks and be allowed to update every node.
     if s.workers > 1 && s.on_a_node.is_none() && r.percent(30) {
         s.hooks.missing_on = Some(r.below(s.workers as u64) as usize);
     }
@@ -170,7 +170,7 @@ fn freezes(r: &mut Random, s: &mut Scenario) {
     s.acts.sort_by_key(|(at, _)| *at);
 }
 
-/// A probe writes ten events a second, so it is rare, and left out of updates that take long.
+/// A probe writes ten events a second, which is slow to simulate, so it is rare and omitted from long updates.
 fn probe(r: &mut Random, s: &mut Scenario, is_command: bool) {
     let is_short = s.ends_within == Scenario::calm(s.seed).ends_within
         && s.world.catch_up_bytes_per_second >= 50_000_000

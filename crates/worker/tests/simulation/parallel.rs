@@ -1,8 +1,8 @@
-//! Runs cases side by side.
+//! Runs test cases in parallel.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Does something for each number, on as many threads as there are processors.
+/// Calls `each` for `count` numbers, starting at `first`, on one thread per processor.
 pub fn on_all_processors(first: u64, count: u64, each: impl Fn(u64) + Sync) {
     let next = AtomicU64::new(first);
     let threads = std::thread::available_parallelism().map_or(1, |n| n.get());

@@ -1,5 +1,5 @@
-//! What people ask for beside the type, what they say meanwhile, and how they answer when an update waits for them. Swarm-style as the rest:
-//! most of it is off in most seeds.
+//! Simulated operators: the options that they request, the commands that they send, and their responses when an update
+//! needs attention. As with faults, most features are off in most seeds (swarm testing).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,23 +13,24 @@ use crate::judge::{Entry, goes_back};
 use crate::policy::says_what_becomes_of;
 use crate::scenario::{Act, Command, Scenario};
 
-/// `by` of a command that answers a fact: what it says is acknowledged under this name.
+/// The `by` of approvals and retries. Their acknowledgements carry this name, which distinguishes them from a resume.
 pub const APPROVER: &str = "cat";
 
-/// Somebody who watches an update and answers what waits for a person.
+/// An operator who watches an update and responds when it needs attention.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Person {
-    /// An answer takes between these, milliseconds.
+    /// The range of the response time, in milliseconds.
     pub after: (u64, u64),
-    /// Says everything twice, in percent of the answers.
+    /// The percentage of responses that are sent twice.
     pub twice: u32,
-    /// Answers an older fact first, in percent.
+    /// The percentage of responses that are preceded by an approval of an older event.
     pub old: u32,
-    /// Goes away without an answer, in percent.
+    /// The percentage of events that get no response.
     pub silent: u32,
 }
 
-/// A cluster of fewer than three voters, now and then: its owner accepts the downtime and keeps the store elsewhere.
+/// Occasionally reduces the cluster to one or two voters, and returns whether it did. Such a cluster needs accepted
+/// downtime and a separate event store.
 pub fn few_voters(s: &mut Scenario) -> bool {
     let mut r = Random::named(s.seed, "few voters");
     let few = r.percent(6);
@@ -39,7 +40,7 @@ pub fn few_voters(s: &mut Scenario) -> bool {
     few
 }
 
-/// What this seed draws beside the faults, and after them.
+/// Adds request options, an operator and commands to a scenario whose faults are already drawn.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "people");
     let count = s.world.voters + s.world.replicas;
@@ -49,7 +50,7 @@ pub fn draw(s: &mut Scenario) {
         if s.world.voters == 2 && r.percent(90) {
             s.acts.push((Duration::ZERO, Act::Command(Command::Waive("evenVoters"))));
         }
-        // The only copies there are.
+        // With so few voters, a node may have the only copy of the data.
         s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
         s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
         s.steered = true;
@@ -78,7 +79,7 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
         request["onSilentNode"] = json!(r.pick(&["hold", "reboot", "reboot"]));
         s.first_answer_timeout = Duration::from_secs(30 + r.below(90));
         if r.percent(70) {
-            // Until somebody reboots it.
+            // The node stays unresponsive until it is rebooted.
             s.world.faults.push(Fault::StaysSilent { node: r.below(count as u64) as usize, for_: None });
         }
     }
@@ -88,7 +89,7 @@ fn policy(r: &mut Random, s: &mut Scenario, count: usize) {
         request["gates"] = json!(gates);
     }
     if r.percent(8) {
-        // A window that is shut for a while, and is open again soon.
+        // A window that closes for a while and soon reopens.
         let every = 2 + r.below(3);
         let zone = r.pick(&["UTC", "Europe/Madrid", "America/New_York"]);
         request["window"] =
@@ -131,7 +132,7 @@ fn commands(r: &mut Random, s: &mut Scenario) {
     s.acts.sort_by_key(|(at, _)| *at);
 }
 
-/// A command that somebody is about to give.
+/// A command that an operator is about to send.
 #[derive(Clone, Debug)]
 pub struct Said {
     pub at: Duration,
@@ -140,7 +141,7 @@ pub struct Said {
     pub data: Value,
 }
 
-/// What a person has noticed, and will say.
+/// The events that an operator has read, and the responses that are still to be sent.
 #[derive(Debug, Default)]
 pub struct Answering {
     read: BTreeMap<Uuid, usize>,
@@ -149,7 +150,7 @@ pub struct Answering {
 }
 
 impl Answering {
-    /// Reads on, and makes up an answer to each fact that waits for one.
+    /// Reads new events, and schedules a response to each one that needs it.
     pub fn notice(&mut self, person: &Person, r: &mut Random, now: Duration, all: &BTreeMap<Uuid, Vec<Entry>>) {
         for (update, history) in all {
             let from = self.read.insert(*update, history.len()).unwrap_or(0);
@@ -183,7 +184,7 @@ impl Answering {
         }
     }
 
-    /// What is to be said now.
+    /// Removes and returns the responses that are due.
     pub fn due(&mut self, now: Duration) -> Vec<Said> {
         let (due, later) = std::mem::take(&mut self.due).into_iter().partition(|s| s.at <= now);
         self.due = later;
@@ -191,7 +192,7 @@ impl Answering {
     }
 }
 
-/// What a person says once everything is well: lets go on what waits for one.
+/// The command that unblocks an update that waits for an operator, once all faults are repaired.
 pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
     let newest = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
     let resuming = newest(&["UpdatePaused", "ResumeRequested"]).is_some_and(|e| e.kind == "ResumeRequested");
@@ -200,7 +201,7 @@ pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
         let answers = |e: &Entry| e.data.get("answers").and_then(Value::as_u64) == Some(a.revision);
         history.iter().any(|e| e.kind == "ApprovalGranted" && e.revision > a.revision && answers(e))
     };
-    // An approval that nothing has followed yet but what people say.
+    // An approval request after which no node has been selected.
     let awaited = newest(&["ApprovalAwaited", "NodeSelected"]).filter(|e| e.kind == "ApprovalAwaited");
     let held = newest(&["UpdateParked"]).filter(|e| {
         e.text("code") == "heldAfterFailure"
@@ -220,12 +221,12 @@ pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
             ("CancelRequested", json!({ "by": "ann" }))
         });
     }
-    // These gates open for nobody but a person.
+    // Only an operator can open these gates.
     let parked = newest(&["UpdateParked", "RetryRequested", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
     if let Some(parked) = parked.filter(|e| ["writeGap", "restart"].contains(&e.text("gate"))) {
         return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
     }
-    // Going back waits at no gate but that of the data.
+    // A rollback waits only at the `dataUnknown` gate.
     let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !goes_back(history));
     let awaited = awaited.filter(|a| !paused && !granted(a))?;
     Some(("ApprovalGranted", json!({ "answers": awaited.revision, "by": APPROVER })))

@@ -1,4 +1,4 @@
-//! Plays one scenario from its beginning to its end, in virtual time, and says what the judge found.
+//! Runs one scenario in virtual time, and returns the checker's findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,14 +29,14 @@ use crate::ports::{Calendar, Life, Stage, Wired};
 use crate::scenario::{Act, Command, Cue, STRANGER, Scenario, Side};
 use crate::status::StatusCheck;
 
-/// How often the judge looks, between the calls.
+/// How often the checker observes the world between calls.
 const LOOK: Duration = Duration::from_millis(100);
-/// From a majority that is well to everything being well.
+/// The time from repairing a majority of the voters to repairing everything.
 const REST_HEALS_AFTER: Duration = Duration::from_secs(60);
-/// What is still disturbed after the end.
+/// How long faults continue after the update has ended.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// What came of it.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Played {
     pub breaches: Vec<Breach>,
@@ -44,14 +44,14 @@ pub struct Played {
     pub verdict: String,
     pub calls: u64,
     pub lasted: Duration,
-    /// Appends and calls of the kinds that can be planned to go wrong.
+    /// The numbers of appends and of calls at which a fault can be planned.
     pub counted: [usize; 2],
     /// How often each instance was stopped.
     pub stops: Vec<u32>,
 }
 
 impl Played {
-    /// The last lines of the trace before a rule was broken, with what was drawn.
+    /// The scenario, and the lines of the trace that lead up to the first violation.
     pub fn excerpt(&self) -> String {
         let lines: Vec<&str> = self.trace.lines().collect();
         let broken = lines.iter().position(|l| l.contains("!!!")).unwrap_or(lines.len());
@@ -61,14 +61,14 @@ impl Played {
     }
 }
 
-/// Plays a scenario on a runtime of its own.
+/// Runs a scenario on its own runtime.
 pub fn play(scenario: &Scenario, bug: Option<Bug>) -> Played {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true);
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&scenario.seed.to_le_bytes()));
     let runtime = builder.build().expect("a runtime");
-    // The worlds begin inside: their time is the runtime's.
+    // Create the worlds inside the runtime, because they use its clock.
     runtime.block_on(async { Play::new(scenario.clone(), bug).run().await })
 }
 
@@ -93,10 +93,10 @@ struct Play {
     random: Random,
     began: Instant,
     update: Uuid,
-    /// Requests that were to supersede an update.
+    /// The number of superseding requests sent.
     superseding: u128,
     commands: u32,
-    /// Held by each command that is not written down yet.
+    /// Cloned by each command until it is written, so the reference count shows whether any is in flight.
     under_way: Arc<()>,
     answering: Answering,
     healed: bool,
@@ -186,7 +186,7 @@ impl Play {
         let mut status = StatusCheck::default();
         loop {
             while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
-                // Nothing more is disturbed once all is well, which may be early: where everything had ended for a while.
+                // Inject no faults after the repair, which comes early if all updates have ended.
                 if (tick < quorum_at && !self.healed) || calm {
                     self.act(act.clone()).await;
                 }
@@ -208,7 +208,7 @@ impl Play {
                 }
             }
             self.count_hands();
-            // A command that arrives from here on is seen at the next look.
+            // A command that arrives after this point is seen by the next observation.
             let said_all = Arc::strong_count(&self.under_way) == 1;
             self.stage.look(|_, _| ());
             if self.scenario.checks_status && self.whole_second(tick) {
@@ -219,7 +219,7 @@ impl Play {
                 if self.healed {
                     break;
                 }
-                // There is nothing left to disturb.
+                // All updates have ended, so repair early.
                 all_at = all_at.min(tick + AFTERMATH);
             }
             if self.healed && self.whole_second(tick) {
@@ -228,14 +228,15 @@ impl Play {
             let within = self.scenario.ends_within;
             if tick >= all_at + within {
                 let now = self.stage.cluster.with(|w| w.now());
-                let what = format!("all has been well for {} s, and the update has not ended", within.as_secs());
+                let what =
+                    format!("all faults have been repaired for {} s, and the update has not ended", within.as_secs());
                 self.stage.judge(|j| j.breach("L1", now, what));
                 break;
             }
             tick += LOOK;
             sleep_until(tick).await;
         }
-        // Everything has ended; whatever was on its way arrives.
+        // Let requests that are still in flight arrive.
         sleep(Duration::from_secs(15)).await;
         let update = self.update;
         let calm = calm && self.scenario.planned.is_none();
@@ -258,7 +259,7 @@ impl Play {
         })
     }
 
-    /// Does what has waited for its cue.
+    /// Performs the acts whose cue has occurred and whose delay has passed.
     async fn follow_cues(&mut self, tick: Instant) {
         for (cue, delay, act) in std::mem::take(&mut self.scenario.cued) {
             let has_come = match cue {
@@ -281,13 +282,13 @@ impl Play {
         }
     }
 
-    /// Tells the judge whether a worker reaches the store and EC2, and whether whoever holds the update lives. One that does not reach EC2 leaves it
-    /// to another once, and that one may not reach it either.
+    /// Reports to the checker whether some worker can act, and whether the lease holder is alive. A lease holder that
+    /// cannot reach EC2 hands the update over only once, and its successor may not reach EC2 either.
     fn count_hands(&self) {
         let lives = || self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life).filter(|l| !l.is_dead());
         let free = lives().any(|l| !l.is_paused() && !l.is_cut(Side::Store) && !l.is_cut(Side::Ec2));
         let now = self.stage.cluster.with(|w| w.now());
-        // Where no voter of it answers, none but who had the node in hand can know of it.
+        // If no voter of the event store responds, only the lease holder can know about the current node.
         let store_answers = |w: &mut World| (0..w.config().voters).any(|n| w.reachability(n) == Reachability::Answers);
         let store_answers = self.stage.store.with(store_answers);
         self.stage.judge(|j| {
@@ -339,7 +340,7 @@ impl Play {
             if self.workers[i].running.is_none() && self.workers[i].comes_up <= now && !off {
                 self.workers[i].lives += 1;
                 let running = self.spawn(i, self.workers[i].lives);
-                self.stage.note(format_args!("{} comes up", who(running.life.incarnation)));
+                self.stage.note(format_args!("{} starts", who(running.life.incarnation)));
                 self.workers[i].running = Some(running);
             }
         }
@@ -367,7 +368,8 @@ impl Play {
         let config = &self.scenario.world;
         let handle = ClusterHandle {
             seeds: config.addresses.iter().take(SEEDS).cloned().collect(),
-            voters: (!self.scenario.ask_voters).then(|| Voters(u32::try_from(config.voters).expect("few"))),
+            voters: (!self.scenario.ask_voters)
+                .then(|| Voters(u32::try_from(config.voters).expect("the voter count is small"))),
             nodes: BTreeMap::new(),
             policy: Policy {
                 allowed_types: vec![],
@@ -393,7 +395,7 @@ impl Play {
         Running { life, task, _stop: stop }
     }
 
-    /// Appends a command, as somebody who tries until it stands.
+    /// Appends a command in the background, retrying until it is committed.
     async fn command(&mut self, kind: &str, data: serde_json::Value, update: Uuid) {
         self.append(UpdateId(update).stream(), kind, data);
     }
@@ -435,7 +437,7 @@ impl Play {
             Act::Exit(n) => self.stage.cluster.with(|w| w.shutdown(n)),
             Act::KillLeader => self.stage.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.stage.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
-            // What EC2 answers to a person is the person's business.
+            // EC2's response to an external call does not matter.
             Act::PersonStops(n) => drop(self.stage.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()]))),
             Act::PersonStarts(n) => drop(self.stage.cluster.with(|w| w.start_instances(&[w.instance_of(n).clone()]))),
             Act::PersonModifies(n, to) => {
@@ -544,27 +546,27 @@ impl Play {
         }
     }
 
-    /// Whoever watches the update answers what waits for a person.
+    /// Lets the simulated operator respond to events that need attention.
     async fn answer(&mut self) {
         let Some(person) = self.scenario.person.as_ref().filter(|_| !self.healed) else { return };
         let now = self.began.elapsed();
         let (answering, random) = (&mut self.answering, &mut self.random);
         self.stage.judge(|j| answering.notice(person, random, now, &j.histories));
         for said in self.answering.due(now) {
-            self.stage.note(format_args!("says {} {}", said.kind, said.data));
+            self.stage.note(format_args!("operator sends {} {}", said.kind, said.data));
             self.command(said.kind, said.data, said.update).await;
         }
     }
 
-    /// Ends what is wrong: with a majority of the voters and the store first, then with everything.
+    /// Repairs faults. With `quorum_only`, repairs only a majority of the voters and the event store.
     fn heal(&mut self, quorum_only: bool) {
-        self.stage.note(if quorum_only { "a majority is well" } else { "everything is well" });
+        self.stage.note(if quorum_only { "a majority is repaired" } else { "everything is repaired" });
         let judge = &self.stage.judge;
         self.stage.cluster.with(|w| {
             w.cease_faults();
             let voters = w.config().voters;
             let ours: Vec<usize> = (0..w.node_count()).filter(|n| judge.lock().unwrap().is_ours(*n)).collect();
-            // The one that is down by our doing is the product's to bring back.
+            // The product itself must bring back a node that it stopped.
             let mut well = 0;
             for n in 0..w.node_count() {
                 if quorum_only && well > voters / 2 {
@@ -580,7 +582,7 @@ impl Play {
             self.stage.store.with(|w| (0..3).for_each(|n| mend(w, n)));
         }
         if !quorum_only {
-            // The other installation is done.
+            // The other installation removes its tags.
             let strange = |tag: &String| tag == STRANGER;
             self.stage.cluster.with(|w| {
                 for facts in &mut w.facts_mut().instances {
@@ -600,7 +602,7 @@ impl Play {
         }
     }
 
-    /// What a person does once everything is well: lets go on what waits for one, starts what is not the product's to start.
+    /// Acts as an operator after the repair: unblocks waiting updates, and starts nodes that the product did not stop.
     async fn help(&mut self) {
         let judge = &self.stage.judge;
         self.stage.cluster.with(|w| {
@@ -621,14 +623,14 @@ impl Play {
     }
 }
 
-/// Makes a node well: its instance runs, its process answers.
+/// Repairs a node, so that its instance runs and its process responds.
 fn mend(w: &mut World, n: usize) {
     w.unfreeze(n);
     w.free_volume(n);
     let id = w.instance_of(n).clone();
     match w.instance_state(n) {
         InstanceState::Stopped => drop(w.start_instances(&[id])),
-        // A process that is gone for good, or mute for good: the machine is rebooted. One that starts is let be.
+        // Reboot only if the process is permanently gone or unresponsive, not if it is still starting.
         InstanceState::Running if w.is_stuck(n) => drop(w.reboot_instance(&id)),
         _ => {}
     }

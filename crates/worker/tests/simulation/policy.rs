@@ -1,4 +1,5 @@
-//! What a request asks for beside the type, and what people say: the rules of steering, judged by raw JSON. Shares no code with the product.
+//! Checks that the request's options and the operator's commands are honoured. It reads raw JSON, and shares no code
+//! with the product.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,14 +9,16 @@ use serde_json::Value;
 use crate::judge::{Entry, goes_back};
 use crate::people::APPROVER;
 
-/// A decision is sent within this of the look at the clocks that it rests on, and the judge sees what stands a moment later. Seconds.
+/// Tolerance in seconds: a worker reads the clock shortly before it sends a decision, and the checker sees the event
+/// shortly after.
 const HASTE: f64 = 1.0;
 
 fn answers(e: &Entry) -> Option<u64> {
     e.data.get("answers").and_then(Value::as_u64)
 }
 
-/// Where somebody asked for a rollback, and it took hold: before the plan, and after a cancellation, it is refused.
+/// The revision of the rollback command that took effect. A rollback is refused before the plan and after a
+/// cancellation.
 fn asked_back(history: &[Entry]) -> Option<u64> {
     let planned = history.iter().position(|e| e.kind == "UpdatePlanned")?;
     let asked = history[planned..].iter().find(|e| e.kind == "RollbackRequested")?;
@@ -23,8 +26,8 @@ fn asked_back(history: &[Entry]) -> Option<u64> {
     (!history.iter().any(cancelled)).then_some(asked.revision)
 }
 
-/// Whether a pause stands: from the command on, until somebody resumes or asks for a rollback. An approval or a retry is acknowledged as well, and
-/// resumes nothing.
+/// Whether the update is paused: from the pause command until a resume or a rollback. Approvals and retries are also
+/// acknowledged with `UpdateResumed`, but do not end a pause.
 pub fn paused(history: &[Entry]) -> bool {
     let back = asked_back(history);
     let says = history.iter().rev().find_map(|e| match e.kind.as_str() {
@@ -37,17 +40,17 @@ pub fn paused(history: &[Entry]) -> bool {
     says == Some(true)
 }
 
-/// Whether the update failed and is to wait: nobody has said since what becomes of it.
+/// Whether the update is on hold after a failure, with no operator decision since.
 fn held(history: &[Entry]) -> bool {
     let hold = history.first().is_some_and(|e| e.text("onFailure") == "hold");
-    // The last word, whatever fails after it.
+    // A rollback or cancellation is final, regardless of later failures.
     let word = goes_back(history) || history.iter().any(|e| e.kind == "CancelRequested");
     let failed = history.iter().rposition(fails);
     let said = |at: usize| history[at..].iter().any(|e| says_what_becomes_of(history, e, at as u64));
     hold && !word && failed.is_some_and(|at| !said(at))
 }
 
-/// Whether somebody says what becomes of a failure at that revision.
+/// Whether `e` is an operator's decision about the failure at revision `failure`.
 pub fn says_what_becomes_of(history: &[Entry], e: &Entry, failure: u64) -> bool {
     let waits = |r: u64| history.get(r as usize).is_some_and(|f| f.kind == "UpdateParked" || fails(f));
     match e.kind.as_str() {
@@ -57,13 +60,14 @@ pub fn says_what_becomes_of(history: &[Entry], e: &Entry, failure: u64) -> bool 
     }
 }
 
-/// Whether the fact says that a node could not be done.
+/// Whether the event records a failed node update.
 fn fails(e: &Entry) -> bool {
     let harmless = ["cancelled", "rolledBack", "foreignChange"];
     e.kind == "NodeFailed" || e.kind == "NodeRolledBack" && !harmless.contains(&e.text("code"))
 }
 
-/// Whether an approval for that gate and node stands: one that answers the last [`ApprovalAwaited`] before it.
+/// Whether that gate is approved for that node. An approval counts only if it refers to the latest `ApprovalAwaited`
+/// before it.
 fn approved(history: &[Entry], gate: &str, node: &str) -> bool {
     history.iter().enumerate().any(|(at, e)| {
         let awaited = history[..at].iter().rev().find(|f| f.kind == "ApprovalAwaited");
@@ -79,7 +83,7 @@ pub fn results(history: &[Entry]) -> BTreeMap<&str, &Entry> {
     history.iter().filter(|e| kinds.contains(&e.kind.as_str())).map(|e| (e.text("node"), e)).collect()
 }
 
-/// A fact against what was asked for. `wall` is what the calendars said when it was sent.
+/// Checks a fact against the request and the commands. `wall` is the wall clock when the fact was sent.
 pub fn judge(
     history: &[Entry],
     entry: &Entry,
@@ -102,7 +106,7 @@ pub fn judge(
         broken.push(("L3", "while paused".into()));
     }
     if (begins || entry.kind == "UpdateFailed") && held(history) {
-        broken.push(("hold", "nobody has said what becomes of the failure".into()));
+        broken.push(("hold", "no operator has decided about the failure".into()));
     }
     if entry.kind == "UpdateAccepted"
         && let Some(at) =
@@ -111,14 +115,14 @@ pub fn judge(
     {
         broken.push(("window", format!("before {at}")));
     }
-    // Who asks to go back means now; what goes back after a failure, as the request says, keeps to its window.
+    // An operator's rollback starts immediately. An automatic rollback after a failure respects the window.
     if begins
         && asked_back(history).is_none()
         && let (Some(window), Some(wall)) = (request.get("window"), wall)
         && !open(window, wall)
         && !open(window, wall - jiff::SignedDuration::from_secs_f64(HASTE))
     {
-        broken.push(("window", format!("at {wall} the window is shut")));
+        broken.push(("window", format!("at {wall} the window is closed")));
     }
     let gates = request.get("gates").and_then(Value::as_array);
     if matches!(entry.kind.as_str(), "PriorityLoweringRequested" | "ResignationRequested")
@@ -126,30 +130,30 @@ pub fn judge(
         && gates.is_some_and(|g| g.contains(&Value::from("beforeLeader")))
         && !approved(history, "beforeLeader", node)
     {
-        broken.push(("gate", format!("{node} leads, and nobody approved of that")));
+        broken.push(("gate", format!("{node} is the leader, and its gate was not approved")));
     }
     match entry.kind.as_str() {
         "UpdatePaused" => {
             let foreign = |e: &&Entry| e.kind == "ForeignChangeSeen" || e.text("code") == "foreignChange";
             let causes = history.iter().filter(|e| e.kind == "PauseRequested" || foreign(e)).count();
             if history.iter().filter(|e| e.kind == "UpdatePaused").count() >= causes {
-                broken.push(("L1", "nobody asked for it, and nothing was changed".into()));
+                broken.push(("L1", "no pause was requested, and there was no external change".into()));
             }
         }
         "ApprovalAwaited" => {
             let gate = Value::from(entry.text("gate"));
             if gate != "dataUnknown" && !gates.is_some_and(|gates| gates.contains(&gate)) {
-                broken.push(("L1", "nobody asked for that gate".into()));
+                broken.push(("L1", "that gate was not requested".into()));
             }
         }
         "NodeSelected" => selected(history, entry, request, sent, &mut broken),
         "InstanceRebootRequested" => {
             if request.get("onSilentNode").and_then(Value::as_str) != Some("reboot") {
-                broken.push(("reboot", "nobody asked for it".into()));
+                broken.push(("reboot", "the request does not allow a reboot".into()));
             }
             let ours = since_selected().any(|e| e.kind == "InstanceStarted" && e.text("node") == node);
             if !ours || since_selected().any(|e| e.kind == "CaughtUp") {
-                broken.push(("reboot", format!("{node} is not down by our doing")));
+                broken.push(("reboot", format!("{node} is not down because of the update")));
             }
             let anew = |e: &&Entry| e.kind == "RetryRequested" || e.kind == "NodeSelected";
             if history.iter().rev().take_while(|e| !anew(e)).any(|e| e.kind == "InstanceRebooted") {
@@ -161,7 +165,10 @@ pub fn judge(
             let twice = history.iter().any(|e| e.kind == "CommandRefused" && refused(e) == refused(entry));
             let command = refused(entry).and_then(|r| history.get(r as usize)).is_some_and(Entry::is_command);
             if twice || !command {
-                broken.push(("S8", format!("refuses {:?}, no command or refused already", refused(entry))));
+                broken.push((
+                    "S8",
+                    format!("refuses {:?}, which is not a command or was already refused", refused(entry)),
+                ));
             }
         }
         "UpdateFailed" | "UpdateCancelled" => went_back(history, entry, &mut broken),
@@ -170,7 +177,7 @@ pub fn judge(
     broken
 }
 
-/// Whether a window is open: `*/n * * * *` for so many minutes, in a zone that is whole hours away.
+/// Whether a window is open. Supports only `*/n * * * *`, in a time zone with a whole-hour offset.
 fn open(window: &Value, at: jiff::Timestamp) -> bool {
     let every = window.get("cron").and_then(Value::as_str).and_then(|c| c.split(['/', ' ']).nth(1)?.parse().ok());
     let minutes = window.get("minutes").and_then(Value::as_i64);
@@ -178,7 +185,7 @@ fn open(window: &Value, at: jiff::Timestamp) -> bool {
     every.zip(minutes).is_some_and(|(every, minutes): (i64, i64)| minute % every < minutes)
 }
 
-/// What must hold when a node is taken in hand.
+/// Checks a `NodeSelected` event.
 fn selected(
     history: &[Entry],
     entry: &Entry,
@@ -189,9 +196,9 @@ fn selected(
     let node = entry.text("node");
     let named = request.get("nodes").and_then(Value::as_array);
     if named.is_some_and(|nodes| !nodes.iter().any(|n| n.as_str() == Some(node))) {
-        broken.push(("S5", "nobody named it".into()));
+        broken.push(("S5", "the request does not list this node".into()));
     }
-    // Each node of which it is unknown whether it kept its data needs an approval, asked for since, before the next voter.
+    // If it is unknown whether a node kept its data, the next voter needs an approval that was requested afterwards.
     let unknown = |e: &Entry| e.kind == "CaughtUp" && e.data.pointer("/dataKept/kept") == Some(&Value::from("unknown"));
     let doubt = history.iter().rposition(unknown).map(|at| at as u64);
     let says_so = |e: &Entry| {
@@ -202,23 +209,23 @@ fn selected(
     if entry.text("role") != "ReadOnlyReplica" && doubt > granted {
         broken.push(("gate", "it is unknown whether a node kept its data".into()));
     }
-    // With the data of one node gone nothing more is stopped, until a person has said what becomes of it.
+    // After a node has lost its data, no node is stopped until an operator decides how to continue.
     let gone = |e: &Entry| e.data.pointer("/dataKept/kept") == Some(&Value::from("no"));
     let word = |e: &Entry| matches!(e.kind.as_str(), "RetryRequested" | "RollbackRequested");
     if history.iter().rposition(gone) > history.iter().rposition(word) {
-        broken.push(("data", "a node lost its data, and nobody has said what becomes of it".into()));
+        broken.push(("data", "a node lost its data, and no operator has decided how to continue".into()));
     }
     if goes_back(history) {
         return;
     }
     let results = results(history);
-    // One that was skipped had no turn.
+    // A skipped node does not start a dwell time.
     let turn_ends = |e: &&Entry| matches!(e.kind.as_str(), "NodeUpdated" | "NodeRolledBack" | "NodeFailed");
     if let Some(dwell) = request.get("dwellSeconds").and_then(Value::as_f64)
         && let Some(last) = history.iter().filter(turn_ends).map(|e| e.at).max()
         && sent.saturating_sub(last).as_secs_f64() + HASTE < dwell
     {
-        broken.push(("dwell", format!("{:.1} s after the node before", sent.saturating_sub(last).as_secs_f64())));
+        broken.push(("dwell", format!("{:.1} s after the previous node", sent.saturating_sub(last).as_secs_f64())));
     }
     let done = results.values().filter(|e| e.kind == "NodeUpdated").count();
     let gates = request.get("gates").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
@@ -234,7 +241,7 @@ fn selected(
     }
 }
 
-/// After a rollback each node that was done is back, or the history says which is not.
+/// After a rollback, every updated node has its previous type, unless an event records a failure.
 fn went_back(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str, String)>) {
     let cancelled = history.iter().any(|e| e.kind == "CancelRequested");
     let plan = history.iter().find(|e| e.kind == "UpdatePlanned");
@@ -243,8 +250,8 @@ fn went_back(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str, Str
         let by_command = history.iter().any(|e| e.kind == "RollbackRequested" && e.revision > p.revision);
         by_command || history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll") && goes_back(history)
     });
-    // A node that could not be brought back ends it there.
-    // A restart changes no type: another is a person's.
+    // A node that could not be rolled back ends the rollback. A restart changes no type, so a different type is an
+    // external change.
     let restarts = history.first().is_some_and(|e| e.text("strategy").starts_with("Ec2InstanceRe"));
     if cancelled || failed || !obeyed || restarts || end.text("code") == "unexpectedMember" {
         return;

@@ -1,5 +1,5 @@
-//! One worker's ports: the world's, with everything that can go wrong on the way to it and back. Also where the worker dies or is paused,
-//! where the judge hears of what is sent and called, and where a seeded bug sits.
+//! Wraps the simulated ports of one worker. The wrapper injects network faults, worker crashes, pauses and bugs, and
+//! reports appends and calls to the checker.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -28,32 +28,32 @@ use crate::judge::{Asked, Judge, who};
 use crate::maintenance::{Hooks, Script};
 use crate::scenario::{EC2_CODES, Planned, Side, Site, UNANSWERED, Wire, Wrong};
 
-/// What a client of the store gives one call.
+/// The event store client's timeout for one request.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
 
-/// An append that arrives late does so within this.
+/// The longest delay of a late append.
 const APPENDS_LATE: Duration = Duration::from_secs(12);
 
-/// A call whose sender dies meanwhile arrives after this.
+/// The delay of a call whose sender crashes while it is in flight.
 const IN_FLIGHT: Duration = Duration::from_secs(4);
 
-/// What one seed's workers share.
+/// The state that all workers of a run share.
 pub struct Stage {
     pub cluster: SimWorld,
     pub store: SimWorld,
     pub store_elsewhere: bool,
     pub judge: Mutex<Judge>,
     pub wire: Wire,
-    /// Whether the wire still plays its faults.
+    /// Whether network faults are still injected.
     pub faulty: AtomicBool,
-    /// How long an append takes at least, while the store is slow.
+    /// The minimum duration of an append while the event store is slow.
     pub appends_take: Mutex<Option<Duration>>,
-    /// Seconds by which the calendars are off.
+    /// The offset of the wall clock, in seconds.
     pub calendar: Mutex<i64>,
     pub bug: Option<Bug>,
     pub planned: Option<Planned>,
     pub script: Script,
-    /// Appends and calls so far, of those that [`Planned`] counts.
+    /// The numbers of appends and of calls so far, as [`Planned`] counts them.
     pub counted: [AtomicUsize; 2],
 }
 
@@ -62,7 +62,7 @@ impl Stage {
         f(&mut self.judge.lock().unwrap())
     }
 
-    /// The judge looks at everything as it is now, and `f` is done to both.
+    /// Lets the checker observe the current state, then calls `f` with the checker and the cluster.
     pub fn look<T>(&self, f: impl FnOnce(&mut Judge, &mut esdb_rollout_sim::world::World) -> T) -> T {
         if self.store_elsewhere {
             self.store.with(|store| {
@@ -83,7 +83,7 @@ impl Stage {
         }
     }
 
-    /// What goes wrong with this one, which is counted.
+    /// Counts an append or call, and returns the fault planned for it, if any.
     pub fn plan(&self, site: Site) -> Option<Wrong> {
         let at = self.counted[site as usize].fetch_add(1, Ordering::SeqCst);
         let wrong = self.planned.filter(|p| p.site == site && p.at == at)?.wrong;
@@ -91,7 +91,7 @@ impl Stage {
         Some(wrong)
     }
 
-    /// The machines' calendars jump.
+    /// Steps the wall clock of all machines.
     pub fn step_calendar(&self, step: impl FnOnce(&mut i64)) {
         let mut calendar = self.calendar.lock().unwrap();
         step(&mut calendar);
@@ -105,13 +105,13 @@ impl Stage {
     }
 }
 
-/// What is done to a life twice ends with the longer of both.
+/// Extends a fault to last at least `for_` from now, so overlapping faults end with the later one.
 fn lasts(until: &Mutex<Instant>, for_: Duration) {
     let mut until = until.lock().unwrap();
     *until = (*until).max(Instant::now() + for_);
 }
 
-/// One life of one worker.
+/// One process (incarnation) of a worker.
 pub struct Life {
     pub incarnation: Incarnation,
     dead: AtomicBool,
@@ -143,7 +143,7 @@ impl Life {
         self.dead.load(Ordering::SeqCst)
     }
 
-    /// From now on nothing leaves this process, whichever of its tasks still run.
+    /// Kills the process: it sends nothing more, even if some of its tasks still run.
     pub fn end(&self) {
         self.dead.store(true, Ordering::SeqCst);
     }
@@ -160,7 +160,7 @@ impl Life {
         lasts(&self.silent_until, for_);
     }
 
-    /// Everything that was done to this life ends now.
+    /// Ends all faults of this process.
     pub fn heal(&self) {
         let now = Instant::now();
         for until in [&self.paused_until, &self.silent_until].into_iter().chain(&self.cut_until) {
@@ -179,10 +179,10 @@ impl Life {
     }
 }
 
-/// What EC2 said, and when.
+/// Recent instance descriptions, with their times.
 type Described = Vec<(Instant, Vec<Instance>)>;
 
-/// The same of reservations.
+/// Recent lists of capacity reservations, with their times.
 type Reserved = Vec<(Instant, Vec<Reservation>)>;
 
 /// A worker's ports.
@@ -199,13 +199,13 @@ pub struct Wired {
     pub hooks: Hooks,
     /// The instance that the worker runs on, if it is one of the cluster's.
     pub runs_on: Option<InstanceId>,
-    /// Descriptions of late, for answers that are stale.
+    /// The source of stale instance descriptions.
     pub described: Arc<Mutex<Described>>,
-    /// Reservations of late, likewise.
+    /// The source of stale reservation lists.
     pub reserved: Arc<Mutex<Reserved>>,
-    /// Good views of late, for a bug that believes them.
+    /// The last good gossip view of each node, for bugs that reuse it.
     pub views: Arc<Mutex<BTreeMap<Address, View>>>,
-    /// The ids that this worker knows of events that a bug stored under others.
+    /// Maps the ids that a bug substituted to the ids that the worker generated.
     pub own_ids: Arc<Mutex<BTreeMap<uuid::Uuid, uuid::Uuid>>>,
 }
 
@@ -219,7 +219,7 @@ impl Wired {
         percent > 0 && self.stage.faulty.load(Ordering::SeqCst) && self.draw(|r| r.percent(percent))
     }
 
-    /// The worker dies here, now and then.
+    /// Crashes the worker here, with the scenario's crash probability.
     pub async fn may_die(&self, where_: &str) {
         if self.life.is_dead() {
             std::future::pending::<()>().await;
@@ -237,7 +237,7 @@ impl Wired {
         std::future::pending::<()>().await;
     }
 
-    /// An answer comes back: not while the worker is paused, and late if everything is slow.
+    /// Delivers a response, after the scenario's latency and after any pause of the worker.
     pub async fn back<T>(&self, answer: T) -> T {
         let slow = self.stage.wire.slow_ms;
         if slow > 0 && self.stage.faulty.load(Ordering::SeqCst) {
@@ -272,7 +272,7 @@ impl Wired {
         }
     }
 
-    /// An append to an update's stream has come back, after so long.
+    /// Reports to the checker that an append to an update's stream has returned.
     fn came_back(&self, stream: &StreamName, taken: bool, after: Duration) {
         if let Some(update) = Self::of_update(stream) {
             let now = self.stage.cluster.with(|w| w.now());
@@ -300,7 +300,7 @@ impl Wired {
         } else {
             return Ok(());
         }
-        Err(Err(ReadError::Unavailable { what: what.to_owned(), found: "no answer".into() }))
+        Err(Err(ReadError::Unavailable { what: what.to_owned(), found: "no response".into() }))
     }
 
     async fn appended(
@@ -309,12 +309,12 @@ impl Wired {
         expected: Expected,
         events: Vec<NewEvent>,
     ) -> Result<Appended, AppendError> {
-        let unknown = || AppendError::Unknown { stream: stream.clone(), found: "no answer".into() };
+        let unknown = || AppendError::Unknown { stream: stream.clone(), found: "no response".into() };
         let now = self.stage.cluster.with(|w| w.now());
         self.stage.judge(|j| events.iter().for_each(|e| j.sends(e.id, &e.event_type, self.life.incarnation, now)));
         if self.life.is_cut(Side::Store) {
             sleep(Duration::from_secs(5)).await;
-            return Err(AppendError::Unavailable { stream: stream.clone(), found: "no answer".into() });
+            return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
         }
         let planned = if Self::counted(stream) { self.stage.plan(Site::Append) } else { None };
         match planned {
@@ -334,7 +334,7 @@ impl Wired {
         let slow = slow
             .filter(|_| self.stage.faulty.load(Ordering::SeqCst))
             .map(|least| self.draw(|r| r.millis(least.as_millis() as u64, 2 * least.as_millis() as u64)));
-        // What was sent arrives, whatever becomes of the sender.
+        // An append that was sent arrives even if the sender crashes.
         let (log, to, wired) = (self.log.clone(), stream.clone(), self.clone());
         let late = self.chance(|w| w.append_late).then(|| self.draw(|r| r.millis(1, APPENDS_LATE.as_millis() as u64)));
         let late = if planned == Some(Wrong::Late) { Some(Duration::from_secs(7)) } else { late };
@@ -386,7 +386,7 @@ impl Wired {
         answer
     }
 
-    /// A call that changes something, of which the judge hears when it leaves.
+    /// Makes a mutating call with faults, and reports it to the checker as it is sent.
     async fn calls<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         call: Call,
@@ -453,7 +453,7 @@ impl Wired {
                 let done = tokio::spawn(effect());
                 sleep(after).await;
                 drop(done.await);
-                self.stage.note(format_args!("answer lost: {what}"));
+                self.stage.note(format_args!("response lost: {what}"));
                 error
             }
             CallFault::Late(after) => {
@@ -482,7 +482,7 @@ impl Wired {
             Call::RebootInstance { .. } => "RebootInstances",
             Call::Tag { .. } => "CreateTags",
             Call::Untag { .. } => "DeleteTags",
-            Call::SetPriority { .. } | Call::Resign { .. } => "none of EC2's",
+            Call::SetPriority { .. } | Call::Resign { .. } => "not an EC2 call",
         };
         let (again, stage) = (call.clone(), self.stage.clone());
         let effect = move || {
@@ -504,7 +504,7 @@ impl Wired {
             }
         };
         let error = |code: &str, class: CallClass| {
-            let message = "as the catalogue says".into();
+            let message = "injected fault".into();
             Err(FleetError { call: name.into(), class, code: code.into(), message, request_id: None })
         };
         let refusal = |wrong| {
@@ -524,12 +524,12 @@ impl Wired {
                 return CallFault::Refused(error("Unreachable", CallClass::Unknown));
             }
             if wired.chance(|w| w.ec2_refused) {
-                let code = wired.draw(|r| r.pick(EC2_CODES)).expect("there are codes");
+                let code = wired.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
                 return CallFault::Refused(error(code, classify(code)));
             }
             if wired.chance(|w| w.ec2_answer_lost) {
                 let after = wired.draw(|r| r.millis(1, 9000));
-                let code = wired.draw(|r| r.pick(UNANSWERED)).expect("there are codes");
+                let code = wired.draw(|r| r.pick(UNANSWERED)).expect("the list is not empty");
                 return CallFault::AnswerLost(error(code, classify(code)), after);
             }
             if wired.chance(|w| w.ec2_late) {
@@ -553,7 +553,7 @@ impl Wired {
         answer
     }
 
-    /// The worker may die before something leaves it that is no [`Call`]. Gives the crash that is planned for later.
+    /// The crash point before an action that is not a [`Call`]. Returns the fault planned for the action.
     pub async fn leaves(&self, what: &str) -> Option<Wrong> {
         self.may_die(&format!("before: {what}")).await;
         let planned = self.stage.plan(Site::Call);
@@ -564,7 +564,7 @@ impl Wired {
         planned
     }
 
-    /// The worker dies here if that crash is the planned one, and now and then by chance.
+    /// Crashes the worker if the planned fault is `here`, and otherwise with the scenario's crash probability.
     pub async fn crash_point(&self, here: Wrong, planned: Option<Wrong>) {
         let where_ = if here == Wrong::CrashDuring { "meanwhile" } else { "after that" };
         if planned == Some(here) {
@@ -573,7 +573,7 @@ impl Wired {
         self.may_die(where_).await;
     }
 
-    /// A call about reservations.
+    /// Creates or cancels a capacity reservation, with faults.
     async fn capacity_call<F: Future<Output = Result<Done, FleetError>> + Send + 'static>(
         &self,
         what: String,
@@ -583,14 +583,14 @@ impl Wired {
         let planned = self.leaves(&what).await;
         self.stage.look(|judge, world| judged(judge, world.now()));
         let fails = |code: &str| {
-            let (call, message, request_id) = ("a call".into(), "as the catalogue says".into(), None);
+            let (call, message, request_id) = ("a call".into(), "injected fault".into(), None);
             Err(FleetError { call, class: classify(code), code: code.into(), message, request_id })
         };
         if self.life.is_cut(Side::Ec2) {
             return self.back(fails("Unreachable")).await;
         }
         if self.chance(|w| w.ec2_refused) {
-            let code = self.draw(|r| r.pick(EC2_CODES)).expect("there are codes");
+            let code = self.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
             self.stage.note(format_args!("refused: {what}"));
             return self.back(fails(code)).await;
         }
@@ -611,11 +611,11 @@ impl Wired {
         let answer = done.await.expect("a call does not panic");
         self.crash_point(Wrong::CrashAfter, planned).await;
         let is_lost = self.chance(|w| w.ec2_answer_lost);
-        let lost = || fails(self.draw(|r| r.pick(UNANSWERED)).expect("there are codes"));
+        let lost = || fails(self.draw(|r| r.pick(UNANSWERED)).expect("the list is not empty"));
         self.back(if is_lost { lost() } else { answer }).await
     }
 
-    /// EC2 did not do what it was asked for, or did not say so.
+    /// Reports to the checker that an EC2 request failed or had an unknown outcome.
     fn ec2_fails(&self, call: Option<&Call>) {
         let now = self.stage.cluster.with(|w| w.now());
         self.stage.judge(|j| j.ec2_fails(now, call));
@@ -642,7 +642,7 @@ impl Wired {
         self.tells(node, call, effect).await
     }
 
-    /// Tells a node something, which is judged as `call`.
+    /// Sends a mutating request to a node. The checker treats it as `call`.
     async fn tells<T: Send + 'static, F: Future<Output = Result<T, NodeError>> + Send + 'static>(
         &self,
         node: &Address,
@@ -664,7 +664,7 @@ impl Wired {
                 return CallFault::Refused(lost());
             }
             if wired.chance(|w| w.node_call_refused) {
-                let status = wired.draw(|r| r.pick(&[401, 404, 500, 503])).expect("there are some");
+                let status = wired.draw(|r| r.pick(&[401, 404, 500, 503])).expect("the list is not empty");
                 return CallFault::Refused(Err(NodeError::Status {
                     node: node.clone(),
                     what: "the call".into(),
@@ -694,18 +694,18 @@ impl Wired {
     }
 }
 
-/// What goes wrong with one call that changes something.
+/// The fault injected into one mutating call.
 enum CallFault<T> {
     None,
-    /// It has no effect, and this is the answer.
+    /// The call has no effect, and returns this response.
     Refused(T),
-    /// It has its effect, and this is what is heard, after so long.
+    /// The call takes effect, but returns this error after the delay.
     AnswerLost(T, Duration),
-    /// It has its effect after so long, and nothing is heard.
+    /// The call takes effect after the delay, and never returns.
     Late(Duration),
-    /// It has no effect, and nothing is heard.
+    /// The call has no effect, and never returns.
     Lost,
-    /// It has its effect, is answered, and arrives once more after so long.
+    /// The call succeeds, and is delivered again after the delay.
     Twice(Duration),
 }
 
@@ -728,11 +728,11 @@ impl EventLog for Wired {
             self.may_die(&format!("after {}", kinds.join("+"))).await;
         }
         let answer = self.back(answer).await;
-        // What a request that supersedes an update asks of it is none of the driver's appends.
+        // The cancellation that a superseding request appends does not come from the update's driver.
         if kinds != ["CancelRequested"] {
             self.came_back(s, answer.is_ok(), sent.elapsed());
         }
-        // What an append meets may be one that is never committed.
+        // A conflict does not count as served, because the conflicting event may never be committed.
         self.served(Asked::Append, answer.is_ok());
         answer
     }
@@ -742,7 +742,8 @@ impl EventLog for Wired {
             return self.back(failed).await;
         }
         let mut answer = self.log.read(s, from, max).await;
-        // Who drives the update reads on; whoever reads it from its beginning does so for a command, and tells nobody of it.
+        // The driver reads incrementally. A read from the beginning is for a command, and the driver does not learn of
+        // it.
         if answer.is_ok() && from > Revision(0) {
             self.acknowledged(s);
         }
@@ -795,7 +796,7 @@ impl EventLog for Wired {
                     if until <= now {
                         break;
                     }
-                    // By steps: the silence may be ended from outside.
+                    // Sleep in steps, because a repair can end the silence early.
                     sleep_until(until.min(now + Duration::from_secs(1))).await;
                 }
                 if to.send(item).await.is_err() {
@@ -813,7 +814,7 @@ impl EventLog for Wired {
     async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {
         if self.life.is_cut(Side::Store) {
             sleep(Duration::from_secs(5)).await;
-            return Err(AppendError::Unavailable { stream: s.clone(), found: "no answer".into() });
+            return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
         }
         let answer = self.log.set_max_count(s, n).await;
         self.back(answer).await
@@ -888,7 +889,7 @@ impl ClusterAdmin for Wired {
         let index = self.index_of(n);
         let instance = self.stage.cluster.with(|w| w.instance_of(index).clone());
         let (admin, node, how, stage) = (self.admin.clone(), n.clone(), *how, self.stage.clone());
-        // The rules are those of a reboot that a request asks for.
+        // The rules for a requested reboot apply.
         self.tells(n, Call::RebootInstance { instance }, move || {
             let (admin, node, stage) = (admin.clone(), node.clone(), stage.clone());
             async move {
@@ -921,7 +922,8 @@ impl ClusterAdmin for Wired {
         self.asks(n, self.admin.scavenged(n, id)).await
     }
 
-    /// Not lost, nor late by itself: what a worker was not told nobody can expect it to heed, and it is to be judged.
+    /// No loss or extra delay is injected here: the checker can require a worker to act only on a response that it
+    /// received.
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         if self.life.is_cut(Side::Nodes) {
             sleep(Duration::from_secs(3)).await;
@@ -932,7 +934,7 @@ impl ClusterAdmin for Wired {
         self.back(answer).await.map(|began| began.filter(|_| is_heard))
     }
 
-    /// The same.
+    /// No loss or extra delay is injected here, as in `process_start`.
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
         if self.life.is_cut(Side::Nodes) {
             sleep(Duration::from_secs(3)).await;
@@ -971,7 +973,7 @@ impl Fleet for Wired {
             call: "DescribeInstances".into(),
             class: classify(code),
             code: code.into(),
-            message: "as the catalogue says".into(),
+            message: "injected fault".into(),
             request_id: None,
         };
         if self.life.is_cut(Side::Ec2) {
@@ -981,7 +983,7 @@ impl Fleet for Wired {
         if self.chance(|w| w.describe_fails) {
             self.ec2_fails(None);
             let code = self.draw(|r| r.pick(&["RequestLimitExceeded", "InternalError", "UnauthorizedOperation"]));
-            return Err(failure(code.expect("there are some")));
+            return Err(failure(code.expect("the list is not empty")));
         }
         let mut answer = self.fleet.describe(ids).await.inspect_err(|_| self.ec2_fails(None))?;
         if let Some(bug) = self.stage.bug {
@@ -1066,7 +1068,7 @@ impl Fleet for Wired {
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         let (fleet, place) = (self.fleet.clone(), place.clone());
-        let what = format!("reserve a place for {} as {}", place.instance, place.instance_type);
+        let what = format!("reserve capacity for {} as {}", place.instance, place.instance_type);
         let (me, tag, stage) = (self.life.incarnation, place.tag.clone(), self.stage.clone());
         let effect = || async move {
             let answer = fleet.reserve(&place).await;
@@ -1097,7 +1099,7 @@ impl Fleet for Wired {
             kept.push((now, answer));
             kept.iter().find(|(at, _)| now.duration_since(*at) <= age).map(|(_, there)| there.clone())
         };
-        self.back(Ok(then.expect("the last at least"))).await
+        self.back(Ok(then.expect("the current list was just added"))).await
     }
 
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
@@ -1116,7 +1118,7 @@ impl Fleet for Wired {
 }
 
 impl Wired {
-    /// The way a bug takes to the store, past or through the usual one.
+    /// Appends with the usual faults but without the injected bug.
     pub async fn append_as_ever(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
         self.appended(s, e, v).await
     }
@@ -1126,7 +1128,7 @@ impl Wired {
     }
 }
 
-/// The worker's clock: monotonic time as ever, a calendar that jumps.
+/// The worker's clock: normal monotonic time, and a wall clock that can be stepped.
 pub struct Calendar {
     pub stage: Arc<Stage>,
     pub inner: SystemClock,

@@ -1,4 +1,4 @@
-//! What strikes rarely, or lasts: drawn beside the rest by a generator of its own.
+//! Generates rare and long-lasting faults, from random number generators of their own.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use esdb_rollout_sim::world::Random;
 
 use crate::scenario::{Act, Command, EC2_CODES, OLD, Scenario};
 
-/// What this seed draws after everything else.
+/// Adds rare faults to a scenario.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "rare");
     let (voters, count) = (s.world.voters, s.world.voters + s.world.replicas);
@@ -19,7 +19,7 @@ pub fn draw(s: &mut Scenario) {
         faults.push(Fault::StopHangs { node: node(&mut r), for_: r.millis(15_000, most) });
     }
     if r.percent(6) {
-        let code = r.pick(EC2_CODES).expect("there are codes").to_owned();
+        let code = r.pick(EC2_CODES).expect("the list is not empty").to_owned();
         faults.push(Fault::EveryStartFails { code, for_: r.millis(5_000, 300_000) });
     }
     if r.percent(5) {
@@ -27,11 +27,11 @@ pub fn draw(s: &mut Scenario) {
     }
     if r.percent(6) {
         let reasons = ["Server.ScheduledStop", "Client.UserInitiatedShutdown", "Client.InstanceInitiatedShutdown"];
-        let reason = r.pick(&reasons).expect("there are reasons").to_owned();
+        let reason = r.pick(&reasons).expect("the list is not empty").to_owned();
         faults.push(Fault::SomebodyStops { node: node(&mut r), reason, after: r.millis(100, 30_000) });
     }
     if r.percent(4) {
-        let to = r.pick(&["m6i.2xlarge", OLD]).expect("there are types").to_owned();
+        let to = r.pick(&["m6i.2xlarge", OLD]).expect("the list is not empty").to_owned();
         faults.push(Fault::SomebodyChangesType { to });
     }
     if r.percent(6) && voters > 2 {
@@ -45,11 +45,11 @@ pub fn draw(s: &mut Scenario) {
         }
         s.acts.sort_by_key(|(at, _)| *at);
     }
-    // A clone for hours, which is as long to play.
+    // A node that takes hours to catch up. This is very rare because it is slow to simulate.
     if r.below(500) == 0 && voters > 2 {
         faults.push(Fault::ComesBackEmpty { node: node(&mut r) });
         s.world.initial_log_bytes = 10_000_000;
-        // What is written meanwhile comes to 1.4 kB/s.
+        // New writes add 1.4 kB/s meanwhile.
         s.world.catch_up_bytes_per_second = 2_500 + r.below(1_500);
         s.world.load_bytes_per_second = 100;
         s.ends_within += Duration::from_secs(4 * 3600);
@@ -65,7 +65,8 @@ pub fn draw(s: &mut Scenario) {
     if r.percent(8) && voters > 2 {
         faults.push(Fault::OthersVolumesCrawl { every: r.millis(1_000, 15_000), for_: r.millis(20_000, 300_000) });
     }
-    // For longer than a node may be down, and so slow that hardly an append is in time, while leaders and workers die.
+    // Volumes are so slow that almost no append is in time, for longer than a node may be down, while leaders and
+    // workers crash.
     if r.percent(1) && voters > 2 {
         faults.push(Fault::OthersVolumesCrawl { every: r.millis(6_000, 15_000), for_: r.millis(180_000, 420_000) });
         s.heal_at = s.heal_at.max(r.millis(240_000, 480_000));
@@ -81,13 +82,14 @@ pub fn draw(s: &mut Scenario) {
     s.world.faults.extend(faults);
     let crawls = s.world.faults.iter().any(|fault| matches!(fault, Fault::OthersVolumesCrawl { .. }));
     if crawls || s.acts.iter().any(|(_, act)| matches!(act, Act::HangVolume(_))) {
-        // Where one voter lags and another loses its data, what a quorum has acknowledged is lost with the next leader, and nobody can mend that.
+        // If one voter lags and another loses its data, acknowledged writes are irrecoverably lost at the next
+        // election.
         s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
         s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
     }
 }
 
-/// Voters that restart by themselves: just before a worker first looks, and again and again.
+/// Adds unexpected voter restarts: just before a worker's first poll, or repeatedly.
 fn draw_restarts(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "restarts");
     if r.percent(15) {
@@ -107,7 +109,7 @@ fn draw_restarts(s: &mut Scenario) {
     s.acts.sort_by_key(|(at, _)| *at);
 }
 
-/// What strikes more rarely still.
+/// Adds unexpected restarts and the rarest faults to a scenario.
 pub fn draw_rarest(s: &mut Scenario) {
     draw_restarts(s);
     let mut r = Random::named(s.seed, "rarest");
@@ -119,17 +121,17 @@ pub fn draw_rarest(s: &mut Scenario) {
     if r.percent(3) {
         let reasons =
             ["Client.InvalidSnapshot.NotFound", "Server.InsufficientInstanceCapacity", "Client.VolumeLimitExceeded"];
-        let reason = r.pick(&reasons).expect("there are reasons").to_owned();
+        let reason = r.pick(&reasons).expect("the list is not empty").to_owned();
         let times = if r.percent(60) { u32::MAX } else { 1 };
         s.world.faults.push(Fault::FallsBackToStopped { node: Some(node(&mut r)), reason, times });
     }
-    // A start that hangs in `pending` for longer than is waited for.
+    // A start that stays `pending` for longer than the timeout.
     if r.below(250) == 0 {
         s.world.ec2_start = r.millis(11 * 60_000, 14 * 60_000);
         s.ends_within += s.world.ec2_start * (2 * count) as u32;
     }
     if r.below(100) == 0 && voters > 2 {
-        // Another update of a cluster that has lost a node for good is not to be begun before that is replaced.
+        // No further update should be requested until the terminated node is replaced.
         let begins = |act: &Act| matches!(act, Act::Command(Command::Supersede | Command::Rival));
         s.acts.retain(|(_, act)| !begins(act));
         let at = r.millis(0, s.heal_at.as_millis() as u64);

@@ -1,5 +1,5 @@
-//! What a seed draws: the cluster, the request, which faults are on, how hard, and who does what when. Swarm-style: most faults are off in
-//! most seeds, so that each gets the stage to itself now and then.
+//! Generates a scenario from a seed: the cluster, the request, the faults and their rates, and timed acts. Most faults
+//! are off in most seeds (swarm testing), so that each sometimes occurs alone.
 
 use std::time::Duration;
 
@@ -12,48 +12,49 @@ use crate::maintenance::{self, Hooks, Script};
 use crate::people::{self, Person};
 use crate::rare;
 
-/// A thing that happens to the cluster, to a worker, or that a person does.
+/// A fault of the cluster or of a worker, or an operator's action.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
     Freeze(usize),
     Thaw(usize),
     Kill(usize),
-    /// The process ends with exit code 0 and its supervisor leaves it at that.
+    /// The process exits with code 0, and its supervisor does not restart it.
     Exit(usize),
-    /// Whoever leads ends at once: an unplanned election.
+    /// Kills the current leader, which causes an unplanned election.
     KillLeader,
     FreezeLeader,
     PersonStops(usize),
     PersonStarts(usize),
     PersonModifies(usize, &'static str),
     PersonSetsPriority(usize, i32),
-    /// The instance that is down by the product's doing is gone for good; nothing where none is.
+    /// Terminates the instance that the product has stopped, if there is one.
     PersonTerminates,
-    /// Somebody who reads another store tags the instance as theirs, whatever it says.
+    /// An installation with a different event store tags the instance, overwriting any existing tag.
     PersonTags(usize),
-    /// Whatever tag there is of an update, it is removed.
+    /// Removes the fencing tag, whichever update it belongs to.
     PersonUntags(usize),
-    /// Others take all that EC2 has of a type, and whatever becomes free of it, until it is well.
+    /// Other customers take all EC2 capacity of this type, including any that is freed, until the repair.
     SellsOut(&'static str),
-    /// The node's volume hangs while its sockets live: where a voter is down already, the store leads and can commit nothing.
+    /// The node's volume hangs while its sockets stay open. If another voter is down, the event store has a leader but
+    /// cannot commit.
     HangVolume(usize),
     FreeVolume(usize),
-    /// An append takes at least so long, and up to twice of it.
+    /// Each append takes between this duration and twice as long.
     StoreIsSlow(Duration),
     StoreIsQuick,
-    /// While its machine is stopped, the node's volume loses all but this many percent.
+    /// If the instance is stopped, its volume loses all but this percentage of its data.
     LoseData(usize, u32),
-    /// The store, where it is not the cluster.
+    /// This act and the next two apply to a separate event store.
     StoreLeaderDies,
     StoreFreezes,
     StoreThaws,
     CrashWorker(usize),
     PauseWorker(usize, Duration),
-    /// The worker's subscription stays open and says nothing for so long.
+    /// The worker's subscription stays open but delivers nothing for this long.
     SilenceFeed(usize, Duration),
-    /// The store, or the nodes, or EC2, cannot be reached from this worker for so long.
+    /// The worker cannot reach the event store, the nodes or EC2 for this long.
     CutOff(usize, Side, Duration),
-    /// The machines' calendars jump by so many seconds.
+    /// Steps the wall clock of all machines by this many seconds.
     ClockSteps(i64),
     Command(Command),
     /// An operator freezes the cluster for this long, or thaws it.
@@ -61,7 +62,7 @@ pub enum Act {
     ThawCluster,
 }
 
-/// What an act waits for, where its time is not known in advance.
+/// The trigger of an act whose time is not known in advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cue {
     /// A worker has died.
@@ -85,54 +86,54 @@ pub enum Command {
     Retry,
     Garbage,
     SecondRequest,
-    /// An update of the same cluster under another id.
+    /// A request for another update of the same cluster.
     Rival,
     Rollback,
-    /// An approval, or a retry, that answers this revision, whatever stands there.
+    /// An approval (or, below, a retry) that refers to this revision, whichever event is there.
     Approve(u64),
     RetryOf(u64),
     /// A waiver of this check.
     Waive(&'static str),
-    /// Another one, in whose favour the one asked for last is to end.
+    /// A request that supersedes the active update.
     Supersede,
 }
 
-/// How often, in percent, what goes between a worker and the world goes wrong; 0 is off.
+/// The rate of each fault between a worker and the world, in percent. 0 disables a fault.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wire {
     /// An append never arrives.
     pub append_lost: u32,
-    /// An append arrives, its answer does not.
+    /// An append arrives, but its response is lost.
     pub append_answer_lost: u32,
-    /// An append arrives seconds after it was given up.
+    /// An append arrives seconds after it timed out.
     pub append_late: u32,
     /// An append arrives twice.
     pub append_twice: u32,
     pub read_lost: u32,
     pub node_lost: u32,
-    /// A node's answer takes up to 2.9 s.
+    /// A node's response takes up to 2.9 s.
     pub node_slow: u32,
     /// A view shows a second leader (as real views do for up to 2.5 s after an election).
     pub view_contradicts: u32,
     pub node_call_refused: u32,
     pub node_call_answer_lost: u32,
-    /// An EC2 call that changes something fails with a code of the catalogue, without effect.
+    /// A mutating EC2 call fails with one of [`EC2_CODES`] and has no effect.
     pub ec2_refused: u32,
     pub ec2_answer_lost: u32,
-    /// The call takes effect within its ten seconds, after the worker stopped listening.
+    /// The call takes effect within ten seconds, but the worker gets no response.
     pub ec2_late: u32,
     pub describe_fails: u32,
-    /// EC2 says what was true up to ten seconds ago.
+    /// EC2 returns data that is up to ten seconds old.
     pub describe_stale: u32,
     /// An instance is missing in a description.
     pub describe_misses: u32,
-    /// Added to every answer, milliseconds at most.
+    /// The maximum latency added to every response, in milliseconds.
     pub slow_ms: u64,
-    /// The worker dies before, or after, an append or a call that changes something; in thousandths.
+    /// The probability, in thousandths, that the worker crashes before or after an append or a mutating call.
     pub crash_permille: u32,
 }
 
-/// EC2 codes that a call to change something can fail with (those of the failure catalogue that a call answers with).
+/// The EC2 error codes with which a mutating call can fail.
 pub const EC2_CODES: &[&str] = &[
     "InsufficientInstanceCapacity",
     "InsufficientHostCapacity",
@@ -158,15 +159,15 @@ pub const EC2_CODES: &[&str] = &[
     "Blocked",
 ];
 
-/// What a call ends with that was carried out and whose answer does not say so.
+/// The error codes that a call can return although it took effect.
 pub const UNANSWERED: &[&str] =
     &["Timeout", "Timeout", "Unreachable", "Unreadable", "NoCode", "InternalError", "ServiceUnavailable"];
 
-/// One thing that goes wrong, at one place, once: for the cases that are played exhaustively.
+/// A single fault at a fixed point, for the exhaustive tests and the crash sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Planned {
     pub site: Site,
-    /// Which of them, counted over all workers from 0.
+    /// The index of the append or call, counted from 0 across all workers.
     pub at: usize,
     pub wrong: Wrong,
 }
@@ -175,40 +176,40 @@ pub struct Planned {
 pub enum Site {
     /// An append to an update's stream, to the admissions of a cluster, or to the checkpoint.
     Append,
-    /// A call that changes something, a command or a hook.
+    /// A mutating call, a command or a hook.
     Call,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wrong {
-    /// Refused without effect: trying again soon may help.
+    /// Refused with a transient error.
     Soon,
-    /// Refused without effect, for want of capacity.
+    /// Refused for lack of capacity.
     Capacity,
-    /// Refused without effect, for a state that has not settled.
+    /// Refused because the instance is still changing state.
     Unsettled,
-    /// Refused without effect until somebody mends something.
+    /// Refused until an operator fixes a permission.
     Mending,
-    /// Refused without effect until the credentials are renewed.
+    /// Refused until the credentials are renewed.
     Credentials,
-    /// Refused without effect, for good.
+    /// Refused permanently.
     Never,
-    /// It has its effect, and no answer comes.
+    /// The request takes effect, but the response is lost.
     DoneUnheard,
-    /// It has no effect, and no answer comes.
+    /// The request is lost.
     LostUnheard,
-    /// It has its effect, or none, and the answer is a fault of the other side.
+    /// The response is a server error, and the request did (or, below, did not) take effect.
     DoneFault,
     LostFault,
-    /// It arrives, is answered, and arrives once more after so many milliseconds.
+    /// The request succeeds, and is delivered again after this many milliseconds.
     Twice(u64),
-    /// It arrives after the worker stopped listening.
+    /// The request arrives after the worker has timed out.
     Late,
-    /// The worker dies before it leaves.
+    /// The worker crashes before sending the request.
     CrashBefore,
-    /// The worker dies after it was done and before it is heard.
+    /// The worker crashes after the request took effect, before it gets the response.
     CrashAfter,
-    /// The worker dies while the call is on its way, or the command runs.
+    /// The worker crashes while the call is in flight or the command runs.
     CrashDuring,
 }
 
@@ -216,21 +217,21 @@ pub enum Wrong {
 pub struct Scenario {
     pub seed: u64,
     pub world: WorldConfig,
-    /// For how long the cluster has run when it begins.
+    /// The cluster's uptime at the start of the run.
     pub ran_before: Duration,
     /// Whether the update streams live on another cluster.
     pub store_elsewhere: bool,
     pub workers: usize,
-    /// Seconds after which each worker comes up.
+    /// The delay before each worker starts.
     pub worker_starts: Vec<Duration>,
     /// A worker that runs on the machine of a node, and that node.
     pub on_a_node: Option<(usize, usize)>,
     /// Whether the worker asks the nodes how many voters there are.
     pub ask_voters: bool,
     pub request: serde_json::Value,
-    /// Whoever answers what waits for a person; nobody before everything is well, if absent.
+    /// The operator who responds when the update needs attention. If `None`, there is no response before the repair.
     pub person: Option<Person>,
-    /// Whether the request or a person asks for more than a type.
+    /// Whether options or operator commands may change the course of the update.
     pub steered: bool,
     pub first_answer_timeout: Duration,
     pub wire: Wire,
@@ -243,27 +244,27 @@ pub struct Scenario {
     pub hooks: Hooks,
     /// Whether the status view is compared with the world after each event.
     pub checks_status: bool,
-    /// From then on half of the cluster is well again, and a majority with it; a minute later everything is.
+    /// When a majority of the voters is repaired. Everything else is repaired a minute later.
     pub heal_at: Duration,
-    /// How long a worker that died stays away, at most.
+    /// The longest delay before a crashed worker is restarted.
     pub respawn: Duration,
-    /// Once everything is well, an update ends within this.
+    /// The update must end within this time after everything is repaired.
     pub ends_within: Duration,
 }
 
-/// A start that failed for ten minutes is tried again every ten.
+/// Allows for the longest backoff: a start that has failed for ten minutes is retried every ten minutes.
 const ENDS_WITHIN: Duration = Duration::from_secs(45 * 60);
 
-/// Value with which another installation's update tags its instances.
+/// The fencing tag of an update of another installation.
 pub const STRANGER: &str = "00000000-0000-4000-8000-00000000beef@7";
 
-/// The type that is wanted.
+/// The target instance type.
 pub const TARGET: &str = "m6i.xlarge";
-/// The type that is there.
+/// The initial instance type.
 pub const OLD: &str = "m6i.large";
 
 impl Scenario {
-    /// Nothing goes wrong.
+    /// A scenario without faults.
     pub fn calm(seed: u64) -> Self {
         let mut r = Random::named(seed, "calm");
         let voters = 3;
@@ -311,14 +312,14 @@ impl Scenario {
         }
     }
 
-    /// Whether nothing keeps the workers from hearing the nodes.
+    /// Whether nothing disturbs the workers' polling of the nodes.
     pub fn hears_well(&self) -> bool {
         let Wire { node_lost, node_slow, view_contradicts, slow_ms, .. } = self.wire;
         let deaf = |act: &Act| matches!(act, Act::PauseWorker(..) | Act::CutOff(_, Side::Nodes, _));
         (node_lost, node_slow, view_contradicts, slow_ms) == (0, 0, 0, 0) && !self.acts.iter().any(|(_, act)| deaf(act))
     }
 
-    /// What this seed draws.
+    /// The random scenario of this seed.
     pub fn drawn(seed: u64) -> Self {
         let mut r = Random::named(seed, "scenario");
         let mut s = Self::calm(seed);
@@ -338,7 +339,7 @@ impl Scenario {
         s.world.ec2_start = r.millis(1_000, if slow_start { 40_000 } else { 6_000 });
         s.world.boot = r.millis(300, 4_000);
         if r.percent(15) {
-            // A clone for long: what a node lacks takes up to minutes to fetch.
+            // Slow replication: a node takes up to minutes to catch up.
             s.world.initial_log_bytes = 10_000_000;
             s.world.catch_up_bytes_per_second = 100_000 + r.below(1_000_000);
         }
@@ -366,7 +367,8 @@ impl Scenario {
     }
 }
 
-/// Asks for held capacity where instances are stopped, and takes what there is meanwhile: in some seeds, or in all.
+/// In some seeds that stop instances, requests capacity reservation and makes EC2 run out of capacity.
+/// `ESDB_ROLLOUT_HOLD_CAPACITY` enables it in all such seeds.
 fn hold_capacity(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "capacity");
     let strategy = s.request.get("strategy").and_then(|s| s.as_str()).unwrap_or("Ec2InstanceTypeUpdate").to_owned();
@@ -391,7 +393,7 @@ fn request(r: &mut Random) -> serde_json::Value {
     let named = std::env::var("ESDB_ROLLOUT_STRATEGY").ok();
     if r.percent(25) || named.is_some() {
         let strategies = ["Ec2InstanceRestart", "Ec2InstanceReboot", "Scavenge", "Command", "Command", "Command"];
-        let drawn = r.pick(&strategies).expect("there are some");
+        let drawn = r.pick(&strategies).expect("the list is not empty");
         let strategy = named.as_deref().unwrap_or(drawn);
         request = serde_json::json!({ "cluster": "prod", "strategy": strategy, "by": "ann" });
         if strategy == "Command" {
@@ -496,7 +498,7 @@ fn acts(
     let mut acts: Vec<(Duration, Act)> = Vec::new();
     let end = until.as_millis() as u64;
     let mut lost_data = false;
-    // Which kinds are on in this seed, and how many of each.
+    // Choose which kinds of act occur in this seed, and how many of each.
     for kind in 0..19 {
         if !r.percent(12) {
             continue;
@@ -522,7 +524,7 @@ fn acts(
                 9 if !lost_data => {
                     lost_data = true;
                     let percent = r.below(101) as u32;
-                    // Tried all the time: the machine must be stopped for it.
+                    // Attempted throughout the run, because it works only while the instance is stopped.
                     acts.extend(
                         (0..end / 500).map(|i| (Duration::from_millis(i * 500), Act::LoseData(voter, percent))),
                     );

@@ -1,4 +1,4 @@
-//! The status view, as the product makes it from the stream, against the world.
+//! Checks the status view, which the product builds from the stream, against the simulated world.
 
 use std::time::Duration;
 
@@ -21,18 +21,18 @@ const SHOWN_WITHIN: u32 = 3;
 /// The same for `status`, which reads only the stream. It allows for the takeover after a worker's crash.
 const RECORDED_WITHIN: u32 = 40;
 
-/// A node that is worked on for this long has had a health check meanwhile.
+/// A node update that takes this long must include a health check.
 const POLLED_WITHIN: Duration = Duration::from_secs(45);
 
-/// Follows one update.
+/// Checks the status of one update as it progresses.
 #[derive(Debug, Default)]
 pub struct StatusCheck {
     history: History,
-    /// For how many seconds a node has been down, and not shown so.
+    /// How many seconds a node has been down without being shown as down.
     unshown: u32,
-    /// For how many seconds the current node has been down, and the stream has not said so.
+    /// How many seconds the current node has been down without the stream recording it.
     unrecorded: u32,
-    /// Whether every node answered at the last comparison.
+    /// Whether every node responded at the last comparison.
     was_well: bool,
 }
 
@@ -62,7 +62,7 @@ impl StatusCheck {
         json!(Account::in_history(UpdateId(update), &self.history, &heard, START + w.now()))
     }
 
-    /// Is called every second.
+    /// Compares the status with the world. Must be called once per second.
     pub fn compare(&mut self, judge: &mut Judge, w: &World, update: Uuid) {
         let Some(events) = judge.histories.get(&update) else { return };
         let is_well = (0..w.node_count()).all(|n| w.reachability(n) == Reachability::Answers);
@@ -88,7 +88,7 @@ impl StatusCheck {
         let unshown = (0..names.len()).find(|n| is_down(*n) && !is_listed(*n));
         self.unshown = unshown.map_or(0, |_| self.unshown + 1);
         if let Some(n) = unshown.filter(|_| self.unshown > SHOWN_WITHIN) {
-            return Some(format!("{} is down, and not shown so", names[n]));
+            return Some(format!("{} is down, but not shown as down", names[n]));
         }
         if self.unrecorded > RECORDED_WITHIN {
             return Some("the current node is down, and the stream does not say so".into());
@@ -121,7 +121,8 @@ impl StatusCheck {
     }
 }
 
-/// Whether `while_out` was polled during a node's task, if there is that hook and one worker was at the task for long.
+/// Whether `while_out` was polled during a node's task. Also true if there is no such hook, the task was short, or the
+/// worker changed.
 fn was_polled(judge: &Judge, events: &[Entry], node: &str) -> bool {
     let has_hook = events.iter().any(|e| e.data["hooks"].get("whileOut").is_some());
     let last = |kind: &str| events.iter().rfind(|e| e.kind == kind && e.text("node") == node);

@@ -1,7 +1,9 @@
-//! The crash sweep: the worker dies after each append and before, during and after each call, one crash a run, and another process continues.
+//! The crash sweep: the worker crashes after each append and before, during and after each call, once per run, and
+//! another process continues.
 //!
-//! It covers each operation with each combination of hooks, probe and held capacity, left alone and with pause, cancel and rollback. The judge is that
-//! of the seeded search, and the status view is compared with the world as well. `cargo most` runs a sample, `cargo crashes` runs every case.
+//! It covers each operation with each combination of hooks, write probe and capacity reservation, both unattended and
+//! with pause, cancel and rollback. It checks the invariants of the seeded search, and also the status view. `cargo
+//! most` runs a sample, and `cargo crashes` runs every case.
 
 #![expect(dead_code, reason = "the modules are shared with the seeded search, which uses the rest of them")]
 
@@ -30,11 +32,11 @@ use parallel::on_all_processors;
 use play::{Played, play};
 use scenario::{Act, Command, Cue, Planned, Scenario, Site, Wrong};
 
-/// Much of the time goes into small allocations.
+/// Small allocations take much of the time, and this allocator is faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Where a worker dies. A crash before an append leaves what the crash after the previous append or call does.
+/// The crash points. A crash before an append is omitted, because it equals a crash after the previous append or call.
 const CRASHES: [(Site, Wrong); 4] = [
     (Site::Append, Wrong::CrashAfter),
     (Site::Call, Wrong::CrashBefore),
@@ -42,10 +44,10 @@ const CRASHES: [(Site, Wrong); 4] = [
     (Site::Call, Wrong::CrashAfter),
 ];
 
-/// Crashes that the sample has of each setup.
+/// The number of crashes per setup in the sample.
 const SAMPLED: usize = 2;
 
-/// An update ends within this without anybody's help.
+/// An update must end within this time without operator help.
 const ENDS_WITHIN: Duration = Duration::from_secs(40 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +73,8 @@ struct Setup {
     capacity: bool,
 }
 
-/// What an operator does, and when: while the worker is dead, or during the second node, so that the crash also hits what follows from it.
+/// An operator's command and its cue: while the worker is dead, or during the second node, so that crashes also hit the
+/// command's consequences.
 type Steering = Option<(Command, Cue)>;
 
 const STEERINGS: [Steering; 7] = [
@@ -95,7 +98,7 @@ fn setups() -> Vec<Setup> {
     use Operation::*;
     let mut all = Vec::new();
     for operation in [Resize, Restart, Reboot, Scavenge, Inspect, Upgrade, Patch] {
-        // Capacity is held only where instances are stopped.
+        // Capacity reservation applies only to operations that stop instances.
         let combinations = if matches!(operation, Resize | Restart) { 8 } else { 4 };
         let setup = |bits: u8| Setup { operation, hooks: bits & 1 != 0, probe: bits & 2 != 0, capacity: bits & 4 != 0 };
         all.extend((0..combinations).map(setup));
@@ -104,7 +107,7 @@ fn setups() -> Vec<Setup> {
 }
 
 impl Case {
-    /// Such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
+    /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
         let Setup { operation, hooks, probe, capacity } = self.setup;
         let options = [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity")];
@@ -114,7 +117,7 @@ impl Case {
         format!("{operation:?}{options}/{steering}/{crash}")
     }
 
-    /// Three voters that are their own store, and one worker, which is started again within three seconds.
+    /// Three voters that are their own event store, and one worker, which is restarted within three seconds.
     fn scenario(&self) -> Scenario {
         let mut s = Scenario::calm(7);
         s.world.replicas = 0;
@@ -153,7 +156,8 @@ impl Case {
         s
     }
 
-    /// What is wrong with the run. Beside the judge's rules: a crash does not change how an update ends, nor how often an instance is stopped.
+    /// What is wrong with the run, if anything. Besides keeping the invariants, a crash must not change how the update
+    /// ends or how often an instance is stopped.
     fn fault(&self, played: &Played) -> Option<String> {
         if let Some(breach) = played.breaches.first() {
             return Some(format!("{}: {}", breach.rule, breach.what));
@@ -165,8 +169,8 @@ impl Case {
             // The command may come after the end, or before there is anything to roll back.
             Some((_, Cue::Crash)) => &["UpdateCancelled", "UpdateCompleted"],
         };
-        // A start that a crash has lost is tried again, unless the change is not wanted any more: then the node
-        // gets its old type back, and the end names the start.
+        // A start that was lost in a crash is retried, unless the update was cancelled or rolled back. In that case the
+        // node gets its previous type, and the final event reports the lost start.
         let lost_a_start = played.verdict == "UpdateFailed startDidNotHappen" && ends.contains(&"UpdateCancelled");
         if !ends.contains(&played.verdict.as_str()) && !lost_a_start {
             return Some(format!("ended as {}", played.verdict));
@@ -179,7 +183,7 @@ impl Case {
     }
 }
 
-/// What the runs came to.
+/// The accumulated results of the runs.
 #[derive(Default)]
 struct Tally {
     verdicts: BTreeMap<String, u32>,
@@ -187,7 +191,7 @@ struct Tally {
     faults: Vec<String>,
 }
 
-/// Plays a case and counts it. Gives the numbers of appends and calls.
+/// Runs a case and adds it to the tally. Returns the numbers of appends and calls.
 fn run(case: Case, tally: &Mutex<Tally>) -> [usize; 2] {
     let played = play(&case.scenario(), None);
     let mut tally = tally.lock().unwrap();
@@ -200,7 +204,7 @@ fn run(case: Case, tally: &Mutex<Tally>) -> [usize; 2] {
     played.counted
 }
 
-/// Prints the tally, and fails if a run had a fault. Gives the number of crashes.
+/// Prints the tally, and fails the test if any run failed. Returns the number of crashes.
 fn conclude(tally: Mutex<Tally>) -> usize {
     let Tally { verdicts, crashes, faults } = tally.into_inner().unwrap();
     let runs: u32 = verdicts.values().sum();
@@ -222,7 +226,7 @@ fn a_sample_of_crashes_leaves_the_stream_true_and_nothing_behind() {
         let mut random = Random::named(number, "sample");
         for turn in (0..SAMPLED).map(|i| number as usize * SAMPLED + i) {
             let steering = STEERINGS[turn % STEERINGS.len()];
-            let (site, wrong) = random.pick(&CRASHES).expect("there are some");
+            let (site, wrong) = random.pick(&CRASHES).expect("the list is not empty");
             // A cancellation or a rollback during the second node leaves out the third.
             let part =
                 if matches!(steering, Some((Command::Cancel | Command::Rollback, Cue::SecondNode))) { 2 } else { 1 };
@@ -231,12 +235,12 @@ fn a_sample_of_crashes_leaves_the_stream_true_and_nothing_behind() {
         }
     });
     let crashes = conclude(tally);
-    assert!(crashes >= setups.len() * SAMPLED * 9 / 10, "only {crashes} runs came as far as their crash");
+    assert!(crashes >= setups.len() * SAMPLED * 9 / 10, "only {crashes} runs reached their crash");
 }
 
-/// `ESDB_ROLLOUT_CASE` keeps the cases whose name begins with it; a whole name also prints the trace.
+/// `ESDB_ROLLOUT_CASE` selects the cases with that name prefix. A full name also prints the trace.
 #[test]
-#[ignore = "takes long: cargo crashes"]
+#[ignore = "slow; run with cargo crashes"]
 fn every_crash_leaves_the_stream_true_and_nothing_behind() {
     let wanted = std::env::var("ESDB_ROLLOUT_CASE").unwrap_or_default();
     let uncrashed =
@@ -263,5 +267,5 @@ fn every_crash_leaves_the_stream_true_and_nothing_behind() {
     }
     on_all_processors(0, cases.len() as u64, |number| _ = run(cases[number as usize], &tally));
     let crashes = conclude(tally);
-    assert!(crashes >= cases.len() * 9 / 10, "only {crashes} of {} runs came as far as their crash", cases.len());
+    assert!(crashes >= cases.len() * 9 / 10, "only {crashes} of {} runs reached their crash", cases.len());
 }

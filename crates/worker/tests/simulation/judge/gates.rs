@@ -1,4 +1,5 @@
-//! A freeze and the write probe: no node is selected against either, and the probe reports no better than the cluster did.
+//! Invariants of change freezes and the write probe: no node is selected during a freeze or after an excessive write
+//! gap, and the probe never under-reports a gap.
 
 use std::time::Duration;
 
@@ -9,10 +10,11 @@ use serde_json::Value;
 use super::hooks::is_overridden;
 use super::{Entry, Judge, KNOWABLE, START, goes_back};
 
-/// The stream that says whether the cluster is frozen.
+/// The stream of the cluster's change freezes.
 pub const FREEZES: &str = "frozenCluster-prod";
 
-/// Between two writes of a probe that nothing holds up: a second while it writes seldom, and what the judge sees late.
+/// The longest time in seconds between two undelayed probe writes: one second at the slow rate, plus the checker's own
+/// delay.
 const BETWEEN_WRITES: f64 = 1.5;
 
 fn time(value: &Value) -> Option<Timestamp> {
@@ -20,7 +22,7 @@ fn time(value: &Value) -> Option<Timestamp> {
 }
 
 impl Judge {
-    /// An event of [`FREEZES`] stands.
+    /// Records a committed event of [`FREEZES`].
     pub(super) fn freeze_changes(&mut self, now: Duration, kind: &str, data: &Value) {
         self.note(now, format_args!("store {kind} {data}"));
         self.freezes.push((now, time(&data["until"])));
@@ -41,7 +43,7 @@ impl Judge {
             return;
         }
         let (node, sent) = (entry.text("node"), self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at));
-        // Whatever a worker may have read by then says that it is frozen.
+        // It is a violation only if every freeze event that the worker could have read says that the cluster is frozen.
         let known = self.freezes.iter().rposition(|(at, _)| *at + KNOWABLE < sent);
         let walls = [sent, sent.saturating_sub(KNOWABLE)].map(|at| self.wall(at));
         let holds = |until: &Option<Timestamp>| walls.iter().all(|wall| wall.is_some() && wall < until);
@@ -59,10 +61,10 @@ impl Judge {
         }
     }
 
-    /// In the interval that an event claims to have measured, the cluster took a write at least as often as it says.
+    /// Checks that the measured interval contains no write gap longer than the event reports.
     fn judge_probe(&mut self, entry: &Entry) {
         let interval = time(&entry.data["measuredFrom"]).zip(time(&entry.data["measuredUntil"]));
-        // The interval is by the wall clock.
+        // The interval is in wall-clock time, so skip runs in which the clock was stepped.
         let Some((from, until)) = interval.filter(|_| self.calendar.iter().all(|(_, off)| *off == 0)) else { return };
         let [from, until] = [from, until].map(|at| at.duration_since(START).as_secs_f64());
         let writes = self.probe_writes.iter().map(Duration::as_secs_f64).filter(|at| (from..until).contains(at));
@@ -70,7 +72,7 @@ impl Judge {
         let longest = marks.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);
         let reported = entry.data["writes"]["longestGapSeconds"].as_f64().unwrap_or_default();
         if longest > reported + BETWEEN_WRITES {
-            let what = format!("no write was taken for {longest:.1} s of {from:.1} to {until:.1}, not {reported} s");
+            let what = format!("no write was accepted for {longest:.1} s of {from:.1} to {until:.1}, not {reported} s");
             self.breach("write gap", entry.at, what);
         }
     }

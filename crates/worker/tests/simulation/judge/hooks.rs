@@ -1,4 +1,5 @@
-//! Hooks: a node is drained before it is taken out of service, one node at a time, and none stays drained unless the stream says so.
+//! Invariants of hooks: nodes are drained one at a time before leaving service, and none stays drained unless an event
+//! records it.
 
 use std::time::Duration;
 
@@ -8,18 +9,18 @@ use uuid::Uuid;
 
 use super::{Entry, Judge, goes_back};
 
-/// The hooks, as events name them. Their commands have the same names.
+/// The names of the hooks in events. Their commands have the same names.
 pub const BEFORE_NODE: &str = "beforeNode";
 pub const AFTER_NODE: &str = "afterNode";
 pub const WHILE_OUT: &str = "whileOut";
 
-/// So many failed health checks in a row block the next node.
+/// This many consecutive failed health checks block the next node.
 const FAILED_POLLS: usize = 3;
 
-/// A worker has taken in the answer of a health check within this, unless it is paused or slow.
+/// A worker processes the result of a health check within this time, unless it is paused or slow.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
-/// A health check that has ended.
+/// A finished health check.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Poll {
     at: Duration,
@@ -27,7 +28,7 @@ pub(super) struct Poll {
     healthy: bool,
 }
 
-/// Whether an operator has answered a park at this gate with a retry, since the node before the current or next one.
+/// Whether an operator has overridden this gate with `retry` since the second-to-last `NodeSelected`.
 pub(super) fn is_overridden(history: &[Entry], gate: &str) -> bool {
     let selections = history.iter().rev().skip_while(|e| e.kind != "NodeSelected").skip(1);
     let since = selections.into_iter().find(|e| e.kind == "NodeSelected").map_or(0, |e| e.revision);
@@ -45,17 +46,21 @@ impl Judge {
         plan.is_some_and(|plan| plan.data["hooks"].get(hook).is_some())
     }
 
-    /// `before_node` or `after_node` starts.
+    /// Checks the start of `before_node` or `after_node`, and returns the index of the run.
     pub fn hook_begins(&mut self, now: Duration, me: Incarnation, hook: &'static str, n: usize, id: Uuid) -> usize {
         let (id, node) = (id.to_string(), self.names[n].clone());
         let announces = |e: &&Entry| e.kind == "HookStarted" && e.text("hook") == hook && e.text("run") == id;
         let intent = self.last_of(n, &["HookStarted", "HookEnded"]).filter(announces).cloned();
         self.needs_intent(now, me, &format!("{hook} of {node}"), intent, true);
-        // A receiver may ignore an id that it knows, so an id is used again only for another attempt at the same thing.
+        // A receiver may deduplicate by id, so an id may be reused only to retry the same run.
         if let Some(at) = self.runs.iter().rposition(|run| run.id == id) {
             let selected = self.last_of(n, &["NodeSelected"]).is_some_and(|e| e.at > self.runs[at].began);
             if selected || self.runs[at..].iter().any(|run| run.node == n && run.id != id) {
-                self.breach("run id", now, format!("{hook} of {node} runs as {id}, as it did in an earlier turn"));
+                self.breach(
+                    "run id",
+                    now,
+                    format!("{hook} of {node} runs as {id}, as it did in an earlier node update"),
+                );
             }
         }
         if hook == BEFORE_NODE {
@@ -67,7 +72,8 @@ impl Judge {
         self.begins(now, hook, n, id)
     }
 
-    /// Whether `before_node` has started for a node in this update, `after_node` has not succeeded since, and no event says so.
+    /// Whether `before_node` has started for a node in this update, and `after_node` has since neither succeeded nor
+    /// been recorded as skipped.
     fn stays_drained(&self, n: usize) -> bool {
         let planned = self.history().iter().find(|e| e.kind == "UpdatePlanned").map(|e| e.at);
         let of_node = self.runs.iter().filter(|run| run.node == n && Some(run.began) >= planned);
@@ -75,7 +81,7 @@ impl Judge {
         self.has_hook(AFTER_NODE) && last.is_some_and(|run| run.what == BEFORE_NODE) && !self.skipped.contains(&n)
     }
 
-    /// A node is taken out of service.
+    /// Checks that a node that is being taken out of service is drained.
     pub(super) fn judge_drained(&mut self, now: Duration, n: usize) {
         let last = self.runs.iter().rfind(|run| run.node == n && [BEFORE_NODE, AFTER_NODE].contains(&run.what));
         let is_drained = last.is_some_and(|run| run.what == BEFORE_NODE && run.succeeded());
@@ -91,7 +97,7 @@ impl Judge {
         self.polls.push(Poll { at, by, healthy });
     }
 
-    /// An event against what the hooks did.
+    /// Checks an event against what the hooks actually did.
     pub(super) fn judge_hooks(&mut self, update: Uuid, entry: &Entry) {
         let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
         let polls = || self.polls.iter().filter(|poll| Some(poll.by.0) == entry.incarnation && poll.at <= sent);
@@ -104,7 +110,7 @@ impl Judge {
             ("HealthChanged", _) => {
                 let mut recent = polls().rev().take(FAILED_POLLS);
                 let was_answered = recent.any(|poll| entry.data["healthy"] == poll.healthy);
-                (!was_answered).then(|| ("outcome", "HealthChanged: no health check has answered so".to_owned()))
+                (!was_answered).then(|| ("outcome", "HealthChanged: no recent health check had that result".to_owned()))
             }
             ("NodeSelected", _) if self.has_hook(WHILE_OUT) => {
                 let heard = if self.knowable == super::KNOWABLE { super::KNOWABLE } else { HEARD_WITHIN };
@@ -124,7 +130,7 @@ impl Judge {
         }
     }
 
-    /// How many health checks have ended between two moments.
+    /// The number of health checks that finished between `from` and `to`.
     pub fn polls_between(&self, from: Duration, to: Duration) -> usize {
         self.polls.iter().filter(|poll| (from..to).contains(&poll.at)).count()
     }

@@ -1,4 +1,5 @@
-//! Restarts that a reboot or a command causes, at once or minutes later: the node counts as out of service until it is back from them.
+//! Invariants of the restarts that a reboot or a command causes, immediately or minutes later. The node counts as out
+//! of service until it has caught up after them.
 
 use std::time::Duration;
 
@@ -11,14 +12,14 @@ use super::{Entry, Judge, KNOWABLE};
 /// The restarts of one node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Restarts {
-    /// Its process, and the last one that it had.
+    /// The node's current process, and its most recent one.
     process: Option<ProcessId>,
     newest: Option<ProcessId>,
-    /// When a process of it last ended, and when one last began.
+    /// When a process of the node last exited, and when one last started.
     process_ended: Option<Duration>,
     pub process_began: Option<Duration>,
     scheduled: Option<Scheduled>,
-    /// Since when it is down after a restart by our doing, and has not caught up.
+    /// Since when the node has been out of service after a restart that the update caused.
     pub down_since: Option<Duration>,
 }
 
@@ -26,9 +27,9 @@ pub(super) struct Restarts {
 #[derive(Clone, Copy, Debug)]
 struct Scheduled {
     run: usize,
-    /// A process that ends after this for another reason cannot be told from the restart.
+    /// A process exit after this time, for any reason, is indistinguishable from the scheduled restart.
     mistakable_after: Duration,
-    /// How often the instance had been stopped.
+    /// How many times the instance had been stopped.
     stops: u32,
 }
 
@@ -53,7 +54,7 @@ impl Judge {
         self.restarts[n].newest
     }
 
-    /// A command that has just ended leaves a restart of the machine, or of the service, scheduled.
+    /// Records that a command that has just finished scheduled a restart of the machine or the service.
     pub fn restart_scheduled(&mut self, n: usize, run: usize, is_machine: bool) {
         let (began, ended) = (self.runs[run].began, self.looked_at);
         // The process that `TaskStarted` names was seen a moment before the command started.
@@ -65,13 +66,14 @@ impl Judge {
         self.restarts[n].scheduled.is_some_and(|scheduled| scheduled.run == run)
     }
 
-    /// Whether a restart is scheduled, and nothing has happened that a worker must take for it.
+    /// Whether a restart is scheduled, and no other restart has happened that a worker would mistake for it.
     fn restart_is_outstanding(&self, n: usize) -> bool {
         let restarts = &self.restarts[n];
         restarts.scheduled.is_some_and(|scheduled| restarts.process_ended <= Some(scheduled.mistakable_after))
     }
 
-    /// After another restart that a worker had to take for it, it is a fault like any other.
+    /// Records the scheduled restart. If a worker had to mistake an earlier restart for it, it counts as an ordinary
+    /// fault.
     pub fn scheduled_restart_happens(&mut self, w: &World, n: usize) {
         if self.restart_is_outstanding(n) {
             self.restarted_by_us(w, n);
@@ -81,7 +83,7 @@ impl Judge {
         self.restarts[n].scheduled = None;
     }
 
-    /// S1: the process of a node has just ended by our doing.
+    /// S1: checks a restart that the update has just caused.
     pub fn restarted_by_us(&mut self, w: &World, n: usize) {
         let now = w.now();
         self.note(now, format!("{} restarts", self.names[n]));
@@ -89,11 +91,15 @@ impl Judge {
         self.restarts[n].down_since = Some(now);
         let is_down = |m: &usize| *m != n && (self.nodes[*m].ours || self.restarts[*m].down_since.is_some());
         if let Some(m) = (0..self.voters).find(is_down).filter(|_| n < self.voters) {
-            self.breach("S1", now, format!("{} and {} are out of service by our doing", self.names[m], self.names[n]));
+            self.breach(
+                "S1",
+                now,
+                format!("{} and {} are both out of service because of the update", self.names[m], self.names[n]),
+            );
         }
     }
 
-    /// An event against the restarts that are outstanding, and those that have happened.
+    /// Checks an event against pending and past restarts.
     pub(super) fn judge_pending(&mut self, entry: &Entry) {
         let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else { return };
         let outstanding = match entry.kind.as_str() {

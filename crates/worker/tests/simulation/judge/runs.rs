@@ -1,4 +1,4 @@
-//! What ran in the world, against what the stream says: nothing runs unrecorded, and no recorded outcome is untrue.
+//! Compares what ran in the simulated world with the stream: every run is recorded, and every recorded outcome is true.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::{ACT_WINDOW, Entry, Judge, operation, who};
 
-/// What a run is, where it is no hook.
+/// The kinds of run other than hooks.
 pub(super) const COMMAND: &str = "command";
 const REBOOT: &str = "reboot";
 const SCAVENGE: &str = "scavenge";
@@ -22,7 +22,7 @@ pub(super) struct Run {
     pub node: usize,
     /// The id of the event that announced it.
     pub intent: Option<Uuid>,
-    /// The id that it was given; of a scavenge the one that the node gave it.
+    /// The run id. For a scavenge, this is the id that the node assigned.
     pub id: String,
     pub began: Duration,
     /// When it ended, and whether it succeeded.
@@ -48,7 +48,7 @@ impl Judge {
         self.history().iter().rev().find(|e| kinds.contains(&e.kind.as_str()) && e.text("node") == self.names[n])
     }
 
-    /// Adds a run, and gives its number.
+    /// Adds a run and returns its index.
     pub(super) fn begins(&mut self, now: Duration, what: &'static str, n: usize, id: String) -> usize {
         let is_task = [COMMAND, REBOOT, SCAVENGE].contains(&what);
         let intent = self.last_of(n, &[if is_task { "TaskStarted" } else { "HookStarted" }]).map(|e| e.id);
@@ -67,21 +67,25 @@ impl Judge {
         self.note(now, format_args!("{what} of {node} {}", if succeeded { "succeeds" } else { "does not succeed" }));
     }
 
-    /// A command starts. [`Judge::call`] has judged its intent.
+    /// Checks the start of a command. [`Checker::call`] has already checked its intent.
     pub fn command_begins(&mut self, now: Duration, n: usize, id: Uuid) -> usize {
         let id = id.to_string();
         if self.last_of(n, &["TaskStarted"]).is_some_and(|e| e.text("run") != id) {
-            self.breach("recorded", now, format!("a command runs as {id}, which its intent does not say"));
+            self.breach("recorded", now, format!("a command runs as {id}, which is not the run id of its intent"));
         }
         let selected = self.last_of(n, &["NodeSelected"]).map_or(now, |e| e.at);
         let earlier = self.runs.iter().rfind(|run| run.what == COMMAND && run.node == n);
         if earlier.is_some_and(|run| (run.id == id) != (run.began >= selected)) {
-            self.breach("run id", now, format!("{id} is not the id of exactly this turn of {}", self.names[n]));
+            self.breach(
+                "run id",
+                now,
+                format!("{id} does not uniquely identify this node update of {}", self.names[n]),
+            );
         }
         self.begins(now, COMMAND, n, id)
     }
 
-    /// EC2 has rebooted an instance.
+    /// Records that EC2 has rebooted an instance.
     pub fn rebooted(&mut self, w: &World, instance: &InstanceId) {
         let Some(n) = self.of_instance(&instance.0) else { return };
         if self.last_of(n, &["TaskStarted", "InstanceRebootRequested"]).is_some_and(|e| e.kind == "TaskStarted") {
@@ -98,14 +102,14 @@ impl Judge {
         self.runs[run].process = Some(w.process_id(n));
     }
 
-    /// A call takes effect, which may be seconds after it was made.
+    /// Checks a call as it takes effect, which can be seconds after it was made.
     fn arrives(&mut self, now: Duration, what: &str, n: usize) {
         if self.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.text("outcome") == "notStarted") {
             self.breach("recorded", now, format!("{what} of {} starts, and is recorded as not started", self.names[n]));
         }
     }
 
-    /// Notices the end of a scavenge. One ends with its process.
+    /// Detects the end of a scavenge. A scavenge also ends when its process exits.
     pub(super) fn look_at_scavenges(&mut self, w: &World) {
         let Some(number) = self.runs.iter().rposition(|run| run.what == SCAVENGE && run.ended.is_none()) else {
             return;
@@ -117,7 +121,8 @@ impl Judge {
         }
     }
 
-    /// A call needs an intent that its own worker sent within the last five seconds. `once`: and that has had no call yet.
+    /// Checks that the caller itself sent the intent within the last five seconds. With `once`, the intent must not
+    /// have been used for another call.
     pub(super) fn needs_intent(&mut self, now: Duration, me: Incarnation, what: &str, e: Option<Entry>, once: bool) {
         let in_time = |e: &Entry| {
             let sent = self.sent.get(&e.id);
@@ -127,7 +132,7 @@ impl Judge {
             None => "no open intent is recorded",
             Some(e) if e.incarnation != Some(me.0) => "another worker recorded its intent",
             Some(e) if !in_time(&e) => "its intent is too old",
-            Some(e) if once && !self.called.insert(e.id) => "its intent has had its call",
+            Some(e) if once && !self.called.insert(e.id) => "its intent was already used for a call",
             Some(_) => return,
         };
         self.breach("recorded", now, format!("{} calls {what}: {why}", who(me)));
@@ -150,7 +155,7 @@ impl Judge {
         self.needs_intent(now, me, "the release of a reservation", intent.cloned(), false);
     }
 
-    /// An event against the runs. It is the last of its history.
+    /// Checks the newest event of a history against the runs.
     pub(super) fn judge_runs(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let n = self.names.iter().position(|name| name == entry.text("node"));
         let untrue = match (entry.kind.as_str(), n) {
@@ -181,7 +186,7 @@ impl Judge {
         }
     }
 
-    /// Of a command or a hook.
+    /// Why the recorded outcome of a command or hook is false, if it is.
     fn untrue_outcome(&self, intent: Option<&Entry>, entry: &Entry) -> Option<&'static str> {
         let run = self.runs.iter().rfind(|run| run.intent == intent.map(|e| e.id));
         match (entry.text("outcome"), run.map(|run| run.ended)) {
@@ -202,9 +207,9 @@ impl Judge {
             return Some("the node has not restarted");
         }
         let own = self.runs.iter().rfind(|run| run.intent == Some(intent.id));
-        // A scavenge that runs is adopted, whichever intent started it.
+        // A running scavenge is adopted, regardless of which intent started it.
         let last = self.runs.iter().rfind(|run| run.node == n && run.what == SCAVENGE);
-        // Nothing runs on an instance that was stopped, so its command cannot do any more harm.
+        // Stopping the instance ends the command, so it can do no further harm.
         let was_stopped = self.nodes[n].runs_since.is_none_or(|since| since > intent.at);
         match (operation(self.history()), entry.text("outcome")) {
             (_, "") => Some("it has no outcome"),
@@ -224,7 +229,7 @@ impl Judge {
         }
     }
 
-    /// A node is updated only if the operation was done to it in this turn.
+    /// A node counts as updated only if the operation succeeded on it during this node update.
     fn untrue_of_result(&self, n: usize) -> Option<&'static str> {
         let selected = self.last_of(n, &["NodeSelected"])?.at;
         let succeeded = |what| {
@@ -236,12 +241,12 @@ impl Judge {
             "Scavenge" => succeeded(SCAVENGE),
             _ => self.restarts[n].process_began.is_some_and(|at| at + super::KNOWABLE >= selected),
         };
-        // A resize may find that somebody else has done it.
+        // A resize may find that the type was already changed externally.
         let is_resize = operation(self.history()) == "Ec2InstanceTypeUpdate";
-        (!is_done && !is_resize).then_some("the operation has not succeeded on it in this turn")
+        (!is_done && !is_resize).then_some("the operation has not succeeded during this node update")
     }
 
-    /// No update ends while something that it started runs, has no outcome, or is reserved.
+    /// No update ends while one of its runs is unfinished or lacks an outcome, or while a reservation remains.
     fn judge_cleanup(&mut self, w: &World, end: &Entry) {
         let was_stopped = |run: &Run| self.nodes[run.node].runs_since.is_none_or(|since| since > run.began);
         if let Some(run) = self.runs.iter().find(|run| run.ended.is_none() && !was_stopped(run)) {
@@ -260,7 +265,7 @@ impl Judge {
         }
     }
 
-    /// Whether a command or scavenge was the last thing that ran on a node, and how it ended: for the check of the status view.
+    /// Whether the node's last command, reboot or scavenge succeeded, if it had one. Used to check the status view.
     pub fn task_succeeded(&self, n: usize) -> Option<bool> {
         let last = self.runs.iter().rfind(|run| run.node == n && [COMMAND, REBOOT, SCAVENGE].contains(&run.what));
         last.map(Run::succeeded)
