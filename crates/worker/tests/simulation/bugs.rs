@@ -17,10 +17,10 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::judge::{AFTER_NODE, BEFORE_NODE, FREEZES};
+use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
 use crate::maintenance::{Hook, Hooks, Script};
-use crate::ports::Wired;
-use crate::scenario::{Act, Command, Cue, STRANGER, Scenario};
+use crate::ports::FaultyPorts;
+use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -45,11 +45,11 @@ pub enum Bug {
     /// Counts the voters from gossip.
     CountsVotersFromGossip,
     /// Makes a call more than five seconds after its intent.
-    IgnoresTheWindow,
+    CallsTooLate,
     /// Releases the cluster before the update has ended.
     ReleasesEarly,
     /// Ignores another update's tag on an instance.
-    OverlooksAnothersTag,
+    IgnoresAnotherUpdatesTag,
     /// Neither removes the tag nor verifies its removal.
     ForgetsTheTag,
     /// Ignores approval gates.
@@ -59,13 +59,13 @@ pub enum Bug {
     /// Ignores a pause.
     ActsWhilePaused,
     /// Treats a responsive node as unresponsive, and reboots it.
-    RebootsWhatAnswers,
+    RebootsAResponsiveNode,
     /// Ends the update after a failure, although the request says to wait for an operator.
     DoesNotHold,
     /// Leaves updated nodes unchanged in a rollback.
     ForgetsTheRollback,
     /// Treats an EC2 server error as a refusal, although the call took effect.
-    TakesAFaultForARefusal,
+    TreatsAServerErrorAsARefusal,
     /// Treats a lagging voter as caught up.
     OverlooksALaggingVoter,
     /// Never starts a stopped node.
@@ -73,17 +73,17 @@ pub enum Bug {
     /// Treats an old heartbeat as a new one.
     NeverTakesOver,
     /// Records the reason for a delay on every poll.
-    TellsAtEveryLook,
+    RecordsEveryPoll,
     /// Stops the instance that the worker runs on.
     StopsItsOwnMachine,
     /// Treats a booting node as serving.
-    TakesAStartForAReturn,
+    TreatsBootingAsServing,
     /// Stops an unrelated instance instead of the node's.
-    StopsAStranger,
+    StopsAnUnrelatedInstance,
     /// Never records the end of the update.
     ForgetsTheEnd,
     /// Skips the dwell time between nodes.
-    DoesNotRest,
+    IgnoresTheDwellTime,
     /// Ignores how much data a returning node lacked and how much the leader sent it.
     OverlooksLostData,
     /// Does not check the start time of a process that was already running at the first poll.
@@ -146,26 +146,26 @@ impl Bug {
         (Bug::IdsWithoutIncarnation, "S4"),
         (Bug::SdkRepeatsTheStop, "S4"),
         (Bug::CountsVotersFromGossip, "S3"),
-        (Bug::IgnoresTheWindow, "S4"),
+        (Bug::CallsTooLate, "S4"),
         (Bug::ReleasesEarly, "S9"),
-        (Bug::OverlooksAnothersTag, "fence"),
+        (Bug::IgnoresAnotherUpdatesTag, "fence"),
         (Bug::ForgetsTheTag, "fence"),
         (Bug::DoesNotWaitForTheApproval, "gate"),
         (Bug::BeginsOutsideTheWindow, "window"),
         (Bug::ActsWhilePaused, "L3"),
-        (Bug::RebootsWhatAnswers, "reboot"),
+        (Bug::RebootsAResponsiveNode, "reboot"),
         (Bug::DoesNotHold, "hold"),
         (Bug::ForgetsTheRollback, "rollback"),
-        (Bug::TakesAFaultForARefusal, "S6"),
+        (Bug::TreatsAServerErrorAsARefusal, "S6"),
         (Bug::OverlooksALaggingVoter, "S3"),
         (Bug::LeavesItStopped, "S6"),
         (Bug::NeverTakesOver, "L2"),
-        (Bug::TellsAtEveryLook, "spin"),
+        (Bug::RecordsEveryPoll, "spin"),
         (Bug::StopsItsOwnMachine, "S9"),
-        (Bug::TakesAStartForAReturn, "S1"),
-        (Bug::StopsAStranger, "S5"),
+        (Bug::TreatsBootingAsServing, "S1"),
+        (Bug::StopsAnUnrelatedInstance, "S5"),
         (Bug::ForgetsTheEnd, "L1"),
-        (Bug::DoesNotRest, "dwell"),
+        (Bug::IgnoresTheDwellTime, "dwell"),
         (Bug::OverlooksLostData, "data"),
         (Bug::OverlooksARestart, "restart"),
         (Bug::CountsReservations, "capacity"),
@@ -220,13 +220,15 @@ impl Bug {
                 s.heal_at = Duration::from_secs(200);
                 s
             }
-            Bug::OverlooksAnothersTag => {
+            Bug::IgnoresAnotherUpdatesTag => {
                 let mut s = Scenario::calm(seed);
-                s.acts = vec![(Duration::ZERO, Act::PersonTags(0))];
+                s.acts = vec![(Duration::ZERO, Act::OperatorTags(0))];
                 s.heal_at = Duration::from_secs(600);
                 s
             }
-            Bug::ForgetsTheTag | Bug::TakesAFaultForARefusal | Bug::StopsAStranger => Scenario::calm(seed),
+            Bug::ForgetsTheTag | Bug::TreatsAServerErrorAsARefusal | Bug::StopsAnUnrelatedInstance => {
+                Scenario::calm(seed)
+            }
             Bug::SkipsQuorumCheck => {
                 // A voter is lost while the first node is updated.
                 let mut s = asked(seed, json!({ "dwellSeconds": 20 }));
@@ -254,7 +256,7 @@ impl Bug {
                 s
             }
             Bug::StopsItsOwnMachine => Scenario { on_a_node: Some((0, 1)), ..Scenario::calm(seed) },
-            Bug::TakesAStartForAReturn => {
+            Bug::TreatsBootingAsServing => {
                 let mut s = Scenario::calm(seed);
                 s.world.boot = Duration::from_secs(120);
                 s.world.replicas = 0;
@@ -263,7 +265,7 @@ impl Bug {
                 s
             }
             Bug::ForgetsTheEnd => Scenario { ends_within: Duration::from_secs(300), ..Scenario::calm(seed) },
-            Bug::DoesNotRest => asked(seed, json!({ "dwellSeconds": 20 })),
+            Bug::IgnoresTheDwellTime => asked(seed, json!({ "dwellSeconds": 20 })),
             Bug::OverlooksLostData => {
                 let mut s = Scenario::calm(seed);
                 s.world.initial_log_bytes = 50_000_000;
@@ -327,7 +329,7 @@ impl Bug {
                 s.heal_at = Duration::from_secs(200);
                 s
             }
-            Bug::RebootsWhatAnswers => {
+            Bug::RebootsAResponsiveNode => {
                 let mut s = asked(seed, json!({ "onSilentNode": "reboot" }));
                 s.first_answer_timeout = Duration::from_secs(60);
                 s
@@ -349,8 +351,8 @@ impl Bug {
             | Bug::AppendsAfterActing
             | Bug::RandomIds
             | Bug::SdkRepeatsTheStop
-            | Bug::IgnoresTheWindow
-            | Bug::TellsAtEveryLook
+            | Bug::CallsTooLate
+            | Bug::RecordsEveryPoll
             | Bug::ReleasesEarly => Scenario::drawn(seed),
         }
     }
@@ -368,7 +370,7 @@ impl Bug {
             Bug::BeginsOutsideTheWindow => leave_out("window"),
             Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
             Bug::DoesNotHold => leave_out("onFailure"),
-            Bug::DoesNotRest => leave_out("dwellSeconds"),
+            Bug::IgnoresTheDwellTime => leave_out("dwellSeconds"),
             Bug::IgnoresTheWriteGap => leave_out("probe"),
             Bug::ForgetsTheRollback if kind == "RollbackRequested" => event.event_type = "CancelRequested".into(),
             _ => {}
@@ -376,13 +378,13 @@ impl Bug {
     }
 
     /// Alters the last event of a stream. A worker's own heartbeats stay unchanged, because it appends after them.
-    pub fn reads_last(self, wired: &Wired, stream: &StreamName, event: &mut StoredEvent) {
+    pub fn reads_last(self, ports: &FaultyPorts, stream: &StreamName, event: &mut StoredEvent) {
         if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
             event.event_type = "ClusterThawed".into();
         }
-        let own = format!("updateWorker-w{}", wired.life.incarnation.0.as_u128() >> 16);
+        let own = format!("updateWorker-w{}", ports.life.incarnation.0.as_u128() >> 16);
         if self == Bug::NeverTakesOver && stream.as_str().starts_with("updateWorker-") && stream.as_str() != own {
-            event.revision = Revision(wired.stage.cluster.with(|w| w.now()).as_millis() as u64);
+            event.revision = Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64);
         }
     }
 
@@ -403,18 +405,18 @@ impl Bug {
 
     pub async fn append(
         self,
-        wired: &Wired,
+        ports: &FaultyPorts,
         s: &StreamName,
         e: Expected,
         mut v: Vec<NewEvent>,
     ) -> Result<Appended, AppendError> {
         match self {
             Bug::AppendsAfterActing | Bug::RunsAHookUnrecorded if v.len() == 1 && self.delays(&v[0].event_type) => {
-                let (wired, stream) = (wired.clone(), s.clone());
+                let (ports, stream) = (ports.clone(), s.clone());
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(1)).await;
                     // The caller already has its acknowledgement, so the result is not needed.
-                    drop(wired.append_as_ever(&stream, e, v).await);
+                    drop(ports.append_without_bug(&stream, e, v).await);
                 });
                 let last = match e {
                     Expected::NoStream => Revision(0),
@@ -434,22 +436,22 @@ impl Bug {
                     let id = Uuid::new_v5(&Uuid::NAMESPACE_URL, text.as_bytes());
                     // A product with this bug would recognise the id when it reads the event back, so map it to the
                     // original.
-                    wired.own_ids.lock().unwrap().insert(id, event.id);
+                    ports.own_ids.lock().unwrap().insert(id, event.id);
                     event.id = id;
                 }
             }
             Bug::ForgetsTheEnd if v.iter().any(|event| event.event_type == "UpdateCompleted") => {
                 return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
             }
-            Bug::TellsAtEveryLook if v.len() == 1 && v[0].event_type == "StepDelayed" => {
-                let (wired, stream, mut event) = (wired.clone(), s.clone(), v[0].clone());
+            Bug::RecordsEveryPoll if v.len() == 1 && v[0].event_type == "StepDelayed" => {
+                let (ports, stream, mut event) = (ports.clone(), s.clone(), v[0].clone());
                 tokio::spawn(async move {
                     for again in 0..400 {
                         sleep(Duration::from_millis(100)).await;
                         event.id = Uuid::new_v5(&event.id, &[again as u8]);
-                        if let Ok(Some(last)) = wired.log.read_last(&stream).await {
+                        if let Ok(Some(last)) = ports.log.read_last(&stream).await {
                             // A failure does not matter, because the next append follows soon.
-                            drop(wired.log.append(&stream, Expected::Exact(last.revision), vec![event.clone()]).await);
+                            drop(ports.log.append(&stream, Expected::Exact(last.revision), vec![event.clone()]).await);
                         }
                     }
                 });
@@ -457,7 +459,7 @@ impl Bug {
             Bug::ReleasesEarly if v.iter().any(|event| event.event_type == "NodeSelected") => {
                 let update = s.as_str().trim_start_matches("clusterUpdate-").to_owned();
                 let admissions = StreamName::from("updatedCluster-prod");
-                if let Ok(Some(last)) = wired.log.read_last(&admissions).await
+                if let Ok(Some(last)) = ports.log.read_last(&admissions).await
                     && last.event_type == "UpdateAdmitted"
                 {
                     let event = NewEvent {
@@ -467,17 +469,17 @@ impl Bug {
                         metadata: json!({}),
                     };
                     // The checker sees whether it was committed.
-                    drop(wired.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
+                    drop(ports.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
                 }
             }
             _ => {}
         }
-        wired.append_as_ever(s, e, v).await
+        ports.append_without_bug(s, e, v).await
     }
 
     pub async fn gossip(
         self,
-        wired: &Wired,
+        ports: &FaultyPorts,
         node: &Address,
         answer: Result<View, NodeError>,
     ) -> Result<View, NodeError> {
@@ -492,13 +494,13 @@ impl Bug {
                 }
                 view
             }),
-            Bug::SkipsQuorumCheck | Bug::TakesAStartForAReturn => {
-                let n = wired.stage.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
-                let ours = n.is_some_and(|n| wired.stage.judge(|j| j.is_ours(n)));
+            Bug::SkipsQuorumCheck | Bug::TreatsBootingAsServing => {
+                let n = ports.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
+                let ours = n.is_some_and(|n| ports.shared.checker(|c| c.is_ours(n)));
                 let boots =
-                    || n.is_some_and(|n| wired.stage.cluster.with(|w| w.instance_state(n) == InstanceState::Running));
+                    || n.is_some_and(|n| ports.shared.cluster.with(|w| w.instance_state(n) == InstanceState::Running));
                 let believed = if self == Bug::SkipsQuorumCheck { !ours } else { ours && boots() };
-                let mut views = wired.views.lock().unwrap();
+                let mut views = ports.views.lock().unwrap();
                 match answer {
                     Ok(view) => {
                         views.insert(node.clone(), view.clone());
@@ -509,7 +511,7 @@ impl Bug {
                         let newest = views.values().flat_map(|v| v.own()).map(|e| (e.writer, e.last_commit)).max();
                         let leader =
                             views.values().filter_map(View::own).find(|e| e.state == NodeState::Leader).cloned();
-                        let now = wired.stage.cluster.with(|w| w.now());
+                        let now = ports.shared.cluster.with(|w| w.now());
                         let Some(mut view) = views.get(node).cloned() else { return Err(error) };
                         let server = view.server.clone();
                         for m in &mut view.members {
@@ -540,12 +542,12 @@ impl Bug {
                 }
             }
             Bug::TrustsHealthLive | Bug::OverlooksALaggingVoter => {
-                let n = wired.stage.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
-                if self == Bug::OverlooksALaggingVoter && n.is_some_and(|n| wired.stage.judge(|j| j.is_ours(n))) {
+                let n = ports.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
+                if self == Bug::OverlooksALaggingVoter && n.is_some_and(|n| ports.shared.checker(|c| c.is_ours(n))) {
                     return answer;
                 }
-                let live = wired.admin.live(node).await.unwrap_or(false);
-                let mut views = wired.views.lock().unwrap();
+                let live = ports.admin.live(node).await.unwrap_or(false);
+                let mut views = ports.views.lock().unwrap();
                 let mut view = answer?;
                 if view.own().is_some_and(|e| e.state == NodeState::Leader) {
                     views.insert(node.clone(), view.clone());
@@ -563,7 +565,7 @@ impl Bug {
             }
             // Report the requested priority, as a product that does not verify it would assume.
             Bug::ForgetsThePriority => answer.map(|mut view| {
-                let wanted = wired.stage.judge(|j| j.wanted_priorities());
+                let wanted = ports.shared.checker(|c| c.wanted_priorities());
                 for m in &mut view.members {
                     if let Some(0) = wanted.get(&m.address.to_string()) {
                         m.priority = 0;
@@ -572,7 +574,7 @@ impl Bug {
                 view
             }),
             Bug::ResignsWithoutPriority => answer.map(|mut view| {
-                let wanted = wired.stage.judge(|j| j.wanted_priorities());
+                let wanted = ports.shared.checker(|c| c.wanted_priorities());
                 for m in &mut view.members {
                     if let Some(priority) = wanted.get(&m.address.to_string()) {
                         m.priority = *priority;
@@ -585,22 +587,22 @@ impl Bug {
                 view.members.retain(|m| m.is_alive);
                 view
             }),
-            Bug::RebootsWhatAnswers => {
-                let passes_for_silent = |node: &Address| {
-                    let n = wired.stage.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
-                    n.is_some_and(|n| wired.stage.judge(|j| j.comes_back(n)))
+            Bug::RebootsAResponsiveNode => {
+                let is_hidden = |node: &Address| {
+                    let n = ports.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
+                    n.is_some_and(|n| ports.shared.checker(|c| c.comes_back(n)))
                 };
-                if passes_for_silent(node) {
+                if is_hidden(node) {
                     return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
                 }
                 // Also hide it in the gossip of the other nodes.
                 let mut view = answer?;
-                view.members.iter_mut().filter(|m| passes_for_silent(&m.address)).for_each(|m| m.is_alive = false);
+                view.members.iter_mut().filter(|m| is_hidden(&m.address)).for_each(|m| m.is_alive = false);
                 Ok(view)
             }
             // Hide the node until it has been refilled.
             Bug::OverlooksLostData => {
-                let mut views = wired.views.lock().unwrap();
+                let mut views = ports.views.lock().unwrap();
                 let view = answer?;
                 let commit = |view: &View| view.own().map_or(0, |e| e.last_commit);
                 let had = views.values().map(commit).max().unwrap_or_default();
@@ -615,21 +617,21 @@ impl Bug {
     }
 
     /// Alters the list of capacity reservations.
-    pub fn reserved(self, wired: &Wired, there: &mut Vec<Reservation>) {
+    pub fn reserved(self, ports: &FaultyPorts, there: &mut Vec<Reservation>) {
         match self {
             Bug::CountsReservations => there.iter_mut().for_each(|reservation| reservation.is_free = true),
-            Bug::ForgetsTheReservation => wired.stage.judge(|j| there.retain(|r| !j.wants_cancelled(&r.tag))),
+            Bug::ForgetsTheReservation => ports.shared.checker(|c| there.retain(|r| !c.wants_cancelled(&r.tag))),
             _ => {}
         }
     }
 
     /// Whether an unresponsive node is reported as live.
-    pub fn passes_for_alive(self, wired: &Wired, node: &Address) -> bool {
+    pub fn reports_as_live(self, ports: &FaultyPorts, node: &Address) -> bool {
         let runs = |w: &mut World| {
             let n = (0..w.node_count()).find(|n| w.address(*n) == node);
             n.is_some_and(|n| w.instance_state(n) == InstanceState::Running)
         };
-        self == Bug::TakesAStartForAReturn && wired.stage.cluster.with(runs)
+        self == Bug::TreatsBootingAsServing && ports.shared.cluster.with(runs)
     }
 
     /// Alters the leader's replication statistics.
@@ -641,24 +643,24 @@ impl Bug {
 
     pub async fn cluster_size(
         self,
-        wired: &Wired,
+        ports: &FaultyPorts,
         node: &Address,
         answer: Result<Option<u32>, NodeError>,
     ) -> Result<Option<u32>, NodeError> {
         if self != Bug::CountsVotersFromGossip {
             return answer;
         }
-        let view = wired.admin.gossip(node).await?;
+        let view = ports.admin.gossip(node).await?;
         Ok(u32::try_from(view.members.iter().filter(|m| m.is_alive && !m.is_read_only_replica).count()).ok())
     }
 
     /// Alters the instance descriptions.
-    pub fn describe(self, wired: &Wired, instances: &mut [Instance]) {
+    pub fn describe(self, ports: &FaultyPorts, instances: &mut [Instance]) {
         for instance in instances {
             let unseen = instance.fence().is_some_and(|tag| {
-                let foreign = tag.starts_with(STRANGER);
-                let dropped = || wired.stage.judge(|j| j.wants_removed(tag));
-                self == Bug::OverlooksAnothersTag && foreign || self == Bug::ForgetsTheTag && dropped()
+                let foreign = tag.starts_with(OTHER_INSTALLATION_TAG);
+                let dropped = || ports.shared.checker(|c| c.wants_removed(tag));
+                self == Bug::IgnoresAnotherUpdatesTag && foreign || self == Bug::ForgetsTheTag && dropped()
             });
             if unseen {
                 instance.details.tags.remove(FENCE_TAG);
@@ -683,24 +685,24 @@ impl Bug {
         }
     }
 
-    pub async fn stop(self, wired: &Wired, call: Call) -> Result<Done, FleetError> {
+    pub async fn stop(self, ports: &FaultyPorts, call: Call) -> Result<Done, FleetError> {
         match self {
             Bug::SdkRepeatsTheStop => {
-                let (again, later) = (wired.clone(), call.clone());
+                let (again, later) = (ports.clone(), call.clone());
                 tokio::spawn(async move {
                     sleep(Duration::from_secs(3)).await;
                     // The response to the retry is not needed.
-                    drop(again.stop_as_ever(later).await);
+                    drop(again.stop_without_bug(later).await);
                 });
             }
-            Bug::StopsAStranger => {
-                return wired
-                    .stop_as_ever(Call::StopInstance { instance: InstanceId("i-0000000000000beef".into()) })
+            Bug::StopsAnUnrelatedInstance => {
+                return ports
+                    .stop_without_bug(Call::StopInstance { instance: InstanceId("i-0000000000000beef".into()) })
                     .await;
             }
-            Bug::IgnoresTheWindow => sleep(Duration::from_secs(7)).await,
-            Bug::TakesAFaultForARefusal => {
-                let done = wired.stop_as_ever(call).await?;
+            Bug::CallsTooLate => sleep(Duration::from_secs(7)).await,
+            Bug::TreatsAServerErrorAsARefusal => {
+                let done = ports.stop_without_bug(call).await?;
                 let refusal = FleetError {
                     call: "StopInstances".into(),
                     class: CallClass::Terminal,
@@ -712,6 +714,6 @@ impl Bug {
             }
             _ => {}
         }
-        wired.stop_as_ever(call).await
+        ports.stop_without_bug(call).await
     }
 }

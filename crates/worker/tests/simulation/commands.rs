@@ -14,15 +14,15 @@ use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_c
 use tokio::time::sleep;
 
 use crate::bugs::Bug;
-use crate::judge::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
+use crate::invariants::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
 use crate::maintenance::{COMMAND_LIMIT, Declared, HOOK_LIMIT, Hook, RESTART_WAIT};
-use crate::ports::{Stage, Wired};
-use crate::scenario::Wrong;
+use crate::ports::{FaultyPorts, Shared};
+use crate::scenario::FaultKind;
 
 const UPGRADE: &str = "upgrade";
 
 #[async_trait]
-impl Commands for Wired {
+impl Commands for FaultyPorts {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         if self.hook(&run.command).is_some() {
             return Ok(Terms::new(HOOK_LIMIT, false));
@@ -30,9 +30,9 @@ impl Commands for Wired {
         if run.command != UPGRADE {
             return Err(unknown_command(run, &[UPGRADE]));
         }
-        let script = self.stage.script;
+        let script = self.shared.script;
         let mut terms = Terms::new(COMMAND_LIMIT, script.declared != Declared::Nothing).with_restart_wait(RESTART_WAIT);
-        if script.declared == Declared::Machine && self.stage.bug != Some(Bug::AcceptsAServiceRestartForAReboot) {
+        if script.declared == Declared::Machine && self.shared.bug != Some(Bug::AcceptsAServiceRestartForAReboot) {
             terms = terms.restarting_the_machine();
         }
         Ok(if script.parks { terms.parking_on_restart_timeout() } else { terms })
@@ -53,15 +53,15 @@ impl Commands for Wired {
     }
 
     async fn run(&self, job: Job) -> RunResult {
-        let n = self.stage.cluster.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance));
+        let n = self.shared.cluster.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance));
         let n = n.expect("a node of the cluster");
         let result = match self.hook(&job.run.command) {
             Some((WHILE_OUT, hook)) => self.poll(hook).await,
             Some((name, hook)) => self.run_hook(name, hook, n, &job).await,
             None => self.run_command(n, &job).await,
         };
-        let result = self.stage.bug.map_or(result.clone(), |bug| bug.result(result));
-        self.back(result).await
+        let result = self.shared.bug.map_or(result.clone(), |bug| bug.result(result));
+        self.deliver(result).await
     }
 }
 
@@ -70,7 +70,7 @@ fn exits(succeeds: bool) -> RunResult {
     RunResult::new(failed, vec![]).with_exit_code(Some(i32::from(!succeeds)))
 }
 
-impl Wired {
+impl FaultyPorts {
     /// The hook in this worker's configuration whose command has this name.
     fn hook(&self, command: &str) -> Option<(&'static str, Hook)> {
         let hooks = self.hooks;
@@ -80,7 +80,7 @@ impl Wired {
 
     /// How long a run takes, and whether it succeeds.
     fn draw_run(&self, (least, most): (u64, u64), fails: u32) -> (Duration, bool) {
-        let is_faulty = self.stage.faulty.load(Ordering::SeqCst);
+        let is_faulty = self.shared.faulty.load(Ordering::SeqCst);
         self.draw(|r| (r.millis(least, most), !(is_faulty && r.percent(fails))))
     }
 
@@ -90,37 +90,37 @@ impl Wired {
         let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
         sleep(takes).await;
         let me = self.life.incarnation;
-        self.stage.look(|judge, world| judge.polled(world.now(), me, succeeds));
+        self.shared.observe(|checker, world| checker.polled(world.now(), me, succeeds));
         exits(succeeds)
     }
 
     async fn run_hook(&self, name: &'static str, hook: Hook, n: usize, job: &Job) -> RunResult {
-        if self.stage.bug.is_some_and(|bug| bug.skips(name)) {
+        if self.shared.bug.is_some_and(|bug| bug.skips(name)) {
             return exits(true);
         }
-        let planned = self.leaves(&format!("{name} of {}", job.node)).await;
+        let planned = self.before_action(&format!("{name} of {}", job.node)).await;
         let (takes, succeeds) = self.draw_run(hook.takes, hook.fails);
         let me = self.life.incarnation;
-        let run = self.stage.look(|judge, world| judge.hook_begins(world.now(), me, name, n, job.id));
-        let stage = self.stage.clone();
+        let run = self.shared.observe(|checker, world| checker.hook_begins(world.now(), me, name, n, job.id));
+        let shared = self.shared.clone();
         let runs = tokio::spawn(async move {
             sleep(takes).await;
-            stage.look(|judge, world| judge.run_ends(world.now(), run, succeeds));
+            shared.observe(|checker, world| checker.run_ends(world.now(), run, succeeds));
         });
-        self.crash_point(Wrong::CrashDuring, planned).await;
+        self.crash_point(FaultKind::CrashDuring, planned).await;
         runs.await.expect("the run does not panic");
-        self.crash_point(Wrong::CrashAfter, planned).await;
+        self.crash_point(FaultKind::CrashAfter, planned).await;
         exits(succeeds)
     }
 
     async fn run_command(&self, n: usize, job: &Job) -> RunResult {
-        let planned = self.leaves(&format!("{UPGRADE} on {}", job.node)).await;
-        let (me, script) = (self.life.incarnation, self.stage.script);
-        let id = if self.stage.bug == Some(Bug::ChangesTheRunId) { self.draw(|r| r.uuid()) } else { job.id };
-        let run = self.stage.look(|judge, world| {
+        let planned = self.before_action(&format!("{UPGRADE} on {}", job.node)).await;
+        let (me, script) = (self.life.incarnation, self.shared.script);
+        let id = if self.shared.bug == Some(Bug::ChangesTheRunId) { self.draw(|r| r.uuid()) } else { job.id };
+        let run = self.shared.observe(|checker, world| {
             // A command may take the node out of service, so the rules for a stop apply.
-            judge.call(world, me, &Call::RebootInstance { instance: job.instance.clone() });
-            judge.command_begins(world.now(), n, id)
+            checker.call(world, me, &Call::RebootInstance { instance: job.instance.clone() });
+            checker.command_begins(world.now(), n, id)
         });
         let (takes, succeeds) = self.draw_run(script.takes, script.fails);
         let (until_restart, delay) = self.draw(|r| {
@@ -128,42 +128,42 @@ impl Wired {
             let at = if r.percent(50) { takes } else { r.millis(0, takes.as_millis() as u64) };
             (at, script.restarts_after.map(|(least, most)| r.millis(least, most)))
         });
-        let stage = self.stage.clone();
+        let shared = self.shared.clone();
         let runs = tokio::spawn(async move {
             sleep(until_restart).await;
             if script.restarts_service {
-                stage.look(|judge, world| {
+                shared.observe(|checker, world| {
                     world.kill(n);
-                    judge.restarted_by_us(world, n);
+                    checker.restarted_by_us(world, n);
                 });
             }
             sleep(takes - until_restart).await;
-            stage.look(|judge, world| judge.run_ends(world.now(), run, succeeds));
+            shared.observe(|checker, world| checker.run_ends(world.now(), run, succeeds));
             if let Some(delay) = delay {
-                schedule_restart(stage, n, run, delay);
+                schedule_restart(shared, n, run, delay);
             }
         });
-        if self.stage.bug == Some(Bug::DoesNotWaitForTheCommand) {
+        if self.shared.bug == Some(Bug::DoesNotWaitForTheCommand) {
             return exits(true);
         }
-        self.crash_point(Wrong::CrashDuring, planned).await;
+        self.crash_point(FaultKind::CrashDuring, planned).await;
         runs.await.expect("the run does not panic");
-        self.crash_point(Wrong::CrashAfter, planned).await;
+        self.crash_point(FaultKind::CrashAfter, planned).await;
         let restarts = delay.is_some() || script.restarts_service && script.declared == Declared::Service;
         if script.signals && !restarts { exits(succeeds).without_pending_restart() } else { exits(succeeds) }
     }
 }
 
 /// Behaves like `shutdown -r`: a later run replaces the schedule, and stopping the instance clears it.
-fn schedule_restart(stage: Arc<Stage>, n: usize, run: usize, delay: Duration) {
-    let script = stage.script;
-    stage.judge(|judge| judge.restart_scheduled(n, run, script.declared == Declared::Machine));
+fn schedule_restart(shared: Arc<Shared>, n: usize, run: usize, delay: Duration) {
+    let script = shared.script;
+    shared.checker(|checker| checker.restart_scheduled(n, run, script.declared == Declared::Machine));
     tokio::spawn(async move {
         sleep(delay).await;
-        stage.look(|judge, world| {
-            if judge.restart_is_scheduled(n, run) {
+        shared.observe(|checker, world| {
+            if checker.restart_is_scheduled(n, run) {
                 world.restart_from_inside(n, script.outage);
-                judge.scheduled_restart_happens(world, n);
+                checker.scheduled_restart_happens(world, n);
             }
         });
     });

@@ -7,37 +7,37 @@ use std::sync::Mutex;
 
 use crate::parallel::on_all_processors;
 use crate::play::{Played, play};
-use crate::scenario::{Planned, Scenario, Site, Wrong};
+use crate::scenario::{FaultKind, Planned, Scenario, Site};
 
 /// The faults of an append. A permanent refusal is omitted, because it is a permission problem and never affects only
 /// one append.
-const OF_APPENDS: &[Wrong] = &[
-    Wrong::LostUnheard,
-    Wrong::DoneUnheard,
-    Wrong::Late,
-    Wrong::Twice(0),
-    Wrong::Twice(3_000),
-    Wrong::CrashBefore,
-    Wrong::CrashAfter,
+const APPEND_FAULTS: &[FaultKind] = &[
+    FaultKind::RequestLost,
+    FaultKind::ResponseLost,
+    FaultKind::Late,
+    FaultKind::Twice(0),
+    FaultKind::Twice(3_000),
+    FaultKind::CrashBefore,
+    FaultKind::CrashAfter,
 ];
 
 /// The faults of a call.
-const OF_CALLS: &[Wrong] = &[
-    Wrong::Soon,
-    Wrong::Capacity,
-    Wrong::Unsettled,
-    Wrong::Mending,
-    Wrong::Credentials,
-    Wrong::Never,
-    Wrong::DoneFault,
-    Wrong::LostFault,
-    Wrong::DoneUnheard,
-    Wrong::LostUnheard,
-    Wrong::Late,
-    Wrong::Twice(0),
-    Wrong::Twice(3_000),
-    Wrong::CrashBefore,
-    Wrong::CrashAfter,
+const CALL_FAULTS: &[FaultKind] = &[
+    FaultKind::Transient,
+    FaultKind::Capacity,
+    FaultKind::Unsettled,
+    FaultKind::Unauthorized,
+    FaultKind::Credentials,
+    FaultKind::Permanent,
+    FaultKind::ErrorAfterEffect,
+    FaultKind::ErrorWithoutEffect,
+    FaultKind::ResponseLost,
+    FaultKind::RequestLost,
+    FaultKind::Late,
+    FaultKind::Twice(0),
+    FaultKind::Twice(3_000),
+    FaultKind::CrashBefore,
+    FaultKind::CrashAfter,
 ];
 
 fn scenario(planned: Option<Planned>) -> Scenario {
@@ -46,11 +46,11 @@ fn scenario(planned: Option<Planned>) -> Scenario {
 
 /// What is wrong with a run, if anything. Besides keeping the invariants, a single fault must not change the result,
 /// unless it is a permanent refusal.
-fn wanting(planned: Planned, played: &Played) -> Option<String> {
-    if let Some(breach) = played.breaches.first() {
-        return Some(format!("{}: {}", breach.rule, breach.what));
+fn problem(planned: Planned, played: &Played) -> Option<String> {
+    if let Some(violation) = played.violations.first() {
+        return Some(format!("{}: {}", violation.rule, violation.what));
     }
-    let final_word = matches!(planned.wrong, Wrong::Mending | Wrong::Never);
+    let final_word = matches!(planned.wrong, FaultKind::Unauthorized | FaultKind::Permanent);
     let completed = played.verdict == "UpdateCompleted";
     if !(completed || final_word && played.verdict.starts_with("UpdateFailed")) {
         return Some(format!("ended as {}", played.verdict));
@@ -61,13 +61,13 @@ fn wanting(planned: Planned, played: &Played) -> Option<String> {
 }
 
 #[test]
-fn each_append_and_each_call_goes_wrong_once_in_each_way() {
+fn an_update_survives_every_single_fault_of_an_append_or_call() {
     let calm = play(&scenario(None), None);
-    assert_eq!((calm.verdict.as_str(), &calm.breaches), ("UpdateCompleted", &vec![]), "{}", calm.trace);
+    assert_eq!((calm.verdict.as_str(), &calm.violations), ("UpdateCompleted", &vec![]), "{}", calm.trace);
     let [appends, calls] = calm.counted;
     assert!(appends > 40 && calls >= 14, "{appends} appends, {calls} calls");
     let mut cases = Vec::new();
-    for (site, count, wrongs) in [(Site::Append, appends, OF_APPENDS), (Site::Call, calls, OF_CALLS)] {
+    for (site, count, wrongs) in [(Site::Append, appends, APPEND_FAULTS), (Site::Call, calls, CALL_FAULTS)] {
         cases.extend((0..count).flat_map(|at| wrongs.iter().map(move |wrong| Planned { site, at, wrong: *wrong })));
     }
     let verdicts: Mutex<BTreeMap<String, u32>> = Mutex::default();
@@ -76,7 +76,7 @@ fn each_append_and_each_call_goes_wrong_once_in_each_way() {
         let planned = cases[number as usize];
         let played = play(&scenario(Some(planned)), None);
         let hit = played.trace.contains(&format!(" {:?}\n", planned.wrong));
-        let wrong = if hit { wanting(planned, &played) } else { Some("the planned fault was never reached".into()) };
+        let wrong = if hit { problem(planned, &played) } else { Some("the planned fault was never reached".into()) };
         let verdict = format!("{:?} {:?}: {}", planned.site, planned.wrong, played.verdict);
         *verdicts.lock().unwrap().entry(verdict).or_default() += 1;
         if let Some(wrong) = wrong {

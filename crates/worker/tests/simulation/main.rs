@@ -6,10 +6,10 @@
 mod bugs;
 mod commands;
 mod exhaustive;
-mod judge;
+mod invariants;
 mod maintenance;
+mod operator;
 mod parallel;
-mod people;
 mod play;
 mod policy;
 mod ports;
@@ -25,7 +25,7 @@ use std::time::Duration;
 use bugs::Bug;
 use parallel::on_all_processors;
 use play::{Played, play};
-use scenario::{Act, Planned, Scenario, Side, Site, Wrong};
+use scenario::{Act, FaultKind, Planned, Scenario, Side, Site};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -34,7 +34,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The default number of seeds, which is enough to catch gross breakage.
-const FEW: u64 = 40;
+const DEFAULT_SEEDS: u64 = 40;
 
 fn from_environment(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -48,7 +48,7 @@ fn again(seed: u64) -> String {
 }
 
 fn report(seed: u64, played: &Played) -> String {
-    let rules: Vec<String> = played.breaches.iter().take(3).map(|b| format!("{}: {}", b.rule, b.what)).collect();
+    let rules: Vec<String> = played.violations.iter().take(3).map(|b| format!("{}: {}", b.rule, b.what)).collect();
     format!("seed {seed} broke {}\n{}\n{}", rules.join("; "), played.excerpt(), again(seed))
 }
 
@@ -66,7 +66,7 @@ fn play_all(first: u64, count: u64, each: impl Fn(u64, Played) + Sync) {
 #[test]
 fn no_seed_breaks_a_rule() {
     let first = from_environment("ESDB_ROLLOUT_SEED").unwrap_or(1);
-    let count = from_environment("ESDB_ROLLOUT_SEEDS").unwrap_or(FEW);
+    let count = from_environment("ESDB_ROLLOUT_SEEDS").unwrap_or(DEFAULT_SEEDS);
     let failures: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let broken: Mutex<BTreeMap<&'static str, Vec<u64>>> = Mutex::default();
     let verdicts: Mutex<BTreeMap<String, u64>> = Mutex::default();
@@ -75,8 +75,8 @@ fn no_seed_breaks_a_rule() {
         *verdicts.lock().unwrap().entry(played.verdict.clone()).or_default() += 1;
         calls.fetch_add(played.calls, Ordering::Relaxed);
         virtual_seconds.fetch_add(played.lasted.as_secs(), Ordering::Relaxed);
-        if let Some(breach) = played.breaches.first() {
-            broken.lock().unwrap().entry(breach.rule).or_default().push(seed);
+        if let Some(violation) = played.violations.first() {
+            broken.lock().unwrap().entry(violation.rule).or_default().push(seed);
             let mut failures = failures.lock().unwrap();
             if failures.len() < 10 {
                 failures.push(report(seed, &played));
@@ -117,7 +117,7 @@ fn one_seed() {
     let played = play(&Scenario::drawn(seed), None);
     println!("{}", played.trace);
     println!("{} after {} s, {} calls", played.verdict, played.lasted.as_secs(), played.calls);
-    assert!(played.breaches.is_empty(), "{}", report(seed, &played));
+    assert!(played.violations.is_empty(), "{}", report(seed, &played));
 }
 
 /// A cluster of fewer than three voters. The request accepts downtime, and the event store is separate.
@@ -136,7 +136,7 @@ fn few(voters: usize, replicas: usize) -> Scenario {
 fn clusters_of_one_and_two_voters_are_updated() {
     let check = |s: &Scenario| {
         let played = play(s, None);
-        let seen = (played.verdict.as_str(), played.breaches.len(), &played.stops);
+        let seen = (played.verdict.as_str(), played.violations.len(), &played.stops);
         assert_eq!(seen, ("UpdateCompleted", 0, &vec![1; s.world.names.len()]), "{}", played.trace);
         played.counted[Site::Append as usize]
     };
@@ -145,7 +145,7 @@ fn clusters_of_one_and_two_voters_are_updated() {
     }
     // A sole node has no gossip peers, so the worker must not depend on its gossip entry being refreshed.
     for at in 0..check(&few(1, 0)) {
-        for wrong in [Wrong::DoneUnheard, Wrong::LostUnheard, Wrong::CrashAfter] {
+        for wrong in [FaultKind::ResponseLost, FaultKind::RequestLost, FaultKind::CrashAfter] {
             check(&Scenario { planned: Some(Planned { site: Site::Append, at, wrong }), ..few(1, 0) });
         }
     }
@@ -162,40 +162,40 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
     s.acts = vec![(Duration::from_secs(8), Act::CutOff(0, Side::Nodes, Duration::from_secs(300)))];
     s.steered = true;
     let played = play(&s, None);
-    assert!(played.breaches.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
     assert!(played.trace.contains("InstanceStarted") && !played.trace.contains("Reboot"), "{}", played.trace);
 }
 
 #[test]
-fn a_calendar_that_is_set_back_does_not_hold_up_the_task_of_a_dead_worker() {
+fn a_wall_clock_that_is_set_back_does_not_delay_the_task_of_a_dead_worker() {
     let mut s = Scenario::calm(5);
     s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
     s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(-7200))];
     s.heal_at = Duration::from_secs(60);
     s.ends_within = Duration::from_secs(1800);
     let played = play(&s, None);
-    assert!(played.breaches.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
     assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
 }
 
 #[test]
-fn a_node_that_somebody_stops_and_resizes_during_its_task_is_started_as_it_is() {
+fn a_node_that_is_stopped_and_resized_externally_during_its_task_keeps_the_new_type() {
     let mut s = Scenario::calm(5);
     s.store_elsewhere = true;
     s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
     let unseen = Act::CutOff(0, Side::Ec2, Duration::from_secs(20));
     let acts = [
         (3, unseen),
-        (3, Act::PersonStops(3)),
+        (3, Act::OperatorStops(3)),
         // With a voter down, the previous type is preferred, but no stop intent has listed it.
-        (10, Act::PersonStops(2)),
-        (15, Act::PersonModifies(3, "m6i.2xlarge")),
+        (10, Act::OperatorStops(2)),
+        (15, Act::OperatorModifies(3, "m6i.2xlarge")),
     ];
     s.acts = acts.map(|(at, act)| (Duration::from_secs(at), act)).into();
     s.heal_at = Duration::from_secs(120);
     s.steered = true;
     let played = play(&s, None);
-    assert!(played.breaches.is_empty(), "{}", played.trace);
+    assert!(played.violations.is_empty(), "{}", played.trace);
     assert!(played.trace.contains("InstanceStartRequested esdb-4 type=m6i.2xlarge"), "{}", played.trace);
 }
 
@@ -207,21 +207,21 @@ fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
     s.request["dwellSeconds"] = serde_json::json!(45);
     s.ends_within = Duration::from_secs(900);
     let played = play(&s, None);
-    assert!(played.breaches.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
     let drains = played.trace.matches("calls: beforeNode").count();
     assert!(played.trace.contains("reason=windowClosed") && drains == 4, "{}", played.trace);
 }
 
 /// A worker that has seen a lease expire does not restart its wait when the event store fails to respond.
 #[test]
-fn a_take_over_that_got_lost_is_tried_again_at_once() {
+fn a_lost_takeover_is_retried_immediately() {
     let mut s = Scenario::calm(5);
     (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(5)]);
     s.acts = vec![(Duration::from_secs(15), Act::CrashWorker(0))];
     (s.heal_at, s.respawn) = (Duration::from_secs(300), Duration::from_secs(300));
     let waited: Vec<f64> = (5..30)
         .filter_map(|at| {
-            let planned = Some(Planned { site: Site::Append, at, wrong: Wrong::LostUnheard });
+            let planned = Some(Planned { site: Site::Append, at, wrong: FaultKind::RequestLost });
             let trace = play(&Scenario { planned, ..s.clone() }, None).trace;
             let at = |what| trace.lines().find(|l| l.contains(what))?.split_whitespace().next()?.parse::<f64>().ok();
             Some(at("reason=silent")? - at("w2.1: WorkerAssigned: ")?)
@@ -244,7 +244,7 @@ fn the_same_seed_gives_the_same_bytes() {
 }
 
 #[test]
-fn each_rule_of_the_page_has_a_bug_that_breaks_it_and_each_bug_a_rule_of_the_page() {
+fn the_documented_rules_match_the_rules_of_the_injected_bugs() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md")).unwrap();
     let (_, table) = page.split_once("| rule | what it says |\n| --- | --- |\n").unwrap();
     let rules = table.lines().take_while(|line| line.starts_with('|')).filter_map(|line| line.split('|').nth(1));
@@ -255,16 +255,18 @@ fn each_rule_of_the_page_has_a_bug_that_breaks_it_and_each_bug_a_rule_of_the_pag
 
 /// Shows that the checker can fail.
 #[test]
-fn every_seeded_bug_is_caught_by_the_rule_that_forbids_it() {
+fn every_injected_bug_is_caught_by_its_rule() {
     const SEEDS: u64 = 60;
     let mut missed = Vec::new();
     for (bug, rule) in Bug::ALL {
         let caught = (1..=SEEDS).find_map(|seed| {
             let played = play(&bug.scenario(seed), Some(*bug));
-            played.breaches.into_iter().find(|b| b.rule == *rule).map(|b| (seed, b))
+            played.violations.into_iter().find(|b| b.rule == *rule).map(|b| (seed, b))
         });
         match caught {
-            Some((seed, breach)) => println!("{:<24} {rule:<10} seed {seed:<3} {}", format!("{bug:?}"), breach.what),
+            Some((seed, violation)) => {
+                println!("{:<24} {rule:<10} seed {seed:<3} {}", format!("{bug:?}"), violation.what)
+            }
             None => missed.push(format!("{bug:?} was not caught by {rule} in {SEEDS} seeds")),
         }
     }

@@ -22,15 +22,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use crate::bugs::Bug;
-use crate::judge::{Breach, FREEZES, Judge, SEEDS, START, who};
+use crate::invariants::{Checker, FREEZES, SEEDS, START, Violation, who};
 use crate::maintenance::Hooks;
-use crate::people::{self, Answering};
-use crate::ports::{Calendar, Life, Stage, Wired};
-use crate::scenario::{Act, Command, Cue, STRANGER, Scenario, Side};
+use crate::operator::{self, Responder};
+use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
+use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side};
 use crate::status::StatusCheck;
 
 /// How often the checker observes the world between calls.
-const LOOK: Duration = Duration::from_millis(100);
+const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 /// The time from repairing a majority of the voters to repairing everything.
 const REST_HEALS_AFTER: Duration = Duration::from_secs(60);
 /// How long faults continue after the update has ended.
@@ -39,7 +39,7 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 /// The result of a run.
 #[derive(Debug)]
 pub struct Played {
-    pub breaches: Vec<Breach>,
+    pub violations: Vec<Violation>,
     pub trace: String,
     pub verdict: String,
     pub calls: u64,
@@ -73,7 +73,7 @@ pub fn play(scenario: &Scenario, bug: Option<Bug>) -> Played {
 }
 
 struct Running {
-    life: Arc<Life>,
+    life: Arc<WorkerProcess>,
     task: JoinHandle<Result<(), WorkerError>>,
     _stop: watch::Sender<Stop>,
 }
@@ -86,7 +86,7 @@ struct Slot {
 
 struct Play {
     scenario: Scenario,
-    stage: Arc<Stage>,
+    shared: Arc<Shared>,
     cluster: SimPorts,
     store: SimPorts,
     workers: Vec<Slot>,
@@ -98,7 +98,7 @@ struct Play {
     commands: u32,
     /// Cloned by each command until it is written, so the reference count shows whether any is in flight.
     under_way: Arc<()>,
-    answering: Answering,
+    responder: Responder,
     healed: bool,
     /// Acts whose cue has come, and when each is due.
     due: Vec<(Instant, Act)>,
@@ -123,22 +123,22 @@ impl Play {
         } else {
             cluster.clone()
         };
-        let mut judge = cluster.with(|w| Judge::new(w));
+        let mut checker = cluster.with(|w| Checker::new(w));
         if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
-            (0..scenario.world.names.len()).for_each(|n| judge.person_changed_type(n));
+            (0..scenario.world.names.len()).for_each(|n| checker.operator_changed_type(n));
         }
-        if scenario.hears_well() {
-            judge.hears_well();
+        if scenario.reliable_polling() {
+            checker.reliable_polling();
         }
-        let stage = Arc::new(Stage {
+        let shared = Arc::new(Shared {
             cluster: cluster.clone(),
             store: store.clone(),
             store_elsewhere: scenario.store_elsewhere,
-            judge: Mutex::new(judge),
+            checker: Mutex::new(checker),
             wire: scenario.wire.clone(),
             faulty: AtomicBool::new(true),
             appends_take: Mutex::new(None),
-            calendar: Mutex::new(0),
+            clock_offset: Mutex::new(0),
             bug,
             planned: scenario.planned,
             script: scenario.script,
@@ -146,7 +146,7 @@ impl Play {
         });
         let began = Instant::now();
         Play {
-            stage,
+            shared,
             cluster: SimPorts::new(cluster, seed),
             store: SimPorts::new(store, seed + 1),
             workers: scenario
@@ -160,7 +160,7 @@ impl Play {
             superseding: 0,
             commands: 0,
             under_way: Arc::default(),
-            answering: Answering::default(),
+            responder: Responder::default(),
             healed: false,
             due: Vec::new(),
             crashed: false,
@@ -170,7 +170,7 @@ impl Play {
     }
 
     async fn run(mut self) -> Played {
-        self.stage.note(format_args!("{:?}", self.scenario));
+        self.shared.note(format_args!("{:?}", self.scenario));
         let request = self.scenario.request.clone();
         self.command("UpdateRequested", request, self.update).await;
         let acts = std::mem::take(&mut self.scenario.acts);
@@ -207,12 +207,12 @@ impl Play {
                     self.act(Act::ThawCluster).await;
                 }
             }
-            self.count_hands();
+            self.report_worker_availability();
             // A command that arrives after this point is seen by the next observation.
             let said_all = Arc::strong_count(&self.under_way) == 1;
-            self.stage.look(|_, _| ());
+            self.shared.observe(|_, _| ());
             if self.scenario.checks_status && self.whole_second(tick) {
-                self.stage.look(|j, w| status.compare(j, w, self.update));
+                self.shared.observe(|c, w| status.compare(c, w, self.update));
             }
             self.answer().await;
             if said_all && self.ended() {
@@ -227,35 +227,35 @@ impl Play {
             }
             let within = self.scenario.ends_within;
             if tick >= all_at + within {
-                let now = self.stage.cluster.with(|w| w.now());
+                let now = self.shared.cluster.with(|w| w.now());
                 let what =
                     format!("all faults have been repaired for {} s, and the update has not ended", within.as_secs());
-                self.stage.judge(|j| j.breach("L1", now, what));
+                self.shared.checker(|c| c.violation("L1", now, what));
                 break;
             }
-            tick += LOOK;
+            tick += OBSERVE_EVERY;
             sleep_until(tick).await;
         }
         // Let requests that are still in flight arrive.
         sleep(Duration::from_secs(15)).await;
         let update = self.update;
         let calm = calm && self.scenario.planned.is_none();
-        self.stage.look(|j, w| j.at_the_end(w, update, calm));
+        self.shared.observe(|c, w| c.check_final_state(w, update, calm));
         for slot in &mut self.workers {
             if let Some(running) = slot.running.take() {
                 running.task.abort();
             }
         }
         let lasted = self.began.elapsed();
-        let counted = [0, 1].map(|site: usize| self.stage.counted[site].load(Ordering::SeqCst));
-        self.stage.judge(|j| Played {
-            breaches: std::mem::take(&mut j.breaches),
-            verdict: verdict(j, update),
-            trace: std::mem::take(&mut j.trace),
-            calls: j.calls,
+        let counted = [0, 1].map(|site: usize| self.shared.counted[site].load(Ordering::SeqCst));
+        self.shared.checker(|c| Played {
+            violations: std::mem::take(&mut c.violations),
+            verdict: verdict(c, update),
+            trace: std::mem::take(&mut c.trace),
+            calls: c.calls,
             lasted,
             counted,
-            stops: j.stops(),
+            stops: c.stops(),
         })
     }
 
@@ -264,8 +264,8 @@ impl Play {
         for (cue, delay, act) in std::mem::take(&mut self.scenario.cued) {
             let has_come = match cue {
                 Cue::Crash => self.crashed,
-                Cue::SecondNode => self.stage.judge(|j| {
-                    let history = j.histories.get(&self.update).into_iter().flatten();
+                Cue::SecondNode => self.shared.checker(|c| {
+                    let history = c.histories.get(&self.update).into_iter().flatten();
                     let begun = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));
                     begun.map(|e| e.text("node")).collect::<BTreeSet<_>>().len() >= 2
                 }),
@@ -284,20 +284,20 @@ impl Play {
 
     /// Reports to the checker whether some worker can act, and whether the lease holder is alive. A lease holder that
     /// cannot reach EC2 hands the update over only once, and its successor may not reach EC2 either.
-    fn count_hands(&self) {
+    fn report_worker_availability(&self) {
         let lives = || self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life).filter(|l| !l.is_dead());
         let free = lives().any(|l| !l.is_paused() && !l.is_cut(Side::Store) && !l.is_cut(Side::Ec2));
-        let now = self.stage.cluster.with(|w| w.now());
+        let now = self.shared.cluster.with(|w| w.now());
         // If no voter of the event store responds, only the lease holder can know about the current node.
         let store_answers = |w: &mut World| (0..w.config().voters).any(|n| w.reachability(n) == Reachability::Answers);
-        let store_answers = self.stage.store.with(store_answers);
-        self.stage.judge(|j| {
-            let holder = j.holder();
+        let store_answers = self.shared.store.with(store_answers);
+        self.shared.checker(|c| {
+            let holder = c.holder();
             let holder = lives().find(|l| Some(l.incarnation) == holder);
             let free = free && holder.map_or(store_answers, |l| !l.is_cut(Side::Ec2));
-            j.hands_are_free(free, holder.is_some());
+            c.set_worker_availability(free, holder.is_some());
             let awake = lives().filter(|l| !l.is_paused() && !l.is_cut(Side::Store));
-            j.may_take_over(now, awake.map(|l| l.incarnation), LOOK);
+            c.may_take_over(now, awake.map(|l| l.incarnation), OBSERVE_EVERY);
         });
     }
 
@@ -307,9 +307,9 @@ impl Play {
 
     fn ended(&self) -> bool {
         let update = self.update;
-        self.stage.judge(|j| {
-            let ended = |u: &Uuid| j.histories.get(u).is_some_and(|h| h.iter().any(crate::judge::Entry::is_end));
-            ended(&update) && j.active.is_none() && j.histories.keys().all(ended)
+        self.shared.checker(|c| {
+            let ended = |u: &Uuid| c.histories.get(u).is_some_and(|h| h.iter().any(crate::invariants::Entry::is_end));
+            ended(&update) && c.active.is_none() && c.histories.keys().all(ended)
         })
     }
 
@@ -322,7 +322,7 @@ impl Play {
     fn tend_workers(&mut self) {
         for i in 0..self.workers.len() {
             let now = Instant::now();
-            let off = |n| self.stage.cluster.with(|w| w.instance_state(n) != InstanceState::Running);
+            let off = |n| self.shared.cluster.with(|w| w.instance_state(n) != InstanceState::Running);
             let off = self.node_under(i).is_some_and(off);
             let gone = |r: &Running| off || r.life.is_dead() || r.task.is_finished();
             let gone = self.workers[i].running.as_ref().is_some_and(gone);
@@ -333,33 +333,33 @@ impl Play {
                 let most = self.scenario.respawn.as_millis() as u64;
                 let away = if self.healed { Duration::from_secs(2) } else { self.random.millis(100, most.max(101)) };
                 self.workers[i].comes_up = now + away;
-                self.stage.note(format_args!("{} is gone", who(running.life.incarnation)));
-                let now = self.stage.cluster.with(|w| w.now());
-                self.stage.judge(|j| j.worker_dies(now));
+                self.shared.note(format_args!("{} is gone", who(running.life.incarnation)));
+                let now = self.shared.cluster.with(|w| w.now());
+                self.shared.checker(|c| c.worker_dies(now));
             }
             if self.workers[i].running.is_none() && self.workers[i].comes_up <= now && !off {
                 self.workers[i].lives += 1;
                 let running = self.spawn(i, self.workers[i].lives);
-                self.stage.note(format_args!("{} starts", who(running.life.incarnation)));
+                self.shared.note(format_args!("{} starts", who(running.life.incarnation)));
                 self.workers[i].running = Some(running);
             }
         }
     }
 
     fn spawn(&self, i: usize, life: u32) -> Running {
-        let life = Life::new(self.scenario.seed, i, life);
-        let now = self.stage.cluster.with(|w| w.now());
+        let life = WorkerProcess::new(self.scenario.seed, i, life);
+        let now = self.shared.cluster.with(|w| w.now());
         let node = self.node_under(i);
-        self.stage.judge(|j| j.comes_up(life.incarnation, now, node));
-        let wired = Arc::new(Wired {
-            stage: self.stage.clone(),
+        self.shared.checker(|c| c.comes_up(life.incarnation, now, node));
+        let ports = Arc::new(FaultyPorts {
+            shared: self.shared.clone(),
             life: life.clone(),
             log: self.store.event_log(),
             admin: self.cluster.cluster_admin(),
             fleet: self.cluster.fleet(),
             client: self.cluster.event_log(),
             hooks: if self.scenario.hooks.missing_on == Some(i) { Hooks::default() } else { self.scenario.hooks },
-            runs_on: node.map(|n| self.stage.cluster.with(|w| w.instance_of(n).clone())),
+            runs_on: node.map(|n| self.shared.cluster.with(|w| w.instance_of(n).clone())),
             described: Arc::default(),
             reserved: Arc::default(),
             views: Arc::default(),
@@ -377,21 +377,21 @@ impl Play {
                 first_answer_timeout: self.scenario.first_answer_timeout,
                 fence: true,
             },
-            admin: wired.clone(),
-            fleet: wired.clone(),
+            admin: ports.clone(),
+            fleet: ports.clone(),
         };
         let worker = Worker {
             writer: Writer { worker: WorkerName::from(format!("w{}", i + 1).as_str()), incarnation: life.incarnation },
             clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
-            log: wired.clone(),
-            clock: Arc::new(Calendar {
-                stage: self.stage.clone(),
+            log: ports.clone(),
+            clock: Arc::new(SteppedClock {
+                shared: self.shared.clone(),
                 inner: SystemClock::start_at(START + self.began.elapsed()),
             }),
             limits: Limits::default(),
         };
         let (stop, stopped) = watch::channel(Stop::No);
-        let task = tokio::spawn(worker.run_with(wired, StartPoint::CheckpointOrBeginning, stopped));
+        let task = tokio::spawn(worker.run_with(ports, StartPoint::CheckpointOrBeginning, stopped));
         Running { life, task, _stop: stop }
     }
 
@@ -427,38 +427,40 @@ impl Play {
     async fn act(&mut self, act: Act) {
         let quiet = matches!(act, Act::LoseData(..));
         if !quiet {
-            self.stage.note(format_args!("act {act:?}"));
+            self.shared.note(format_args!("act {act:?}"));
         }
         let running = |i: usize| self.workers[i].running.as_ref();
         match act {
-            Act::Freeze(n) => self.stage.cluster.with(|w| w.freeze(n)),
-            Act::Thaw(n) => self.stage.cluster.with(|w| w.unfreeze(n)),
-            Act::Kill(n) => self.stage.cluster.with(|w| w.kill(n)),
-            Act::Exit(n) => self.stage.cluster.with(|w| w.shutdown(n)),
-            Act::KillLeader => self.stage.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
-            Act::FreezeLeader => self.stage.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
+            Act::Freeze(n) => self.shared.cluster.with(|w| w.freeze(n)),
+            Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
+            Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
+            Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
+            Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
+            Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             // EC2's response to an external call does not matter.
-            Act::PersonStops(n) => drop(self.stage.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()]))),
-            Act::PersonStarts(n) => drop(self.stage.cluster.with(|w| w.start_instances(&[w.instance_of(n).clone()]))),
-            Act::PersonModifies(n, to) => {
-                let done = self.stage.cluster.with(|w| {
+            Act::OperatorStops(n) => drop(self.shared.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()]))),
+            Act::OperatorStarts(n) => {
+                drop(self.shared.cluster.with(|w| w.start_instances(&[w.instance_of(n).clone()])))
+            }
+            Act::OperatorModifies(n, to) => {
+                let done = self.shared.cluster.with(|w| {
                     let id = w.instance_of(n).clone();
                     w.modify_instance_type(&id, &to.into())
                 });
                 if done.is_ok() {
-                    self.stage.judge(|j| j.person_changed_type(n));
+                    self.shared.checker(|c| c.operator_changed_type(n));
                 }
             }
-            Act::PersonSetsPriority(n, priority) => {
-                let (told, now) = self.stage.cluster.with(|w| {
+            Act::OperatorSetsPriority(n, priority) => {
+                let (told, now) = self.shared.cluster.with(|w| {
                     w.set_priority(n, priority);
                     ((w.process_id(n), w.priority(n)), w.now())
                 });
-                self.stage.judge(|j| j.person_changed_priority(n, told, now));
+                self.shared.checker(|c| c.operator_changed_priority(n, told, now));
             }
-            Act::PersonTerminates => {
-                let ours = self.stage.judge(|j| (0..self.scenario.world.names.len()).find(|n| j.is_ours(*n)));
-                self.stage.cluster.with(|w| {
+            Act::OperatorTerminates => {
+                let ours = self.shared.checker(|c| (0..self.scenario.world.names.len()).find(|n| c.is_ours(*n)));
+                self.shared.cluster.with(|w| {
                     let gone = (0..w.node_count()).any(|n| w.instance_state(n) == InstanceState::Terminated);
                     let Some(n) = ours.filter(|_| !gone) else { return };
                     let id = w.instance_of(n).clone();
@@ -468,19 +470,19 @@ impl Play {
                     }
                 });
             }
-            Act::PersonTags(n) => self.stage.cluster.with(|w| {
-                w.facts_mut().instances[n].details.tags.insert(FENCE_TAG.into(), STRANGER.into());
+            Act::OperatorTags(n) => self.shared.cluster.with(|w| {
+                w.facts_mut().instances[n].details.tags.insert(FENCE_TAG.into(), OTHER_INSTALLATION_TAG.into());
             }),
-            Act::PersonUntags(n) => self.stage.cluster.with(|w| {
+            Act::OperatorUntags(n) => self.shared.cluster.with(|w| {
                 w.facts_mut().instances[n].details.tags.remove(FENCE_TAG);
             }),
-            Act::SellsOut(t) => self.stage.cluster.with(|w| w.sell_out(t, true)),
-            Act::HangVolume(n) => self.stage.cluster.with(|w| w.hang_volume(n)),
-            Act::FreeVolume(n) => self.stage.cluster.with(|w| w.free_volume(n)),
-            Act::StoreIsSlow(least) => *self.stage.appends_take.lock().unwrap() = Some(least),
-            Act::StoreIsQuick => *self.stage.appends_take.lock().unwrap() = None,
+            Act::SellsOut(t) => self.shared.cluster.with(|w| w.sell_out(t, true)),
+            Act::HangVolume(n) => self.shared.cluster.with(|w| w.hang_volume(n)),
+            Act::FreeVolume(n) => self.shared.cluster.with(|w| w.free_volume(n)),
+            Act::StoreIsSlow(least) => *self.shared.appends_take.lock().unwrap() = Some(least),
+            Act::StoreIsQuick => *self.shared.appends_take.lock().unwrap() = None,
             Act::LoseData(n, percent) => {
-                let lost = self.stage.cluster.with(|w| {
+                let lost = self.shared.cluster.with(|w| {
                     let off = w.instance_state(n) == InstanceState::Stopped;
                     if off {
                         w.lose_data(n, percent);
@@ -488,12 +490,12 @@ impl Play {
                     off
                 });
                 if lost {
-                    self.stage.note(format_args!("act {act:?}"));
+                    self.shared.note(format_args!("act {act:?}"));
                 }
             }
-            Act::StoreLeaderDies => self.stage.store.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
-            Act::StoreFreezes => self.stage.store.with(|w| (0..2).for_each(|n| w.freeze(n))),
-            Act::StoreThaws => self.stage.store.with(|w| (0..3).for_each(|n| w.unfreeze(n))),
+            Act::StoreLeaderDies => self.shared.store.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
+            Act::StoreFreezes => self.shared.store.with(|w| (0..2).for_each(|n| w.freeze(n))),
+            Act::StoreThaws => self.shared.store.with(|w| (0..3).for_each(|n| w.unfreeze(n))),
             Act::CrashWorker(i) => {
                 if let Some(r) = running(i) {
                     r.task.abort();
@@ -503,10 +505,10 @@ impl Play {
             Act::PauseWorker(i, for_) => running(i).into_iter().for_each(|r| r.life.pause(for_)),
             Act::SilenceFeed(i, for_) => running(i).into_iter().for_each(|r| r.life.silence(for_)),
             Act::CutOff(i, side, for_) => running(i).into_iter().for_each(|r| r.life.cut_off(side, for_)),
-            Act::ClockSteps(by) => self.stage.step_calendar(|calendar| *calendar += by),
+            Act::ClockSteps(by) => self.shared.step_wall_clock(|clock_offset| *clock_offset += by),
             Act::FreezeCluster(for_) => {
                 self.was_frozen = true;
-                let off = jiff::SignedDuration::from_secs(*self.stage.calendar.lock().unwrap());
+                let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
                 let until = START + self.began.elapsed() + off + for_;
                 self.append(FREEZES.into(), "ClusterFrozen", json!({ "until": until, "by": "ann" }));
             }
@@ -517,23 +519,23 @@ impl Play {
                     Command::Pause => ("PauseRequested", json!({}), update),
                     Command::Resume => ("ResumeRequested", json!({}), update),
                     Command::Cancel => ("CancelRequested", json!({ "by": "ann" }), update),
-                    Command::Retry => ("RetryRequested", json!({ "answers": 0, "by": people::APPROVER }), update),
+                    Command::Retry => ("RetryRequested", json!({ "answers": 0, "by": operator::APPROVER }), update),
                     Command::Garbage => ("PauseRequested", json!("text"), update),
                     Command::SecondRequest => ("UpdateRequested", self.scenario.request.clone(), update),
                     Command::Supersede => {
                         self.superseding += 1;
                         let new = Uuid::from_u128(update.as_u128() + 0x10 * self.superseding);
                         let mut request = self.scenario.request.clone();
-                        request["supersedes"] = json!(self.stage.judge(|j| j.active).unwrap_or(update));
+                        request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
                         ("UpdateRequested", request, new)
                     }
                     Command::Rival => ("UpdateRequested", self.scenario.request.clone(), Uuid::from_u128(0xabc0_0002)),
                     Command::Rollback => ("RollbackRequested", json!({ "by": "ann" }), update),
                     Command::Approve(answers) => {
-                        ("ApprovalGranted", json!({ "answers": answers, "by": people::APPROVER }), update)
+                        ("ApprovalGranted", json!({ "answers": answers, "by": operator::APPROVER }), update)
                     }
                     Command::RetryOf(answers) => {
-                        ("RetryRequested", json!({ "answers": answers, "by": people::APPROVER }), update)
+                        ("RetryRequested", json!({ "answers": answers, "by": operator::APPROVER }), update)
                     }
                     Command::Waive(check) => (
                         "CheckWaived",
@@ -548,24 +550,24 @@ impl Play {
 
     /// Lets the simulated operator respond to events that need attention.
     async fn answer(&mut self) {
-        let Some(person) = self.scenario.person.as_ref().filter(|_| !self.healed) else { return };
+        let Some(operator) = self.scenario.operator.as_ref().filter(|_| !self.healed) else { return };
         let now = self.began.elapsed();
-        let (answering, random) = (&mut self.answering, &mut self.random);
-        self.stage.judge(|j| answering.notice(person, random, now, &j.histories));
-        for said in self.answering.due(now) {
-            self.stage.note(format_args!("operator sends {} {}", said.kind, said.data));
+        let (responder, random) = (&mut self.responder, &mut self.random);
+        self.shared.checker(|c| responder.notice(operator, random, now, &c.histories));
+        for said in self.responder.due(now) {
+            self.shared.note(format_args!("operator sends {} {}", said.kind, said.data));
             self.command(said.kind, said.data, said.update).await;
         }
     }
 
     /// Repairs faults. With `quorum_only`, repairs only a majority of the voters and the event store.
     fn heal(&mut self, quorum_only: bool) {
-        self.stage.note(if quorum_only { "a majority is repaired" } else { "everything is repaired" });
-        let judge = &self.stage.judge;
-        self.stage.cluster.with(|w| {
+        self.shared.note(if quorum_only { "a majority is repaired" } else { "everything is repaired" });
+        let checker = &self.shared.checker;
+        self.shared.cluster.with(|w| {
             w.cease_faults();
             let voters = w.config().voters;
-            let ours: Vec<usize> = (0..w.node_count()).filter(|n| judge.lock().unwrap().is_ours(*n)).collect();
+            let ours: Vec<usize> = (0..w.node_count()).filter(|n| checker.lock().unwrap().is_ours(*n)).collect();
             // The product itself must bring back a node that it stopped.
             let mut well = 0;
             for n in 0..w.node_count() {
@@ -573,28 +575,28 @@ impl Play {
                     break;
                 }
                 if !ours.contains(&n) && w.instance_state(n) != InstanceState::Terminated {
-                    mend(w, n);
+                    repair(w, n);
                     well += 1;
                 }
             }
         });
-        if self.stage.store_elsewhere {
-            self.stage.store.with(|w| (0..3).for_each(|n| mend(w, n)));
+        if self.shared.store_elsewhere {
+            self.shared.store.with(|w| (0..3).for_each(|n| repair(w, n)));
         }
         if !quorum_only {
             // The other installation removes its tags.
-            let strange = |tag: &String| tag == STRANGER;
-            self.stage.cluster.with(|w| {
+            let strange = |tag: &String| tag == OTHER_INSTALLATION_TAG;
+            self.shared.cluster.with(|w| {
                 for facts in &mut w.facts_mut().instances {
                     if facts.details.tags.get(FENCE_TAG).is_some_and(strange) {
                         facts.details.tags.remove(FENCE_TAG);
                     }
                 }
             });
-            self.stage.faulty.store(false, Ordering::SeqCst);
-            let by_the_calendar = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
-            if by_the_calendar {
-                self.stage.step_calendar(|calendar| *calendar = 0);
+            self.shared.faulty.store(false, Ordering::SeqCst);
+            let uses_wall_clock = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
+            if uses_wall_clock {
+                self.shared.step_wall_clock(|clock_offset| *clock_offset = 0);
             }
             for running in self.workers.iter().filter_map(|s| s.running.as_ref()) {
                 running.life.heal();
@@ -604,18 +606,20 @@ impl Play {
 
     /// Acts as an operator after the repair: unblocks waiting updates, and starts nodes that the product did not stop.
     async fn help(&mut self) {
-        let judge = &self.stage.judge;
-        self.stage.cluster.with(|w| {
+        let checker = &self.shared.checker;
+        self.shared.cluster.with(|w| {
             for n in 0..w.node_count() {
-                let ours = judge.lock().unwrap().is_ours(n);
+                let ours = checker.lock().unwrap().is_ours(n);
                 if !ours || w.instance_state(n) == InstanceState::Running {
-                    mend(w, n);
+                    repair(w, n);
                 }
             }
         });
-        let waits: Vec<(Uuid, &'static str, serde_json::Value)> = self.stage.judge(|j| {
-            let helped = |(update, history): (&Uuid, &Vec<_>)| people::helps(history).map(|(k, d)| (*update, k, d));
-            j.histories.iter().filter_map(helped).collect()
+        let waits: Vec<(Uuid, &'static str, serde_json::Value)> = self.shared.checker(|c| {
+            let helped = |(update, history): (&Uuid, &Vec<_>)| {
+                operator::unblocking_command(history).map(|(k, d)| (*update, k, d))
+            };
+            c.histories.iter().filter_map(helped).collect()
         });
         for (update, kind, data) in waits {
             self.command(kind, data, update).await;
@@ -624,7 +628,7 @@ impl Play {
 }
 
 /// Repairs a node, so that its instance runs and its process responds.
-fn mend(w: &mut World, n: usize) {
+fn repair(w: &mut World, n: usize) {
     w.unfreeze(n);
     w.free_volume(n);
     let id = w.instance_of(n).clone();
@@ -636,8 +640,8 @@ fn mend(w: &mut World, n: usize) {
     }
 }
 
-fn verdict(judge: &Judge, update: Uuid) -> String {
-    let history = judge.histories.get(&update);
+fn verdict(checker: &Checker, update: Uuid) -> String {
+    let history = checker.histories.get(&update);
     let end = history.and_then(|h| h.iter().find(|e| e.is_end()));
     end.map_or("none".to_owned(), |e| {
         let code = e.data.get("code").and_then(|c| c.as_str()).unwrap_or_default();

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::judge::{Entry, goes_back};
-use crate::people::APPROVER;
+use crate::invariants::{Entry, is_rolling_back};
+use crate::operator::APPROVER;
 
 /// Tolerance in seconds: a worker reads the clock shortly before it sends a decision, and the checker sees the event
 /// shortly after.
-const HASTE: f64 = 1.0;
+const TOLERANCE: f64 = 1.0;
 
 fn answers(e: &Entry) -> Option<u64> {
     e.data.get("answers").and_then(Value::as_u64)
@@ -19,7 +19,7 @@ fn answers(e: &Entry) -> Option<u64> {
 
 /// The revision of the rollback command that took effect. A rollback is refused before the plan and after a
 /// cancellation.
-fn asked_back(history: &[Entry]) -> Option<u64> {
+fn rollback_revision(history: &[Entry]) -> Option<u64> {
     let planned = history.iter().position(|e| e.kind == "UpdatePlanned")?;
     let asked = history[planned..].iter().find(|e| e.kind == "RollbackRequested")?;
     let cancelled = |e: &Entry| e.kind == "CancelRequested" && e.revision < asked.revision;
@@ -29,7 +29,7 @@ fn asked_back(history: &[Entry]) -> Option<u64> {
 /// Whether the update is paused: from the pause command until a resume or a rollback. Approvals and retries are also
 /// acknowledged with `UpdateResumed`, but do not end a pause.
 pub fn paused(history: &[Entry]) -> bool {
-    let back = asked_back(history);
+    let back = rollback_revision(history);
     let says = history.iter().rev().find_map(|e| match e.kind.as_str() {
         "RollbackRequested" if back == Some(e.revision) => Some(false),
         "PauseRequested" if e.data.is_object() => Some(true),
@@ -44,14 +44,14 @@ pub fn paused(history: &[Entry]) -> bool {
 fn held(history: &[Entry]) -> bool {
     let hold = history.first().is_some_and(|e| e.text("onFailure") == "hold");
     // A rollback or cancellation is final, regardless of later failures.
-    let word = goes_back(history) || history.iter().any(|e| e.kind == "CancelRequested");
+    let word = is_rolling_back(history) || history.iter().any(|e| e.kind == "CancelRequested");
     let failed = history.iter().rposition(fails);
-    let said = |at: usize| history[at..].iter().any(|e| says_what_becomes_of(history, e, at as u64));
+    let said = |at: usize| history[at..].iter().any(|e| decides_failure(history, e, at as u64));
     hold && !word && failed.is_some_and(|at| !said(at))
 }
 
 /// Whether `e` is an operator's decision about the failure at revision `failure`.
-pub fn says_what_becomes_of(history: &[Entry], e: &Entry, failure: u64) -> bool {
+pub fn decides_failure(history: &[Entry], e: &Entry, failure: u64) -> bool {
     let waits = |r: u64| history.get(r as usize).is_some_and(|f| f.kind == "UpdateParked" || fails(f));
     match e.kind.as_str() {
         "RollbackRequested" | "CancelRequested" => true,
@@ -84,7 +84,7 @@ pub fn results(history: &[Entry]) -> BTreeMap<&str, &Entry> {
 }
 
 /// Checks a fact against the request and the commands. `wall` is the wall clock when the fact was sent.
-pub fn judge(
+pub fn check(
     history: &[Entry],
     entry: &Entry,
     sent: Duration,
@@ -111,22 +111,22 @@ pub fn judge(
     if entry.kind == "UpdateAccepted"
         && let Some(at) =
             request.get("notBefore").and_then(Value::as_str).and_then(|t| t.parse::<jiff::Timestamp>().ok())
-        && wall.is_some_and(|wall| at.duration_since(wall).as_secs_f64() > HASTE)
+        && wall.is_some_and(|wall| at.duration_since(wall).as_secs_f64() > TOLERANCE)
     {
         broken.push(("window", format!("before {at}")));
     }
     // An operator's rollback starts immediately. An automatic rollback after a failure respects the window.
     if begins
-        && asked_back(history).is_none()
+        && rollback_revision(history).is_none()
         && let (Some(window), Some(wall)) = (request.get("window"), wall)
         && !open(window, wall)
-        && !open(window, wall - jiff::SignedDuration::from_secs_f64(HASTE))
+        && !open(window, wall - jiff::SignedDuration::from_secs_f64(TOLERANCE))
     {
         broken.push(("window", format!("at {wall} the window is closed")));
     }
     let gates = request.get("gates").and_then(Value::as_array);
     if matches!(entry.kind.as_str(), "PriorityLoweringRequested" | "ResignationRequested")
-        && !goes_back(history)
+        && !is_rolling_back(history)
         && gates.is_some_and(|g| g.contains(&Value::from("beforeLeader")))
         && !approved(history, "beforeLeader", node)
     {
@@ -171,7 +171,7 @@ pub fn judge(
                 ));
             }
         }
-        "UpdateFailed" | "UpdateCancelled" => went_back(history, entry, &mut broken),
+        "UpdateFailed" | "UpdateCancelled" => check_rollback(history, entry, &mut broken),
         _ => {}
     }
     broken
@@ -215,7 +215,7 @@ fn selected(
     if history.iter().rposition(gone) > history.iter().rposition(word) {
         broken.push(("data", "a node lost its data, and no operator has decided how to continue".into()));
     }
-    if goes_back(history) {
+    if is_rolling_back(history) {
         return;
     }
     let results = results(history);
@@ -223,7 +223,7 @@ fn selected(
     let turn_ends = |e: &&Entry| matches!(e.kind.as_str(), "NodeUpdated" | "NodeRolledBack" | "NodeFailed");
     if let Some(dwell) = request.get("dwellSeconds").and_then(Value::as_f64)
         && let Some(last) = history.iter().filter(turn_ends).map(|e| e.at).max()
-        && sent.saturating_sub(last).as_secs_f64() + HASTE < dwell
+        && sent.saturating_sub(last).as_secs_f64() + TOLERANCE < dwell
     {
         broken.push(("dwell", format!("{:.1} s after the previous node", sent.saturating_sub(last).as_secs_f64())));
     }
@@ -242,13 +242,13 @@ fn selected(
 }
 
 /// After a rollback, every updated node has its previous type, unless an event records a failure.
-fn went_back(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str, String)>) {
+fn check_rollback(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str, String)>) {
     let cancelled = history.iter().any(|e| e.kind == "CancelRequested");
     let plan = history.iter().find(|e| e.kind == "UpdatePlanned");
     let failed = history.iter().any(|e| e.kind == "NodeFailed");
     let obeyed = plan.is_some_and(|p| {
         let by_command = history.iter().any(|e| e.kind == "RollbackRequested" && e.revision > p.revision);
-        by_command || history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll") && goes_back(history)
+        by_command || history.first().is_some_and(|e| e.text("onFailure") == "rollBackAll") && is_rolling_back(history)
     });
     // A node that could not be rolled back ends the rollback. A restart changes no type, so a different type is an
     // external change.

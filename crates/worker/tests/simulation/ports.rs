@@ -24,9 +24,9 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::bugs::Bug;
-use crate::judge::{Asked, Judge, who};
+use crate::invariants::{Checker, StoreRequest, who};
 use crate::maintenance::{Hooks, Script};
-use crate::scenario::{EC2_CODES, Planned, Side, Site, UNANSWERED, Wire, Wrong};
+use crate::scenario::{EC2_CODES, FaultKind, Planned, Side, Site, UNKNOWN_OUTCOME_CODES, Wire};
 
 /// The event store client's timeout for one request.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
@@ -38,18 +38,18 @@ const APPENDS_LATE: Duration = Duration::from_secs(12);
 const IN_FLIGHT: Duration = Duration::from_secs(4);
 
 /// The state that all workers of a run share.
-pub struct Stage {
+pub struct Shared {
     pub cluster: SimWorld,
     pub store: SimWorld,
     pub store_elsewhere: bool,
-    pub judge: Mutex<Judge>,
+    pub checker: Mutex<Checker>,
     pub wire: Wire,
     /// Whether network faults are still injected.
     pub faulty: AtomicBool,
     /// The minimum duration of an append while the event store is slow.
     pub appends_take: Mutex<Option<Duration>>,
     /// The offset of the wall clock, in seconds.
-    pub calendar: Mutex<i64>,
+    pub clock_offset: Mutex<i64>,
     pub bug: Option<Bug>,
     pub planned: Option<Planned>,
     pub script: Script,
@@ -57,34 +57,34 @@ pub struct Stage {
     pub counted: [AtomicUsize; 2],
 }
 
-impl Stage {
-    pub fn judge<T>(&self, f: impl FnOnce(&mut Judge) -> T) -> T {
-        f(&mut self.judge.lock().unwrap())
+impl Shared {
+    pub fn checker<T>(&self, f: impl FnOnce(&mut Checker) -> T) -> T {
+        f(&mut self.checker.lock().unwrap())
     }
 
     /// Lets the checker observe the current state, then calls `f` with the checker and the cluster.
-    pub fn look<T>(&self, f: impl FnOnce(&mut Judge, &mut esdb_rollout_sim::world::World) -> T) -> T {
+    pub fn observe<T>(&self, f: impl FnOnce(&mut Checker, &mut esdb_rollout_sim::world::World) -> T) -> T {
         if self.store_elsewhere {
             self.store.with(|store| {
                 self.cluster.with(|cluster| {
-                    self.judge(|j| {
-                        j.look(cluster, store);
-                        f(j, cluster)
+                    self.checker(|c| {
+                        c.observe(cluster, store);
+                        f(c, cluster)
                     })
                 })
             })
         } else {
             self.cluster.with(|w| {
-                self.judge(|j| {
-                    j.look(w, w);
-                    f(j, w)
+                self.checker(|c| {
+                    c.observe(w, w);
+                    f(c, w)
                 })
             })
         }
     }
 
     /// Counts an append or call, and returns the fault planned for it, if any.
-    pub fn plan(&self, site: Site) -> Option<Wrong> {
+    pub fn plan(&self, site: Site) -> Option<FaultKind> {
         let at = self.counted[site as usize].fetch_add(1, Ordering::SeqCst);
         let wrong = self.planned.filter(|p| p.site == site && p.at == at)?.wrong;
         self.note(format_args!("{wrong:?}"));
@@ -92,16 +92,16 @@ impl Stage {
     }
 
     /// Steps the wall clock of all machines.
-    pub fn step_calendar(&self, step: impl FnOnce(&mut i64)) {
-        let mut calendar = self.calendar.lock().unwrap();
-        step(&mut calendar);
+    pub fn step_wall_clock(&self, step: impl FnOnce(&mut i64)) {
+        let mut clock_offset = self.clock_offset.lock().unwrap();
+        step(&mut clock_offset);
         let now = self.cluster.with(|w| w.now());
-        self.judge(|j| j.calendar_steps(now, *calendar));
+        self.checker(|c| c.clock_stepped(now, *clock_offset));
     }
 
     pub fn note(&self, what: impl std::fmt::Display) {
         let now = self.cluster.with(|w| w.now());
-        self.judge(|j| j.note(now, what));
+        self.checker(|c| c.note(now, what));
     }
 }
 
@@ -112,7 +112,7 @@ fn lasts(until: &Mutex<Instant>, for_: Duration) {
 }
 
 /// One process (incarnation) of a worker.
-pub struct Life {
+pub struct WorkerProcess {
     pub incarnation: Incarnation,
     dead: AtomicBool,
     pub died: Notify,
@@ -123,11 +123,11 @@ pub struct Life {
     random: Mutex<Random>,
 }
 
-impl Life {
+impl WorkerProcess {
     pub fn new(seed: u64, worker: usize, number: u32) -> Arc<Self> {
         let now = Instant::now();
         let incarnation = Incarnation(uuid::Uuid::from_u128(((worker as u128 + 1) << 16) | u128::from(number)));
-        Arc::new(Life {
+        Arc::new(WorkerProcess {
             incarnation,
             dead: AtomicBool::new(false),
             died: Notify::new(),
@@ -187,9 +187,9 @@ type Reserved = Vec<(Instant, Vec<Reservation>)>;
 
 /// A worker's ports.
 #[derive(Clone)]
-pub struct Wired {
-    pub stage: Arc<Stage>,
-    pub life: Arc<Life>,
+pub struct FaultyPorts {
+    pub shared: Arc<Shared>,
+    pub life: Arc<WorkerProcess>,
     pub log: Arc<dyn EventLog>,
     pub admin: Arc<dyn ClusterAdmin>,
     pub fleet: Arc<dyn Fleet>,
@@ -209,14 +209,14 @@ pub struct Wired {
     pub own_ids: Arc<Mutex<BTreeMap<uuid::Uuid, uuid::Uuid>>>,
 }
 
-impl Wired {
+impl FaultyPorts {
     pub fn draw<T>(&self, f: impl FnOnce(&mut Random) -> T) -> T {
         f(&mut self.life.random.lock().unwrap())
     }
 
     fn chance(&self, percent: impl Fn(&Wire) -> u32) -> bool {
-        let percent = percent(&self.stage.wire);
-        percent > 0 && self.stage.faulty.load(Ordering::SeqCst) && self.draw(|r| r.percent(percent))
+        let percent = percent(&self.shared.wire);
+        percent > 0 && self.shared.faulty.load(Ordering::SeqCst) && self.draw(|r| r.percent(percent))
     }
 
     /// Crashes the worker here, with the scenario's crash probability.
@@ -224,23 +224,23 @@ impl Wired {
         if self.life.is_dead() {
             std::future::pending::<()>().await;
         }
-        let permille = u64::from(self.stage.wire.crash_permille);
-        if permille > 0 && self.stage.faulty.load(Ordering::SeqCst) && self.draw(|r| r.below(1000) < permille) {
+        let permille = u64::from(self.shared.wire.crash_permille);
+        if permille > 0 && self.shared.faulty.load(Ordering::SeqCst) && self.draw(|r| r.below(1000) < permille) {
             self.die(where_).await;
         }
     }
 
     pub async fn die(&self, where_: &str) {
-        self.stage.note(format_args!("{} dies {where_}", who(self.life.incarnation)));
+        self.shared.note(format_args!("{} dies {where_}", who(self.life.incarnation)));
         self.life.end();
         self.life.died.notify_one();
         std::future::pending::<()>().await;
     }
 
     /// Delivers a response, after the scenario's latency and after any pause of the worker.
-    pub async fn back<T>(&self, answer: T) -> T {
-        let slow = self.stage.wire.slow_ms;
-        if slow > 0 && self.stage.faulty.load(Ordering::SeqCst) {
+    pub async fn deliver<T>(&self, answer: T) -> T {
+        let slow = self.shared.wire.slow_ms;
+        if slow > 0 && self.shared.faulty.load(Ordering::SeqCst) {
             let late = self.draw(|r| r.millis(0, slow));
             sleep(late).await;
         }
@@ -257,7 +257,7 @@ impl Wired {
     }
 
     fn index_of(&self, node: &Address) -> usize {
-        let found = self.stage.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
+        let found = self.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
         found.expect("a node of the cluster")
     }
 
@@ -267,21 +267,21 @@ impl Wired {
 
     fn acknowledged(&self, stream: &StreamName) {
         if let Some(update) = Self::of_update(stream) {
-            let now = self.stage.cluster.with(|w| w.now());
-            self.stage.judge(|j| j.acknowledges(self.life.incarnation, update, now));
+            let now = self.shared.cluster.with(|w| w.now());
+            self.shared.checker(|c| c.acknowledges(self.life.incarnation, update, now));
         }
     }
 
     /// Reports to the checker that an append to an update's stream has returned.
     fn came_back(&self, stream: &StreamName, taken: bool, after: Duration) {
         if let Some(update) = Self::of_update(stream) {
-            let now = self.stage.cluster.with(|w| w.now());
-            self.stage.judge(|j| j.writes(self.life.incarnation, update, now, taken.then_some(after)));
+            let now = self.shared.cluster.with(|w| w.now());
+            self.shared.checker(|c| c.writes(self.life.incarnation, update, now, taken.then_some(after)));
         }
     }
 
-    fn served(&self, asked: Asked, served: bool) {
-        self.stage.judge(|j| j.answers(self.life.incarnation, asked, served));
+    fn served(&self, asked: StoreRequest, served: bool) {
+        self.shared.checker(|c| c.answers(self.life.incarnation, asked, served));
     }
 
     fn counted(stream: &StreamName) -> bool {
@@ -292,10 +292,10 @@ impl Wired {
         if self.life.is_cut(Side::Store) {
             sleep(Duration::from_secs(5)).await;
         } else if self.chance(|w| w.read_lost) {
-            self.served(Asked::Read, false);
-            let now = self.stage.cluster.with(|w| w.now());
+            self.served(StoreRequest::Read, false);
+            let now = self.shared.cluster.with(|w| w.now());
             let after = self.draw(|r| r.millis(1, 5000));
-            self.stage.judge(|j| j.read_fails(self.life.incarnation, now, after));
+            self.shared.checker(|c| c.read_fails(self.life.incarnation, now, after));
             sleep(after).await;
         } else {
             return Ok(());
@@ -310,16 +310,16 @@ impl Wired {
         events: Vec<NewEvent>,
     ) -> Result<Appended, AppendError> {
         let unknown = || AppendError::Unknown { stream: stream.clone(), found: "no response".into() };
-        let now = self.stage.cluster.with(|w| w.now());
-        self.stage.judge(|j| events.iter().for_each(|e| j.sends(e.id, &e.event_type, self.life.incarnation, now)));
+        let now = self.shared.cluster.with(|w| w.now());
+        self.shared.checker(|c| events.iter().for_each(|e| c.sends(e.id, &e.event_type, self.life.incarnation, now)));
         if self.life.is_cut(Side::Store) {
             sleep(Duration::from_secs(5)).await;
             return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
         }
-        let planned = if Self::counted(stream) { self.stage.plan(Site::Append) } else { None };
+        let planned = if Self::counted(stream) { self.shared.plan(Site::Append) } else { None };
         match planned {
-            Some(Wrong::CrashBefore) => self.die("before an append").await,
-            Some(Wrong::LostUnheard) => {
+            Some(FaultKind::CrashBefore) => self.die("before an append").await,
+            Some(FaultKind::RequestLost) => {
                 sleep(Duration::from_secs(5)).await;
                 return Err(unknown());
             }
@@ -330,16 +330,16 @@ impl Wired {
             sleep(after).await;
             return Err(unknown());
         }
-        let slow = *self.stage.appends_take.lock().unwrap();
+        let slow = *self.shared.appends_take.lock().unwrap();
         let slow = slow
-            .filter(|_| self.stage.faulty.load(Ordering::SeqCst))
+            .filter(|_| self.shared.faulty.load(Ordering::SeqCst))
             .map(|least| self.draw(|r| r.millis(least.as_millis() as u64, 2 * least.as_millis() as u64)));
         // An append that was sent arrives even if the sender crashes.
-        let (log, to, wired) = (self.log.clone(), stream.clone(), self.clone());
+        let (log, to, ports) = (self.log.clone(), stream.clone(), self.clone());
         let late = self.chance(|w| w.append_late).then(|| self.draw(|r| r.millis(1, APPENDS_LATE.as_millis() as u64)));
-        let late = if planned == Some(Wrong::Late) { Some(Duration::from_secs(7)) } else { late };
+        let late = if planned == Some(FaultKind::Late) { Some(Duration::from_secs(7)) } else { late };
         let again = match planned {
-            Some(Wrong::Twice(after)) => Some(Duration::from_millis(after)),
+            Some(FaultKind::Twice(after)) => Some(Duration::from_millis(after)),
             Some(_) | None => self.chance(|w| w.append_twice).then_some(Duration::ZERO),
         };
         let sent = tokio::spawn(async move {
@@ -348,7 +348,7 @@ impl Wired {
             if let Some(after) = again {
                 let once_more = async move {
                     let again = log.append(&to, expected, events).await;
-                    wired.stage.note(format_args!("sent twice: {again:?}"));
+                    ports.shared.note(format_args!("sent twice: {again:?}"));
                 };
                 if after.is_zero() {
                     once_more.await;
@@ -368,14 +368,14 @@ impl Wired {
         let Ok(answer) = timeout(CALL_BUDGET, sent).await else { return Err(unknown()) };
         let answer = answer.expect("an append does not panic");
         match planned {
-            Some(Wrong::CrashAfter) => self.die("after an append").await,
-            Some(Wrong::DoneUnheard) => {
+            Some(FaultKind::CrashAfter) => self.die("after an append").await,
+            Some(FaultKind::ResponseLost) => {
                 sleep(Duration::from_secs(5)).await;
                 return Err(unknown());
             }
             Some(_) | None => {}
         }
-        if self.chance(|w| w.append_answer_lost) {
+        if self.chance(|w| w.append_response_lost) {
             let after = self.draw(|r| r.millis(1, 4000));
             sleep(after).await;
             return Err(unknown());
@@ -391,86 +391,88 @@ impl Wired {
         &self,
         call: Call,
         effect: impl Fn() -> F + Send + 'static,
-        refusal: impl Fn(Wrong) -> T,
+        refusal: impl Fn(FaultKind) -> T,
         faults: impl Fn(&Self) -> CallFault<T>,
     ) -> T {
         self.may_die(&format!("before: {call}")).await;
-        let planned = self.stage.plan(Site::Call);
-        if planned == Some(Wrong::CrashBefore) {
+        let planned = self.shared.plan(Site::Call);
+        if planned == Some(FaultKind::CrashBefore) {
             self.die(&format!("before: {call}")).await;
         }
         let me = self.life.incarnation;
-        self.stage.look(|judge, world| judge.call(world, me, &call));
+        self.shared.observe(|checker, world| checker.call(world, me, &call));
         let what = call.to_string();
         if planned.is_some() {
             self.ec2_fails(Some(&call));
         }
         let fault = match planned {
-            None | Some(Wrong::CrashBefore | Wrong::CrashAfter) => faults(self),
-            Some(Wrong::CrashDuring) => {
-                self.stage.note(format_args!("{} dies meanwhile", who(me)));
+            None | Some(FaultKind::CrashBefore | FaultKind::CrashAfter) => faults(self),
+            Some(FaultKind::CrashDuring) => {
+                self.shared.note(format_args!("{} dies meanwhile", who(me)));
                 self.life.end();
                 CallFault::Late(IN_FLIGHT)
             }
             Some(
-                wrong @ (Wrong::Soon
-                | Wrong::Capacity
-                | Wrong::Unsettled
-                | Wrong::Mending
-                | Wrong::Credentials
-                | Wrong::Never
-                | Wrong::LostFault),
+                wrong @ (FaultKind::Transient
+                | FaultKind::Capacity
+                | FaultKind::Unsettled
+                | FaultKind::Unauthorized
+                | FaultKind::Credentials
+                | FaultKind::Permanent
+                | FaultKind::ErrorWithoutEffect),
             ) => CallFault::Refused(refusal(wrong)),
-            Some(Wrong::DoneFault) => CallFault::AnswerLost(refusal(Wrong::DoneFault), Duration::ZERO),
-            Some(Wrong::DoneUnheard) => CallFault::Late(Duration::ZERO),
-            Some(Wrong::Late) => CallFault::Late(Duration::from_millis(9_900)),
-            Some(Wrong::LostUnheard) => CallFault::Lost,
-            Some(Wrong::Twice(after)) => CallFault::Twice(Duration::from_millis(after)),
+            Some(FaultKind::ErrorAfterEffect) => {
+                CallFault::ResponseLost(refusal(FaultKind::ErrorAfterEffect), Duration::ZERO)
+            }
+            Some(FaultKind::ResponseLost) => CallFault::Late(Duration::ZERO),
+            Some(FaultKind::Late) => CallFault::Late(Duration::from_millis(9_900)),
+            Some(FaultKind::RequestLost) => CallFault::Lost,
+            Some(FaultKind::Twice(after)) => CallFault::Twice(Duration::from_millis(after)),
         };
         let answer = match fault {
             CallFault::None => tokio::spawn(effect()).await.expect("a call does not panic"),
             CallFault::Twice(after) => {
                 let answer = tokio::spawn(effect()).await.expect("a call does not panic");
-                let stage = self.stage.clone();
+                let shared = self.shared.clone();
                 tokio::spawn(async move {
                     sleep(after).await;
-                    stage.note(format_args!("arrives once more: {what}"));
+                    shared.note(format_args!("arrives once more: {what}"));
                     effect().await;
                 });
                 answer
             }
             CallFault::Lost => {
-                self.stage.note(format_args!("lost: {what}"));
-                self.stage.judge(|j| j.refused(&call));
+                self.shared.note(format_args!("lost: {what}"));
+                self.shared.checker(|c| c.refused(&call));
                 std::future::pending().await
             }
             CallFault::Refused(error) => {
-                self.stage.note(format_args!("refused: {what}"));
-                self.stage.judge(|j| j.refused(&call));
+                self.shared.note(format_args!("refused: {what}"));
+                self.shared.checker(|c| c.refused(&call));
                 error
             }
-            CallFault::AnswerLost(error, after) => {
+            CallFault::ResponseLost(error, after) => {
                 let done = tokio::spawn(effect());
                 sleep(after).await;
                 drop(done.await);
-                self.stage.note(format_args!("response lost: {what}"));
+                self.shared.note(format_args!("response lost: {what}"));
                 error
             }
             CallFault::Late(after) => {
-                let stage = self.stage.clone();
+                let shared = self.shared.clone();
                 tokio::spawn(async move {
                     sleep(after).await;
-                    stage.note(format_args!("arrives late: {what}"));
+                    shared.note(format_args!("arrives late: {what}"));
                     effect().await;
                 });
                 std::future::pending().await
             }
         };
         self.may_die(&format!("after: {call}")).await;
-        if planned == Some(Wrong::CrashAfter) {
+        if planned == Some(FaultKind::CrashAfter) {
             self.die(&format!("after: {call}")).await;
         }
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn fleet_call(&self, call: Call) -> Result<Done, FleetError> {
@@ -484,9 +486,9 @@ impl Wired {
             Call::Untag { .. } => "DeleteTags",
             Call::SetPriority { .. } | Call::Resign { .. } => "not an EC2 call",
         };
-        let (again, stage) = (call.clone(), self.stage.clone());
+        let (again, shared) = (call.clone(), self.shared.clone());
         let effect = move || {
-            let (fleet, call, stage) = (fleet.clone(), again.clone(), stage.clone());
+            let (fleet, call, shared) = (fleet.clone(), again.clone(), shared.clone());
             async move {
                 match call {
                     Call::StopInstance { instance } => fleet.stop(&instance).await,
@@ -494,7 +496,7 @@ impl Wired {
                     Call::StartInstance { instance } => fleet.start(&instance).await,
                     Call::RebootInstance { instance } => {
                         let done = fleet.reboot(&instance).await?;
-                        stage.look(|judge, world| judge.rebooted(world, &instance));
+                        shared.observe(|checker, world| checker.rebooted(world, &instance));
                         Ok(done)
                     }
                     Call::Tag { instance, value } => fleet.tag(&instance, &value).await,
@@ -509,40 +511,40 @@ impl Wired {
         };
         let refusal = |wrong| {
             let code = match wrong {
-                Wrong::Capacity => "InsufficientInstanceCapacity",
-                Wrong::Unsettled => "IncorrectInstanceState",
-                Wrong::Mending => "UnauthorizedOperation",
-                Wrong::Credentials => "RequestExpired",
-                Wrong::Never => "InvalidParameterValue",
-                Wrong::DoneFault | Wrong::LostFault => "InternalError",
+                FaultKind::Capacity => "InsufficientInstanceCapacity",
+                FaultKind::Unsettled => "IncorrectInstanceState",
+                FaultKind::Unauthorized => "UnauthorizedOperation",
+                FaultKind::Credentials => "RequestExpired",
+                FaultKind::Permanent => "InvalidParameterValue",
+                FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => "InternalError",
                 _ => "RequestLimitExceeded",
             };
             error(code, classify(code))
         };
-        let fault = |wired: &Self| {
-            if wired.life.is_cut(Side::Ec2) {
+        let fault = |ports: &Self| {
+            if ports.life.is_cut(Side::Ec2) {
                 return CallFault::Refused(error("Unreachable", CallClass::Unknown));
             }
-            if wired.chance(|w| w.ec2_refused) {
-                let code = wired.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
+            if ports.chance(|w| w.ec2_refused) {
+                let code = ports.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
                 return CallFault::Refused(error(code, classify(code)));
             }
-            if wired.chance(|w| w.ec2_answer_lost) {
-                let after = wired.draw(|r| r.millis(1, 9000));
-                let code = wired.draw(|r| r.pick(UNANSWERED)).expect("the list is not empty");
-                return CallFault::AnswerLost(error(code, classify(code)), after);
+            if ports.chance(|w| w.ec2_response_lost) {
+                let after = ports.draw(|r| r.millis(1, 9000));
+                let code = ports.draw(|r| r.pick(UNKNOWN_OUTCOME_CODES)).expect("the list is not empty");
+                return CallFault::ResponseLost(error(code, classify(code)), after);
             }
-            if wired.chance(|w| w.ec2_late) {
-                return CallFault::Late(wired.draw(|r| r.millis(1, 9900)));
+            if ports.chance(|w| w.ec2_late) {
+                return CallFault::Late(ports.draw(|r| r.millis(1, 9900)));
             }
             CallFault::None
         };
         let what = call.clone();
         let answer = self
-            .calls(call, effect, refusal, |wired| {
-                let fault = fault(wired);
+            .calls(call, effect, refusal, |ports| {
+                let fault = fault(ports);
                 if !matches!(fault, CallFault::None) {
-                    wired.ec2_fails(Some(&what));
+                    ports.ec2_fails(Some(&what));
                 }
                 fault
             })
@@ -554,19 +556,19 @@ impl Wired {
     }
 
     /// The crash point before an action that is not a [`Call`]. Returns the fault planned for the action.
-    pub async fn leaves(&self, what: &str) -> Option<Wrong> {
+    pub async fn before_action(&self, what: &str) -> Option<FaultKind> {
         self.may_die(&format!("before: {what}")).await;
-        let planned = self.stage.plan(Site::Call);
-        if planned == Some(Wrong::CrashBefore) {
+        let planned = self.shared.plan(Site::Call);
+        if planned == Some(FaultKind::CrashBefore) {
             self.die(&format!("before: {what}")).await;
         }
-        self.stage.note(format_args!("{} calls: {what}", who(self.life.incarnation)));
+        self.shared.note(format_args!("{} calls: {what}", who(self.life.incarnation)));
         planned
     }
 
     /// Crashes the worker if the planned fault is `here`, and otherwise with the scenario's crash probability.
-    pub async fn crash_point(&self, here: Wrong, planned: Option<Wrong>) {
-        let where_ = if here == Wrong::CrashDuring { "meanwhile" } else { "after that" };
+    pub async fn crash_point(&self, here: FaultKind, planned: Option<FaultKind>) {
+        let where_ = if here == FaultKind::CrashDuring { "meanwhile" } else { "after that" };
         if planned == Some(here) {
             self.die(where_).await;
         }
@@ -577,48 +579,48 @@ impl Wired {
     async fn capacity_call<F: Future<Output = Result<Done, FleetError>> + Send + 'static>(
         &self,
         what: String,
-        judged: impl FnOnce(&mut Judge, Duration),
+        check: impl FnOnce(&mut Checker, Duration),
         effect: impl FnOnce() -> F,
     ) -> Result<Done, FleetError> {
-        let planned = self.leaves(&what).await;
-        self.stage.look(|judge, world| judged(judge, world.now()));
+        let planned = self.before_action(&what).await;
+        self.shared.observe(|checker, world| check(checker, world.now()));
         let fails = |code: &str| {
             let (call, message, request_id) = ("a call".into(), "injected fault".into(), None);
             Err(FleetError { call, class: classify(code), code: code.into(), message, request_id })
         };
         if self.life.is_cut(Side::Ec2) {
-            return self.back(fails("Unreachable")).await;
+            return self.deliver(fails("Unreachable")).await;
         }
         if self.chance(|w| w.ec2_refused) {
             let code = self.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");
-            self.stage.note(format_args!("refused: {what}"));
-            return self.back(fails(code)).await;
+            self.shared.note(format_args!("refused: {what}"));
+            return self.deliver(fails(code)).await;
         }
         let late = self.chance(|w| w.ec2_late).then(|| self.draw(|r| r.millis(1, 9900)));
-        let late = if planned == Some(Wrong::CrashDuring) { Some(IN_FLIGHT) } else { late };
-        let (effect, stage) = (effect(), self.stage.clone());
+        let late = if planned == Some(FaultKind::CrashDuring) { Some(IN_FLIGHT) } else { late };
+        let (effect, shared) = (effect(), self.shared.clone());
         let done = tokio::spawn(async move {
             if let Some(late) = late {
                 sleep(late).await;
-                stage.note(format_args!("arrives late: {what}"));
+                shared.note(format_args!("arrives late: {what}"));
             }
             effect.await
         });
         if late.is_some() {
-            self.crash_point(Wrong::CrashDuring, planned).await;
+            self.crash_point(FaultKind::CrashDuring, planned).await;
             return std::future::pending().await;
         }
         let answer = done.await.expect("a call does not panic");
-        self.crash_point(Wrong::CrashAfter, planned).await;
-        let is_lost = self.chance(|w| w.ec2_answer_lost);
-        let lost = || fails(self.draw(|r| r.pick(UNANSWERED)).expect("the list is not empty"));
-        self.back(if is_lost { lost() } else { answer }).await
+        self.crash_point(FaultKind::CrashAfter, planned).await;
+        let is_lost = self.chance(|w| w.ec2_response_lost);
+        let lost = || fails(self.draw(|r| r.pick(UNKNOWN_OUTCOME_CODES)).expect("the list is not empty"));
+        self.deliver(if is_lost { lost() } else { answer }).await
     }
 
     /// Reports to the checker that an EC2 request failed or had an unknown outcome.
     fn ec2_fails(&self, call: Option<&Call>) {
-        let now = self.stage.cluster.with(|w| w.now());
-        self.stage.judge(|j| j.ec2_fails(now, call));
+        let now = self.shared.cluster.with(|w| w.now());
+        self.shared.checker(|c| c.ec2_fails(now, call));
     }
 
     async fn node_call(&self, node: &Address, call: Call) -> Result<(), NodeError> {
@@ -639,11 +641,11 @@ impl Wired {
                 }
             }
         };
-        self.tells(node, call, effect).await
+        self.mutating_node_request(node, call, effect).await
     }
 
     /// Sends a mutating request to a node. The checker treats it as `call`.
-    async fn tells<T: Send + 'static, F: Future<Output = Result<T, NodeError>> + Send + 'static>(
+    async fn mutating_node_request<T: Send + 'static, F: Future<Output = Result<T, NodeError>> + Send + 'static>(
         &self,
         node: &Address,
         call: Call,
@@ -651,36 +653,40 @@ impl Wired {
     ) -> Result<T, NodeError> {
         let refusal = |wrong| {
             let status = match wrong {
-                Wrong::Mending => 401,
-                Wrong::Never => 404,
-                Wrong::DoneFault | Wrong::LostFault => 500,
+                FaultKind::Unauthorized => 401,
+                FaultKind::Permanent => 404,
+                FaultKind::ErrorAfterEffect | FaultKind::ErrorWithoutEffect => 500,
                 _ => 503,
             };
             Err(NodeError::Status { node: node.clone(), what: "the call".into(), status })
         };
-        self.calls(call, effect, refusal, |wired| {
+        self.calls(call, effect, refusal, |ports| {
             let lost = || Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
-            if wired.life.is_cut(Side::Nodes) {
+            if ports.life.is_cut(Side::Nodes) {
                 return CallFault::Refused(lost());
             }
-            if wired.chance(|w| w.node_call_refused) {
-                let status = wired.draw(|r| r.pick(&[401, 404, 500, 503])).expect("the list is not empty");
+            if ports.chance(|w| w.node_call_refused) {
+                let status = ports.draw(|r| r.pick(&[401, 404, 500, 503])).expect("the list is not empty");
                 return CallFault::Refused(Err(NodeError::Status {
                     node: node.clone(),
                     what: "the call".into(),
                     status,
                 }));
             }
-            if wired.chance(|w| w.node_call_answer_lost) {
-                let after = wired.draw(|r| r.millis(1, 2900));
-                return CallFault::AnswerLost(lost(), after);
+            if ports.chance(|w| w.node_call_response_lost) {
+                let after = ports.draw(|r| r.millis(1, 2900));
+                return CallFault::ResponseLost(lost(), after);
             }
             CallFault::None
         })
         .await
     }
 
-    async fn asks<T>(&self, node: &Address, ask: impl Future<Output = Result<T, NodeError>>) -> Result<T, NodeError> {
+    async fn node_request<T>(
+        &self,
+        node: &Address,
+        ask: impl Future<Output = Result<T, NodeError>>,
+    ) -> Result<T, NodeError> {
         if self.life.is_cut(Side::Nodes) || self.chance(|w| w.node_lost) {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
@@ -690,7 +696,7 @@ impl Wired {
             let after = self.draw(|r| r.millis(1, 2900));
             sleep(after).await;
         }
-        self.back(answer).await
+        self.deliver(answer).await
     }
 }
 
@@ -700,7 +706,7 @@ enum CallFault<T> {
     /// The call has no effect, and returns this response.
     Refused(T),
     /// The call takes effect, but returns this error after the delay.
-    AnswerLost(T, Duration),
+    ResponseLost(T, Duration),
     /// The call takes effect after the delay, and never returns.
     Late(Duration),
     /// The call has no effect, and never returns.
@@ -710,36 +716,36 @@ enum CallFault<T> {
 }
 
 #[async_trait]
-impl EventLog for Wired {
+impl EventLog for FaultyPorts {
     async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
         let kinds: Vec<String> = v.iter().map(|e| e.event_type.clone()).collect();
         let sent = Instant::now();
         if Self::counted(s) {
             self.may_die(&format!("before {}", kinds.join("+"))).await;
         }
-        let answer = match self.stage.bug {
+        let answer = match self.shared.bug {
             Some(bug) => bug.append(self, s, e, v).await,
             None => self.appended(s, e, v).await,
         };
         if Self::counted(s) {
             if let Err(error) = &answer {
-                self.stage.note(format_args!("{}: {}: {error}", who(self.life.incarnation), kinds.join("+")));
+                self.shared.note(format_args!("{}: {}: {error}", who(self.life.incarnation), kinds.join("+")));
             }
             self.may_die(&format!("after {}", kinds.join("+"))).await;
         }
-        let answer = self.back(answer).await;
+        let answer = self.deliver(answer).await;
         // The cancellation that a superseding request appends does not come from the update's driver.
         if kinds != ["CancelRequested"] {
             self.came_back(s, answer.is_ok(), sent.elapsed());
         }
         // A conflict does not count as served, because the conflicting event may never be committed.
-        self.served(Asked::Append, answer.is_ok());
+        self.served(StoreRequest::Append, answer.is_ok());
         answer
     }
 
     async fn read(&self, s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
         if let Err(failed) = self.read_fails(s.as_str()).await {
-            return self.back(failed).await;
+            return self.deliver(failed).await;
         }
         let mut answer = self.log.read(s, from, max).await;
         // The driver reads incrementally. A read from the beginning is for a command, and the driver does not learn of
@@ -747,31 +753,31 @@ impl EventLog for Wired {
         if answer.is_ok() && from > Revision(0) {
             self.acknowledged(s);
         }
-        if let (Some(bug), Ok(events)) = (self.stage.bug, &mut answer) {
+        if let (Some(bug), Ok(events)) = (self.shared.bug, &mut answer) {
             let own_ids = self.own_ids.lock().unwrap();
             for event in events {
                 event.id = own_ids.get(&event.id).copied().unwrap_or(event.id);
                 bug.reads(event);
             }
         }
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
         if let Err(failed) = self.read_fails(s.as_str()).await {
-            return self.back(failed).await;
+            return self.deliver(failed).await;
         }
         let mut answer = self.log.read_last(s).await;
-        if let (Some(bug), Ok(Some(event))) = (self.stage.bug, &mut answer) {
+        if let (Some(bug), Ok(Some(event))) = (self.shared.bug, &mut answer) {
             bug.reads_last(self, s, event);
         }
-        self.served(Asked::Read, answer.is_ok());
-        self.back(answer).await
+        self.served(StoreRequest::Read, answer.is_ok());
+        self.deliver(answer).await
     }
 
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         let answer = self.log.end_of_log().await;
-        self.served(Asked::Read, answer.is_ok());
+        self.served(StoreRequest::Read, answer.is_ok());
         answer
     }
 
@@ -817,31 +823,31 @@ impl EventLog for Wired {
             return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
         }
         let answer = self.log.set_max_count(s, n).await;
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
         if self.life.is_cut(Side::Store) {
-            return self.back(Vec::new()).await;
+            return self.deliver(Vec::new()).await;
         }
         let answer = self.log.read_everywhere(s).await;
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn probe(&self) -> StoreProbe {
         if self.life.is_cut(Side::Store) {
-            return self.back(StoreProbe { voters: 3, ..StoreProbe::default() }).await;
+            return self.deliver(StoreProbe { voters: 3, ..StoreProbe::default() }).await;
         }
         let answer = self.log.probe().await;
-        self.back(answer).await
+        self.deliver(answer).await
     }
 }
 
 #[async_trait]
-impl ClusterAdmin for Wired {
+impl ClusterAdmin for FaultyPorts {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
-        let answer = self.asks(n, self.admin.gossip(n)).await;
-        let mut answer = match self.stage.bug {
+        let answer = self.node_request(n, self.admin.gossip(n)).await;
+        let mut answer = match self.shared.bug {
             Some(bug) => bug.gossip(self, n, answer).await,
             None => answer,
         };
@@ -856,8 +862,8 @@ impl ClusterAdmin for Wired {
     }
 
     async fn live(&self, n: &Address) -> Result<bool, NodeError> {
-        let answer = self.asks(n, self.admin.live(n)).await;
-        if answer.is_err() && self.stage.bug.is_some_and(|bug| bug.passes_for_alive(self, n)) {
+        let answer = self.node_request(n, self.admin.live(n)).await;
+        if answer.is_err() && self.shared.bug.is_some_and(|bug| bug.reports_as_live(self, n)) {
             Ok(true)
         } else {
             answer
@@ -865,36 +871,36 @@ impl ClusterAdmin for Wired {
     }
 
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
-        let answer = self.asks(n, self.admin.cluster_size(n)).await;
-        match self.stage.bug {
+        let answer = self.node_request(n, self.admin.cluster_size(n)).await;
+        match self.shared.bug {
             Some(bug) => bug.cluster_size(self, n, answer).await,
             None => answer,
         }
     }
 
     async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        let mut answer = self.asks(n, self.admin.replication(n)).await;
-        if let (Some(bug), Ok(sent)) = (self.stage.bug, &mut answer) {
+        let mut answer = self.node_request(n, self.admin.replication(n)).await;
+        if let (Some(bug), Ok(sent)) = (self.shared.bug, &mut answer) {
             bug.replication(sent);
         }
         answer
     }
 
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
-        let runs = self.asks(n, self.admin.scavenge(n)).await?;
-        Ok(runs.filter(|_| self.stage.bug != Some(Bug::LosesTheScavenge)))
+        let runs = self.node_request(n, self.admin.scavenge(n)).await?;
+        Ok(runs.filter(|_| self.shared.bug != Some(Bug::LosesTheScavenge)))
     }
 
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
         let index = self.index_of(n);
-        let instance = self.stage.cluster.with(|w| w.instance_of(index).clone());
-        let (admin, node, how, stage) = (self.admin.clone(), n.clone(), *how, self.stage.clone());
+        let instance = self.shared.cluster.with(|w| w.instance_of(index).clone());
+        let (admin, node, how, shared) = (self.admin.clone(), n.clone(), *how, self.shared.clone());
         // The rules for a requested reboot apply.
-        self.tells(n, Call::RebootInstance { instance }, move || {
-            let (admin, node, stage) = (admin.clone(), node.clone(), stage.clone());
+        self.mutating_node_request(n, Call::RebootInstance { instance }, move || {
+            let (admin, node, shared) = (admin.clone(), node.clone(), shared.clone());
             async move {
                 let id = admin.start_scavenge(&node, &how, sync_only).await?;
-                stage.look(|judge, world| judge.scavenge_begins(world, index, &id));
+                shared.observe(|checker, world| checker.scavenge_begins(world, index, &id));
                 Ok(id)
             }
         })
@@ -902,24 +908,24 @@ impl ClusterAdmin for Wired {
     }
 
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
-        let planned = self.leaves(&format!("stop the scavenge of {n}")).await;
+        let planned = self.before_action(&format!("stop the scavenge of {n}")).await;
         let (me, index) = (self.life.incarnation, self.index_of(n));
-        self.stage.look(|judge, world| judge.stops_scavenge(world.now(), me, index));
-        if planned == Some(Wrong::CrashDuring) {
+        self.shared.observe(|checker, world| checker.stops_scavenge(world.now(), me, index));
+        if planned == Some(FaultKind::CrashDuring) {
             let (admin, node, id) = (self.admin.clone(), n.clone(), id.to_owned());
             tokio::spawn(async move {
                 sleep(IN_FLIGHT).await;
                 admin.stop_scavenge(&node, &id).await
             });
         }
-        self.crash_point(Wrong::CrashDuring, planned).await;
-        let answer = self.asks(n, self.admin.stop_scavenge(n, id)).await;
-        self.crash_point(Wrong::CrashAfter, planned).await;
+        self.crash_point(FaultKind::CrashDuring, planned).await;
+        let answer = self.node_request(n, self.admin.stop_scavenge(n, id)).await;
+        self.crash_point(FaultKind::CrashAfter, planned).await;
         answer
     }
 
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
-        self.asks(n, self.admin.scavenged(n, id)).await
+        self.node_request(n, self.admin.scavenged(n, id)).await
     }
 
     /// No loss or extra delay is injected here: the checker can require a worker to act only on a response that it
@@ -930,8 +936,8 @@ impl ClusterAdmin for Wired {
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
         let answer = self.admin.process_start(n).await;
-        let is_heard = self.stage.bug != Some(Bug::OverlooksARestart);
-        self.back(answer).await.map(|began| began.filter(|_| is_heard))
+        let is_heard = self.shared.bug != Some(Bug::OverlooksARestart);
+        self.deliver(answer).await.map(|began| began.filter(|_| is_heard))
     }
 
     /// No loss or extra delay is injected here, as in `process_start`.
@@ -941,13 +947,13 @@ impl ClusterAdmin for Wired {
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
         let answer = self.admin.disk(n).await;
-        let is_heard = self.stage.bug != Some(Bug::OverlooksLostData);
-        self.back(answer).await.map(|disk| disk.filter(|_| is_heard))
+        let is_heard = self.shared.bug != Some(Bug::OverlooksLostData);
+        self.deliver(answer).await.map(|disk| disk.filter(|_| is_heard))
     }
 
     async fn set_priority(&self, n: &Address, p: i32) -> Result<(), NodeError> {
         let call = Call::SetPriority { address: n.clone(), priority: p };
-        match self.stage.bug {
+        match self.shared.bug {
             Some(bug) if bug.forgets(&call) => Ok(()),
             Some(_) | None => self.node_call(n, call).await,
         }
@@ -963,9 +969,9 @@ impl ClusterAdmin for Wired {
 }
 
 #[async_trait]
-impl Fleet for Wired {
+impl Fleet for FaultyPorts {
     fn own_instance(&self) -> Option<&InstanceId> {
-        self.runs_on.as_ref().filter(|_| self.stage.bug != Some(Bug::StopsItsOwnMachine))
+        self.runs_on.as_ref().filter(|_| self.shared.bug != Some(Bug::StopsItsOwnMachine))
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
@@ -986,7 +992,7 @@ impl Fleet for Wired {
             return Err(failure(code.expect("the list is not empty")));
         }
         let mut answer = self.fleet.describe(ids).await.inspect_err(|_| self.ec2_fails(None))?;
-        if let Some(bug) = self.stage.bug {
+        if let Some(bug) = self.shared.bug {
             bug.describe(self, &mut answer);
         }
         let now = Instant::now();
@@ -1009,30 +1015,30 @@ impl Fleet for Wired {
             answer.remove(at);
             self.ec2_fails(None);
         }
-        Ok(self.back(answer).await)
+        Ok(self.deliver(answer).await)
     }
 
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
         let mut answer = self.fleet.find(w).await;
-        if let (Some(bug), Ok(found)) = (self.stage.bug, &mut answer) {
+        if let (Some(bug), Ok(found)) = (self.shared.bug, &mut answer) {
             bug.describe(self, found);
         }
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
         let answer = self.fleet.type_info(t).await;
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
         let answer = self.fleet.inspect(instances).await;
-        self.back(answer).await
+        self.deliver(answer).await
     }
 
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let call = Call::StopInstance { instance: id.clone() };
-        match self.stage.bug {
+        match self.shared.bug {
             Some(bug) => bug.stop(self, call).await,
             None => self.fleet_call(call).await,
         }
@@ -1044,7 +1050,7 @@ impl Fleet for Wired {
 
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
         let call = Call::StartInstance { instance: id.clone() };
-        match self.stage.bug {
+        match self.shared.bug {
             Some(bug) if bug.forgets(&call) => Ok(Done { request_id: None }),
             Some(_) | None => self.fleet_call(call).await,
         }
@@ -1060,7 +1066,7 @@ impl Fleet for Wired {
 
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         let call = Call::Untag { instance: id.clone(), value: value.to_owned() };
-        match self.stage.bug {
+        match self.shared.bug {
             Some(bug) if bug.forgets(&call) => Ok(Done { request_id: None }),
             Some(_) | None => self.fleet_call(call).await,
         }
@@ -1069,13 +1075,13 @@ impl Fleet for Wired {
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         let (fleet, place) = (self.fleet.clone(), place.clone());
         let what = format!("reserve capacity for {} as {}", place.instance, place.instance_type);
-        let (me, tag, stage) = (self.life.incarnation, place.tag.clone(), self.stage.clone());
+        let (me, tag, shared) = (self.life.incarnation, place.tag.clone(), self.shared.clone());
         let effect = || async move {
             let answer = fleet.reserve(&place).await;
-            stage.look(|_, _| ());
+            shared.observe(|_, _| ());
             answer
         };
-        self.capacity_call(what, |judge, now| judge.reserves(now, me, &tag), effect).await
+        self.capacity_call(what, |checker, now| checker.reserves(now, me, &tag), effect).await
     }
 
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
@@ -1083,11 +1089,11 @@ impl Fleet for Wired {
         if fails {
             let (call, code, message) = ("DescribeCapacityReservations".into(), "InternalError".into(), "no".into());
             return self
-                .back(Err(FleetError { call, class: CallClass::Unknown, code, message, request_id: None }))
+                .deliver(Err(FleetError { call, class: CallClass::Unknown, code, message, request_id: None }))
                 .await;
         }
         let mut answer = self.fleet.reserved(update).await?;
-        if let Some(bug) = self.stage.bug {
+        if let Some(bug) = self.shared.bug {
             bug.reserved(self, &mut answer);
         }
         let now = Instant::now();
@@ -1099,48 +1105,53 @@ impl Fleet for Wired {
             kept.push((now, answer));
             kept.iter().find(|(at, _)| now.duration_since(*at) <= age).map(|(_, there)| there.clone())
         };
-        self.back(Ok(then.expect("the current list was just added"))).await
+        self.deliver(Ok(then.expect("the current list was just added"))).await
     }
 
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
-        if self.stage.bug == Some(Bug::ForgetsTheReservation) {
+        if self.shared.bug == Some(Bug::ForgetsTheReservation) {
             return Ok(Done { request_id: None });
         }
         let (fleet, id) = (self.fleet.clone(), id.to_owned());
         let me = self.life.incarnation;
         self.capacity_call(
             format!("cancel {id}"),
-            |judge, now| judge.releases(now, me),
+            |checker, now| checker.releases(now, me),
             || async move { fleet.cancel_reservation(&id).await },
         )
         .await
     }
 }
 
-impl Wired {
+impl FaultyPorts {
     /// Appends with the usual faults but without the injected bug.
-    pub async fn append_as_ever(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
+    pub async fn append_without_bug(
+        &self,
+        s: &StreamName,
+        e: Expected,
+        v: Vec<NewEvent>,
+    ) -> Result<Appended, AppendError> {
         self.appended(s, e, v).await
     }
 
-    pub async fn stop_as_ever(&self, call: Call) -> Result<Done, FleetError> {
+    pub async fn stop_without_bug(&self, call: Call) -> Result<Done, FleetError> {
         self.fleet_call(call).await
     }
 }
 
 /// The worker's clock: normal monotonic time, and a wall clock that can be stepped.
-pub struct Calendar {
-    pub stage: Arc<Stage>,
+pub struct SteppedClock {
+    pub shared: Arc<Shared>,
     pub inner: SystemClock,
 }
 
-impl Clock for Calendar {
+impl Clock for SteppedClock {
     fn now(&self) -> Moment {
         self.inner.now()
     }
 
     fn wall(&self) -> jiff::Timestamp {
-        let off = jiff::SignedDuration::from_secs(*self.stage.calendar.lock().unwrap());
+        let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
         self.inner.wall() + off
     }
 }

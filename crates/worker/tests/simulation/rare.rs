@@ -135,7 +135,7 @@ pub fn draw_rarest(s: &mut Scenario) {
         let begins = |act: &Act| matches!(act, Act::Command(Command::Supersede | Command::Rival));
         s.acts.retain(|(_, act)| !begins(act));
         let at = r.millis(0, s.heal_at.as_millis() as u64);
-        s.acts.extend((0..10).map(|i| (at + Duration::from_secs(5 * i), Act::PersonTerminates)));
+        s.acts.extend((0..10).map(|i| (at + Duration::from_secs(5 * i), Act::OperatorTerminates)));
         s.acts.sort_by_key(|(at, _)| *at);
     }
 }

@@ -9,7 +9,7 @@ use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_sim::world::Random;
 
 use crate::maintenance::{self, Hooks, Script};
-use crate::people::{self, Person};
+use crate::operator::{self, Operator};
 use crate::rare;
 
 /// A fault of the cluster or of a worker, or an operator's action.
@@ -23,16 +23,16 @@ pub enum Act {
     /// Kills the current leader, which causes an unplanned election.
     KillLeader,
     FreezeLeader,
-    PersonStops(usize),
-    PersonStarts(usize),
-    PersonModifies(usize, &'static str),
-    PersonSetsPriority(usize, i32),
+    OperatorStops(usize),
+    OperatorStarts(usize),
+    OperatorModifies(usize, &'static str),
+    OperatorSetsPriority(usize, i32),
     /// Terminates the instance that the product has stopped, if there is one.
-    PersonTerminates,
+    OperatorTerminates,
     /// An installation with a different event store tags the instance, overwriting any existing tag.
-    PersonTags(usize),
+    OperatorTags(usize),
     /// Removes the fencing tag, whichever update it belongs to.
-    PersonUntags(usize),
+    OperatorUntags(usize),
     /// Other customers take all EC2 capacity of this type, including any that is freed, until the repair.
     SellsOut(&'static str),
     /// The node's volume hangs while its sockets stay open. If another voter is down, the event store has a leader but
@@ -104,7 +104,7 @@ pub struct Wire {
     /// An append never arrives.
     pub append_lost: u32,
     /// An append arrives, but its response is lost.
-    pub append_answer_lost: u32,
+    pub append_response_lost: u32,
     /// An append arrives seconds after it timed out.
     pub append_late: u32,
     /// An append arrives twice.
@@ -116,10 +116,10 @@ pub struct Wire {
     /// A view shows a second leader (as real views do for up to 2.5 s after an election).
     pub view_contradicts: u32,
     pub node_call_refused: u32,
-    pub node_call_answer_lost: u32,
+    pub node_call_response_lost: u32,
     /// A mutating EC2 call fails with one of [`EC2_CODES`] and has no effect.
     pub ec2_refused: u32,
-    pub ec2_answer_lost: u32,
+    pub ec2_response_lost: u32,
     /// The call takes effect within ten seconds, but the worker gets no response.
     pub ec2_late: u32,
     pub describe_fails: u32,
@@ -160,7 +160,7 @@ pub const EC2_CODES: &[&str] = &[
 ];
 
 /// The error codes that a call can return although it took effect.
-pub const UNANSWERED: &[&str] =
+pub const UNKNOWN_OUTCOME_CODES: &[&str] =
     &["Timeout", "Timeout", "Unreachable", "Unreadable", "NoCode", "InternalError", "ServiceUnavailable"];
 
 /// A single fault at a fixed point, for the exhaustive tests and the crash sweep.
@@ -169,7 +169,7 @@ pub struct Planned {
     pub site: Site,
     /// The index of the append or call, counted from 0 across all workers.
     pub at: usize,
-    pub wrong: Wrong,
+    pub wrong: FaultKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,26 +181,26 @@ pub enum Site {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wrong {
+pub enum FaultKind {
     /// Refused with a transient error.
-    Soon,
+    Transient,
     /// Refused for lack of capacity.
     Capacity,
     /// Refused because the instance is still changing state.
     Unsettled,
     /// Refused until an operator fixes a permission.
-    Mending,
+    Unauthorized,
     /// Refused until the credentials are renewed.
     Credentials,
     /// Refused permanently.
-    Never,
+    Permanent,
     /// The request takes effect, but the response is lost.
-    DoneUnheard,
+    ResponseLost,
     /// The request is lost.
-    LostUnheard,
+    RequestLost,
     /// The response is a server error, and the request did (or, below, did not) take effect.
-    DoneFault,
-    LostFault,
+    ErrorAfterEffect,
+    ErrorWithoutEffect,
     /// The request succeeds, and is delivered again after this many milliseconds.
     Twice(u64),
     /// The request arrives after the worker has timed out.
@@ -230,7 +230,7 @@ pub struct Scenario {
     pub ask_voters: bool,
     pub request: serde_json::Value,
     /// The operator who responds when the update needs attention. If `None`, there is no response before the repair.
-    pub person: Option<Person>,
+    pub operator: Option<Operator>,
     /// Whether options or operator commands may change the course of the update.
     pub steered: bool,
     pub first_answer_timeout: Duration,
@@ -256,7 +256,7 @@ pub struct Scenario {
 const ENDS_WITHIN: Duration = Duration::from_secs(45 * 60);
 
 /// The fencing tag of an update of another installation.
-pub const STRANGER: &str = "00000000-0000-4000-8000-00000000beef@7";
+pub const OTHER_INSTALLATION_TAG: &str = "00000000-0000-4000-8000-00000000beef@7";
 
 /// The target instance type.
 pub const TARGET: &str = "m6i.xlarge";
@@ -296,7 +296,7 @@ impl Scenario {
             on_a_node: None,
             ask_voters: false,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
-            person: None,
+            operator: None,
             steered: false,
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             wire: Wire::default(),
@@ -313,7 +313,7 @@ impl Scenario {
     }
 
     /// Whether nothing disturbs the workers' polling of the nodes.
-    pub fn hears_well(&self) -> bool {
+    pub fn reliable_polling(&self) -> bool {
         let Wire { node_lost, node_slow, view_contradicts, slow_ms, .. } = self.wire;
         let deaf = |act: &Act| matches!(act, Act::PauseWorker(..) | Act::CutOff(_, Side::Nodes, _));
         (node_lost, node_slow, view_contradicts, slow_ms) == (0, 0, 0, 0) && !self.acts.iter().any(|(_, act)| deaf(act))
@@ -330,7 +330,7 @@ impl Scenario {
         if r.percent(8) {
             s.world.voters = 5;
         }
-        let few = people::few_voters(&mut s);
+        let few = operator::few_voters(&mut s);
         let (voters, count) = (s.world.voters, s.world.voters + s.world.replicas);
         s.world.addresses = (1..=count).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
         s.world.names = (1..=count).map(|n| format!("esdb-{n}")).collect();
@@ -358,7 +358,7 @@ impl Scenario {
         s.heal_at = r.millis(60_000, 240_000);
         s.respawn = r.millis(200, 60_000);
         s.acts = acts(&mut r, voters, count, s.workers, s.store_elsewhere, s.heal_at);
-        people::draw(&mut s);
+        operator::draw(&mut s);
         rare::draw(&mut s);
         rare::draw_rarest(&mut s);
         hold_capacity(&mut s);
@@ -421,7 +421,7 @@ fn wire(r: &mut Random) -> Wire {
     let mut on = |chance: u32, most: u64| if r.percent(chance) { 1 + r.below(most) as u32 } else { 0 };
     Wire {
         append_lost: on(15, 30),
-        append_answer_lost: on(20, 40),
+        append_response_lost: on(20, 40),
         append_late: on(15, 30),
         append_twice: on(15, 60),
         read_lost: on(15, 30),
@@ -429,9 +429,9 @@ fn wire(r: &mut Random) -> Wire {
         node_slow: on(10, 30),
         view_contradicts: on(8, 10),
         node_call_refused: on(12, 50),
-        node_call_answer_lost: on(12, 50),
+        node_call_response_lost: on(12, 50),
         ec2_refused: on(20, 50),
-        ec2_answer_lost: on(20, 60),
+        ec2_response_lost: on(20, 60),
         ec2_late: on(15, 60),
         describe_fails: on(15, 50),
         describe_stale: on(15, 60),
@@ -517,10 +517,10 @@ fn acts(
                 4 => {
                     acts.extend([(at, Act::FreezeLeader)].into_iter().chain((0..voters).map(|v| (later, Act::Thaw(v)))))
                 }
-                5 => acts.extend([(at, Act::PersonStops(n)), (later, Act::PersonStarts(n))]),
-                6 => acts.push((at, Act::PersonStarts(n))),
-                7 => acts.push((at, Act::PersonModifies(n, ["m6i.2xlarge", OLD, TARGET][r.below(3) as usize]))),
-                8 => acts.push((at, Act::PersonSetsPriority(voter, r.below(5) as i32 - 2))),
+                5 => acts.extend([(at, Act::OperatorStops(n)), (later, Act::OperatorStarts(n))]),
+                6 => acts.push((at, Act::OperatorStarts(n))),
+                7 => acts.push((at, Act::OperatorModifies(n, ["m6i.2xlarge", OLD, TARGET][r.below(3) as usize]))),
+                8 => acts.push((at, Act::OperatorSetsPriority(voter, r.below(5) as i32 - 2))),
                 9 if !lost_data => {
                     lost_data = true;
                     let percent = r.below(101) as u32;
@@ -565,9 +565,9 @@ fn acts(
             let (at, n) = (r.millis(0, end), r.below(count as u64) as usize);
             let later = at + r.millis(500, 60_000);
             match r.below(3) {
-                0 => acts.extend([(at, Act::PersonTags(n)), (later, Act::PersonUntags(n))]),
-                1 => acts.push((at, Act::PersonTags(n))),
-                _ => acts.push((at, Act::PersonUntags(n))),
+                0 => acts.extend([(at, Act::OperatorTags(n)), (later, Act::OperatorUntags(n))]),
+                1 => acts.push((at, Act::OperatorTags(n))),
+                _ => acts.push((at, Act::OperatorUntags(n))),
             }
         }
     }

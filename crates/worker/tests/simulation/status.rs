@@ -13,7 +13,7 @@ use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::judge::{Entry, Judge, START, operation};
+use crate::invariants::{Checker, Entry, START, operation};
 
 /// The API, which polls the current node, shows it as down within this many seconds.
 const SHOWN_WITHIN: u32 = 3;
@@ -63,19 +63,19 @@ impl StatusCheck {
     }
 
     /// Compares the status with the world. Must be called once per second.
-    pub fn compare(&mut self, judge: &mut Judge, w: &World, update: Uuid) {
-        let Some(events) = judge.histories.get(&update) else { return };
+    pub fn compare(&mut self, checker: &mut Checker, w: &World, update: Uuid) {
+        let Some(events) = checker.histories.get(&update) else { return };
         let is_well = (0..w.node_count()).all(|n| w.reachability(n) == Reachability::Answers);
         if std::mem::replace(&mut self.was_well, is_well) && is_well && events.len() == self.history.recorded().len() {
             return;
         }
         let status = self.status(update, events, w);
-        if let Some(untrue) = self.untrue(judge, w, events, &status) {
-            judge.breach("status", w.now(), format!("{untrue}: {status}"));
+        if let Some(untrue) = self.untrue(checker, w, events, &status) {
+            checker.violation("status", w.now(), format!("{untrue}: {status}"));
         }
     }
 
-    fn untrue(&mut self, judge: &Judge, w: &World, events: &[Entry], status: &Value) -> Option<String> {
+    fn untrue(&mut self, checker: &Checker, w: &World, events: &[Entry], status: &Value) -> Option<String> {
         if let Some(broken) = &self.history.state().broken {
             return Some(format!("the stream does not fold: {broken:?}"));
         }
@@ -99,14 +99,14 @@ impl StatusCheck {
         for node in status["nodes"].as_array().into_iter().flatten() {
             let n = names.iter().position(|name| node["name"] == **name)?;
             let is_current = status["inHand"] == names[n];
-            let is_changed = if is_task { judge.task_succeeded(n) == Some(true) } else { judge.stops()[n] > 0 };
+            let is_changed = if is_task { checker.task_succeeded(n) == Some(true) } else { checker.stops()[n] > 0 };
             let mut warnings = status["warnings"].as_array().into_iter().flatten();
             let is_unknown = warnings.any(|warning| warning["code"] == "outcomeUnknown" && warning["node"] == names[n]);
             let untrue = match node["result"].as_str() {
                 _ if is_listed(n) && !is_current && !is_down(n) => "serves, and is shown as down",
                 _ if !is_current && node["type"] != w.instance_type(n) => "has another type",
                 Some("updated") if !is_changed => "is shown as updated, and is not",
-                Some("updated") if !was_polled(judge, events, &names[n]) => "was updated without a health check",
+                Some("updated") if !was_polled(checker, events, &names[n]) => "was updated without a health check",
                 Some("pending") if end.is_some_and(|e| e.kind == "UpdateCompleted") => "is left out",
                 Some("pending" | "skipped") if !is_current && is_changed && !is_unknown => {
                     "was changed, and is shown as untouched"
@@ -123,10 +123,10 @@ impl StatusCheck {
 
 /// Whether `while_out` was polled during a node's task. Also true if there is no such hook, the task was short, or the
 /// worker changed.
-fn was_polled(judge: &Judge, events: &[Entry], node: &str) -> bool {
+fn was_polled(checker: &Checker, events: &[Entry], node: &str) -> bool {
     let has_hook = events.iter().any(|e| e.data["hooks"].get("whileOut").is_some());
     let last = |kind: &str| events.iter().rfind(|e| e.kind == kind && e.text("node") == node);
     let Some((began, ended)) = last("TaskStarted").zip(last("NodeUpdated")) else { return true };
     let is_due = has_hook && began.incarnation == ended.incarnation && began.at + POLLED_WITHIN < ended.at;
-    !is_due || judge.polls_between(began.at, ended.at) > 0
+    !is_due || checker.polls_between(began.at, ended.at) > 0
 }

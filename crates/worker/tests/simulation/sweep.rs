@@ -9,10 +9,10 @@
 
 mod bugs;
 mod commands;
-mod judge;
+mod invariants;
 mod maintenance;
+mod operator;
 mod parallel;
-mod people;
 mod play;
 mod policy;
 mod ports;
@@ -30,18 +30,18 @@ use serde_json::json;
 use maintenance::{Hooks, Script, add_option};
 use parallel::on_all_processors;
 use play::{Played, play};
-use scenario::{Act, Command, Cue, Planned, Scenario, Site, Wrong};
+use scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Site};
 
 /// Small allocations take much of the time, and this allocator is faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The crash points. A crash before an append is omitted, because it equals a crash after the previous append or call.
-const CRASHES: [(Site, Wrong); 4] = [
-    (Site::Append, Wrong::CrashAfter),
-    (Site::Call, Wrong::CrashBefore),
-    (Site::Call, Wrong::CrashDuring),
-    (Site::Call, Wrong::CrashAfter),
+const CRASHES: [(Site, FaultKind); 4] = [
+    (Site::Append, FaultKind::CrashAfter),
+    (Site::Call, FaultKind::CrashBefore),
+    (Site::Call, FaultKind::CrashDuring),
+    (Site::Call, FaultKind::CrashAfter),
 ];
 
 /// The number of crashes per setup in the sample.
@@ -159,8 +159,8 @@ impl Case {
     /// What is wrong with the run, if anything. Besides keeping the invariants, a crash must not change how the update
     /// ends or how often an instance is stopped.
     fn fault(&self, played: &Played) -> Option<String> {
-        if let Some(breach) = played.breaches.first() {
-            return Some(format!("{}: {}", breach.rule, breach.what));
+        if let Some(violation) = played.violations.first() {
+            return Some(format!("{}: {}", violation.rule, violation.what));
         }
         let command = self.steering.map(|(command, _)| command);
         let ends: &[&str] = match self.steering {
@@ -218,7 +218,7 @@ fn conclude(tally: Mutex<Tally>) -> usize {
 }
 
 #[test]
-fn a_sample_of_crashes_leaves_the_stream_true_and_nothing_behind() {
+fn sampled_crashes_keep_the_stream_accurate_and_leak_nothing() {
     let (setups, tally) = (setups(), Mutex::default());
     on_all_processors(0, setups.len() as u64, |number| {
         let setup = setups[number as usize];
@@ -241,7 +241,7 @@ fn a_sample_of_crashes_leaves_the_stream_true_and_nothing_behind() {
 /// `ESDB_ROLLOUT_CASE` selects the cases with that name prefix. A full name also prints the trace.
 #[test]
 #[ignore = "slow; run with cargo crashes"]
-fn every_crash_leaves_the_stream_true_and_nothing_behind() {
+fn every_crash_keeps_the_stream_accurate_and_leaks_nothing() {
     let wanted = std::env::var("ESDB_ROLLOUT_CASE").unwrap_or_default();
     let uncrashed =
         setups().into_iter().flat_map(|setup| STEERINGS.map(|steering| Case { setup, steering, crash: None }));

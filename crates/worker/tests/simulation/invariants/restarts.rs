@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::ids::ProcessId;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
-use super::{Entry, Judge, KNOWABLE};
+use super::{Checker, Entry, NOTICED_WITHIN};
 
 /// The restarts of one node.
 #[derive(Clone, Debug, Default)]
@@ -33,8 +33,8 @@ struct Scheduled {
     stops: u32,
 }
 
-impl Judge {
-    pub(super) fn look_at_processes(&mut self, w: &World) {
+impl Checker {
+    pub(super) fn observe_processes(&mut self, w: &World) {
         for (n, restarts) in self.restarts.iter_mut().enumerate() {
             let process = Some(w.process_id(n)).filter(|process| *process != ProcessId(Uuid::nil()));
             if restarts.process.is_some() && restarts.process != process {
@@ -46,7 +46,7 @@ impl Judge {
             (restarts.process, restarts.newest) = (process, process.or(restarts.newest));
             let truth = &self.nodes[n];
             restarts.scheduled.take_if(|scheduled| scheduled.stops != truth.stops);
-            restarts.down_since.take_if(|since| truth.level_at > Some(*since));
+            restarts.down_since.take_if(|since| truth.caught_up_at > Some(*since));
         }
     }
 
@@ -56,9 +56,9 @@ impl Judge {
 
     /// Records that a command that has just finished scheduled a restart of the machine or the service.
     pub fn restart_scheduled(&mut self, n: usize, run: usize, is_machine: bool) {
-        let (began, ended) = (self.runs[run].began, self.looked_at);
+        let (began, ended) = (self.runs[run].began, self.observed_at);
         // The process that `TaskStarted` names was seen a moment before the command started.
-        let mistakable_after = if is_machine { ended } else { began.saturating_sub(KNOWABLE) };
+        let mistakable_after = if is_machine { ended } else { began.saturating_sub(NOTICED_WITHIN) };
         self.restarts[n].scheduled = Some(Scheduled { run, mistakable_after, stops: self.nodes[n].stops });
     }
 
@@ -87,11 +87,11 @@ impl Judge {
     pub fn restarted_by_us(&mut self, w: &World, n: usize) {
         let now = w.now();
         self.note(now, format!("{} restarts", self.names[n]));
-        self.look_at_processes(w);
+        self.observe_processes(w);
         self.restarts[n].down_since = Some(now);
         let is_down = |m: &usize| *m != n && (self.nodes[*m].ours || self.restarts[*m].down_since.is_some());
         if let Some(m) = (0..self.voters).find(is_down).filter(|_| n < self.voters) {
-            self.breach(
+            self.violation(
                 "S1",
                 now,
                 format!("{} and {} are both out of service because of the update", self.names[m], self.names[n]),
@@ -100,7 +100,7 @@ impl Judge {
     }
 
     /// Checks an event against pending and past restarts.
-    pub(super) fn judge_pending(&mut self, entry: &Entry) {
+    pub(super) fn check_pending_restarts(&mut self, entry: &Entry) {
         let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else { return };
         let outstanding = match entry.kind.as_str() {
             "NodeSelected" => (0..self.names.len()).find(|m| *m != n && self.restart_is_outstanding(*m)),
@@ -109,11 +109,11 @@ impl Judge {
         };
         if let Some(m) = outstanding {
             let what = format!("{} of {}, while {} is about to restart", entry.kind, self.names[n], self.names[m]);
-            self.breach("pending", entry.at, what);
+            self.violation("pending", entry.at, what);
         }
-        let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(KNOWABLE));
+        let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(NOTICED_WITHIN));
         if entry.kind == "RestartSeen" && self.restarts[n].process_began < Some(started) {
-            self.breach("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));
+            self.violation("outcome", entry.at, format!("RestartSeen: {} has not restarted", self.names[n]));
         }
     }
 }

@@ -29,51 +29,51 @@ pub const START: jiff::Timestamp = jiff::Timestamp::constant(1_767_225_600, 0);
 
 /// A worker must have noticed a node's state after this long: a response stays valid for 4 s and may have taken 3 s,
 /// and nodes are polled every half second.
-const KNOWABLE: Duration = Duration::from_secs(8);
+const NOTICED_WITHIN: Duration = Duration::from_secs(8);
 /// The same bound for replication lag. The samples of the node and of the leader can each be two seconds old.
-const LEVEL_KNOWABLE: Duration = Duration::from_secs(12);
+const LAG_NOTICED_WITHIN: Duration = Duration::from_secs(12);
 /// Tighter versions of both bounds, for scenarios in which nothing disturbs the polling of the nodes.
-const KNOWABLE_AT_BEST: Duration = Duration::from_secs(3);
-const LEVEL_KNOWABLE_AT_BEST: Duration = Duration::from_secs(8);
+const NOTICED_WITHIN_RELIABLY: Duration = Duration::from_secs(3);
+const LAG_NOTICED_WITHIN_RELIABLY: Duration = Duration::from_secs(8);
 /// A hung node refuses no connection, so a worker notices only when a poll times out or the last response expires.
-const HANG_KNOWABLE: Duration = Duration::from_secs(4);
+const HANG_NOTICED_WITHIN: Duration = Duration::from_secs(4);
 /// A voter that restarted unexpectedly within this time may restart again while the next voter is down.
-const STEADY: Duration = Duration::from_secs(300);
+const STABLE_AFTER: Duration = Duration::from_secs(300);
 /// A process that started within this time of the others counts as started with the cluster. It is two minutes plus a
 /// margin, because a node's reported clock can be two seconds old.
-const APART: Duration = Duration::from_secs(125);
+const STARTED_TOGETHER: Duration = Duration::from_secs(125);
 /// The longest time from first sending an intent to making its call.
 const ACT_WINDOW: Duration = Duration::from_secs(5);
 /// For this long after a takeover, the only calls allowed are those that bring the current node back.
-const QUIET: Duration = Duration::from_secs(15);
+const QUIET_AFTER_TAKEOVER: Duration = Duration::from_secs(15);
 /// Appends must have failed for this long before a recovery start.
-const TICKET: Duration = Duration::from_secs(10);
+const RECOVERY_AFTER: Duration = Duration::from_secs(10);
 /// A worker must have noticed an instance's state after this long: EC2's data can be 10 s old, its response can take 10
 /// s, and the worker may act on it for a few seconds more.
-const EC2_KNOWABLE: Duration = Duration::from_secs(30);
+const EC2_NOTICED_WITHIN: Duration = Duration::from_secs(30);
 /// The number of nodes that every worker has as configured seeds.
 pub const SEEDS: usize = 3;
 /// Instances are described at least this often (every 15 s, slower while EC2 throttles).
-const DESCRIBED: Duration = Duration::from_secs(100);
+const DESCRIBED_WITHIN: Duration = Duration::from_secs(100);
 
 /// A node that the update stopped must be started within this time, if a worker can reach the event store and EC2, and
 /// EC2 works. A stop is noticed within 15 s and a dead worker's update is taken over within 30 s. A replacement worker
 /// may do a recovery start after one minute, or after two if the event store has a leader but accepts no writes.
-const STARTED: Duration = Duration::from_secs(180);
+const STARTED_WITHIN: Duration = Duration::from_secs(180);
 /// The same limit after EC2 refused a start. The longest backoff between starts is five minutes plus 25%.
-const STARTED_AGAIN: Duration = Duration::from_secs(180 + 375);
+const START_RETRIED_WITHIN: Duration = Duration::from_secs(180 + 375);
 /// The limit on the total time, which EC2 failures and worker crashes do not reset. A scenario makes EC2 refuse
 /// everything for up to five minutes, and other faults get no extra time. In 1000 seeds the typical time was 8 s and
 /// the longest 274 s.
-const STARTED_AT_ALL: Duration = Duration::from_secs(300 + 180);
+const STARTED_WITHIN_TOTAL: Duration = Duration::from_secs(300 + 180);
 
 /// A dead worker's update must be taken over once the event store has served another worker for this long. It allows
 /// for the 20 s lease, up to 6 s because expiry is measured between heartbeats, and as much again for lost requests. In
 /// 1000 seeds the typical time was 21 s and the longest 46 s.
-const TAKEN_OVER: Duration = Duration::from_secs(60);
+const TAKEOVER_WITHIN: Duration = Duration::from_secs(60);
 
 /// If the event store has a leader, a recovery start is allowed once no append was acknowledged in time for this long.
-const TICKET_WITH_LEADER: Duration = Duration::from_secs(60);
+const RECOVERY_AFTER_WITH_LEADER: Duration = Duration::from_secs(60);
 
 /// Limits that detect a busy loop. In 300 seeds, no minute had more than 70 events of an update or 22 calls. They are
 /// checked in batches of this size, which is cheap and catches a loop after at most twice as many.
@@ -86,7 +86,7 @@ const RESULTS: &[&str] = &["NodeUpdated", "NodeRolledBack", "NodeFailed", "NodeS
 
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Breach {
+pub struct Violation {
     pub rule: &'static str,
     pub at: Duration,
     pub what: String,
@@ -153,7 +153,7 @@ impl Entry {
     }
 
     /// Whether the preflight check `code` failed with a finding that mentions `of`.
-    fn tells(&self, code: &str, of: &str) -> bool {
+    fn failed_check(&self, code: &str, of: &str) -> bool {
         let says = |check: &Value, key: &str, wanted: &str| {
             check.get(key).and_then(Value::as_str).is_some_and(|text| text.contains(wanted))
         };
@@ -163,13 +163,13 @@ impl Entry {
 
 /// The true state of one node.
 #[derive(Clone, Debug, Default)]
-struct Truth {
+struct NodeTruth {
     /// Since when it has been the leader without interruption.
     leads_since: Option<Duration>,
     /// Since when its process has responded without interruption.
-    answers_since: Option<Duration>,
+    responsive_since: Option<Duration>,
     /// Since when it has been unresponsive.
-    silent_since: Option<Duration>,
+    unresponsive_since: Option<Duration>,
     /// Since when it has been out of service without interruption.
     lost_since: Option<Duration>,
     /// Since when its instance has not run.
@@ -177,7 +177,7 @@ struct Truth {
     /// Since when its instance has run.
     runs_since: Option<Duration>,
     /// When it was last serving and caught up with the leader.
-    level_at: Option<Duration>,
+    caught_up_at: Option<Duration>,
     /// Whether the product stopped it and it has not caught up since.
     ours: bool,
     /// Since when the product, which stopped the instance, has been free to start it.
@@ -190,9 +190,9 @@ struct Truth {
     stop_called: Option<Duration>,
     state: Option<InstanceState>,
     /// Whether its last stop was an external change.
-    foreign_stop: bool,
+    stopped_externally: bool,
     /// Whether its instance type was changed externally.
-    type_foreign: bool,
+    type_changed_externally: bool,
     /// Its process, as last seen.
     process: Option<ProcessId>,
     /// The last process that resulted from a restart that the update did not cause.
@@ -209,11 +209,11 @@ struct Truth {
     is_emptied: bool,
     /// Since when its instance has lacked the active update's tag, and since when it has had another update's tag.
     unfenced_since: Option<Duration>,
-    anothers_since: Option<Duration>,
+    other_tag_since: Option<Duration>,
     stops: u32,
 }
 
-impl Truth {
+impl NodeTruth {
     /// Records the node's current process. A new process starts with the configured priority.
     fn begins(&mut self, process: ProcessId) {
         if self.process != Some(process) {
@@ -226,35 +226,35 @@ impl Truth {
 /// When the event store last responded to a worker about an update, and when the last outage ended that was long enough
 /// to allow a recovery start.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct StoreContact {
     last: Duration,
-    away_until: Option<Duration>,
+    outage_ended: Option<Duration>,
 }
 
-impl Heard {
+impl StoreContact {
     fn again(&mut self, at: Duration, opens: Duration) {
         if at.saturating_sub(self.last) >= opens {
-            self.away_until = Some(at);
+            self.outage_ended = Some(at);
         }
         self.last = at;
     }
 
     /// Whether there is such an outage now or was one a moment ago. A worker decides on slightly old information.
-    fn was_away(&self, now: Duration, opens: Duration) -> bool {
-        let just_now = self.away_until.is_some_and(|until| now.saturating_sub(until) < KNOWABLE);
+    fn was_unavailable(&self, now: Duration, opens: Duration) -> bool {
+        let just_now = self.outage_ended.is_some_and(|until| now.saturating_sub(until) < NOTICED_WITHIN);
         now.saturating_sub(self.last) >= opens || just_now
     }
 }
 
 /// A kind of request to the event store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asked {
+pub enum StoreRequest {
     Append,
     Read,
 }
 
 #[derive(Debug)]
-pub struct Judge {
+pub struct Checker {
     voters: usize,
     runs: Vec<runs::Run>,
     restarts: Vec<restarts::Restarts>,
@@ -269,9 +269,9 @@ pub struct Judge {
     /// The tag of each capacity reservation that EC2 has created.
     reserved: BTreeSet<String>,
     /// How long a worker may take to notice a node's state, and its replication lag.
-    knowable: Duration,
-    level_knowable: Duration,
-    nodes: Vec<Truth>,
+    noticed_within: Duration,
+    lag_noticed_within: Duration,
+    nodes: Vec<NodeTruth>,
     names: Vec<String>,
     instances: Vec<String>,
     addresses: Vec<String>,
@@ -285,26 +285,26 @@ pub struct Judge {
     /// The intents whose call has been made.
     called: BTreeSet<Uuid>,
     /// When each worker last had a response to an append to an update's stream, or to its driver's read of it.
-    heard: BTreeMap<(Incarnation, Uuid), Heard>,
+    store_contact: BTreeMap<(Incarnation, Uuid), StoreContact>,
     /// When each worker's appends to an update's stream were last acknowledged in time for a call, and whether the
     /// latest one was.
-    written: BTreeMap<(Incarnation, Uuid), Heard>,
+    written: BTreeMap<(Incarnation, Uuid), StoreContact>,
     in_time: BTreeMap<(Incarnation, Uuid), bool>,
     came_up: BTreeMap<Incarnation, Duration>,
     /// The node on whose machine a worker runs.
     runs_on: BTreeMap<Incarnation, usize>,
     /// Whether some worker is able to act, and whether the active update's lease holder is alive.
-    hands_free: bool,
-    holder_lives: bool,
+    worker_can_act: bool,
+    holder_alive: bool,
     /// The workers whose last append or read failed.
-    unserved: BTreeSet<(Incarnation, Asked)>,
+    unserved: BTreeSet<(Incarnation, StoreRequest)>,
     /// Until when a worker waits for a read that is lost.
     lost_read_until: BTreeMap<Incarnation, Duration>,
     /// How long the event store has served each worker while the lease holder is dead.
     idle_for: BTreeMap<Incarnation, Duration>,
     /// When the nodes were last observed.
-    looked_at: Duration,
-    pub breaches: Vec<Breach>,
+    observed_at: Duration,
+    pub violations: Vec<Violation>,
     pub trace: String,
     pub calls: u64,
     /// When the number of calls was last a multiple of [`CALLS_A_MINUTE`].
@@ -312,20 +312,20 @@ pub struct Judge {
     /// When an operator last requested a retry. Frequent retries cause frequent calls, which is not a busy loop.
     retried_at: Option<Duration>,
     /// For each `CaughtUp` event id, when each node had last been caught up at the time the event was first sent.
-    level_then: BTreeMap<Uuid, Vec<Option<Duration>>>,
+    caught_up_when_sent: BTreeMap<Uuid, Vec<Option<Duration>>>,
     /// Recent samples of the current leader's writer checkpoint.
     leader_writer: Vec<(Duration, i64)>,
     led_last: Option<ProcessId>,
     /// Each step of the wall clock: its time, and the offset in seconds from then on.
-    calendar: Vec<(Duration, i64)>,
+    clock_offset: Vec<(Duration, i64)>,
     /// When a capacity reservation was last unused, by instance type and zone.
     free_at: BTreeMap<(String, String), Duration>,
 }
 
-impl Judge {
+impl Checker {
     pub fn new(world: &World) -> Self {
         let count = world.node_count();
-        Judge {
+        Checker {
             voters: world.config().voters,
             runs: Vec::new(),
             restarts: vec![Default::default(); count],
@@ -335,9 +335,9 @@ impl Judge {
             probe_writes: Vec::new(),
             probed_to: 0,
             reserved: BTreeSet::new(),
-            knowable: KNOWABLE,
-            level_knowable: LEVEL_KNOWABLE,
-            nodes: vec![Truth::default(); count],
+            noticed_within: NOTICED_WITHIN,
+            lag_noticed_within: LAG_NOTICED_WITHIN,
+            nodes: vec![NodeTruth::default(); count],
             names: world.config().names.clone(),
             instances: (0..count).map(|n| world.instance_of(n).0.clone()).collect(),
             addresses: (0..count).map(|n| world.address(n).to_string()).collect(),
@@ -347,54 +347,58 @@ impl Judge {
             active: None,
             sent: BTreeMap::new(),
             called: BTreeSet::new(),
-            heard: BTreeMap::new(),
+            store_contact: BTreeMap::new(),
             written: BTreeMap::new(),
             in_time: BTreeMap::new(),
             came_up: BTreeMap::new(),
             runs_on: BTreeMap::new(),
-            hands_free: false,
-            holder_lives: false,
+            worker_can_act: false,
+            holder_alive: false,
             unserved: BTreeSet::new(),
             lost_read_until: BTreeMap::new(),
             idle_for: BTreeMap::new(),
-            looked_at: Duration::ZERO,
-            breaches: Vec::new(),
+            observed_at: Duration::ZERO,
+            violations: Vec::new(),
             trace: String::new(),
             calls: 0,
             counted_at: Duration::ZERO,
             retried_at: None,
-            level_then: BTreeMap::new(),
+            caught_up_when_sent: BTreeMap::new(),
             leader_writer: Vec::new(),
             led_last: None,
-            calendar: vec![(Duration::ZERO, 0)],
+            clock_offset: vec![(Duration::ZERO, 0)],
             free_at: BTreeMap::new(),
         }
     }
 
     /// How long a worker may take to notice that node `n` is lost.
-    fn loss_knowable(&self, w: &World, n: usize) -> Duration {
-        if w.reachability(n) == Reachability::Silent { self.knowable.max(HANG_KNOWABLE) } else { self.knowable }
+    fn loss_noticed_within(&self, w: &World, n: usize) -> Duration {
+        if w.reachability(n) == Reachability::Silent {
+            self.noticed_within.max(HANG_NOTICED_WITHIN)
+        } else {
+            self.noticed_within
+        }
     }
 
     /// Applies the tighter bounds, for a scenario in which nothing disturbs the polling of the nodes.
-    pub fn hears_well(&mut self) {
-        (self.knowable, self.level_knowable) = (KNOWABLE_AT_BEST, LEVEL_KNOWABLE_AT_BEST);
+    pub fn reliable_polling(&mut self) {
+        (self.noticed_within, self.lag_noticed_within) = (NOTICED_WITHIN_RELIABLY, LAG_NOTICED_WITHIN_RELIABLY);
     }
 
     pub fn note(&mut self, at: Duration, what: impl std::fmt::Display) {
         let _ = writeln!(self.trace, "{:9.3} {what}", at.as_secs_f64());
     }
 
-    pub fn breach(&mut self, rule: &'static str, at: Duration, what: String) {
+    pub fn violation(&mut self, rule: &'static str, at: Duration, what: String) {
         self.note(at, format_args!("!!! {rule}: {what}"));
-        self.breaches.push(Breach { rule, at, what });
+        self.violations.push(Violation { rule, at, what });
     }
 
-    pub fn person_changed_type(&mut self, n: usize) {
-        self.nodes[n].type_foreign = true;
+    pub fn operator_changed_type(&mut self, n: usize) {
+        self.nodes[n].type_changed_externally = true;
     }
 
-    pub fn person_changed_priority(&mut self, n: usize, (process, to): (ProcessId, i32), now: Duration) {
+    pub fn operator_changed_priority(&mut self, n: usize, (process, to): (ProcessId, i32), now: Duration) {
         let node = &mut self.nodes[n];
         node.begins(process);
         node.priority_disputed |= node.lowered_at.is_some();
@@ -419,7 +423,10 @@ impl Judge {
     /// Records that the event store responded to a worker's append to, or incremental read of, an update's stream.
     pub fn acknowledges(&mut self, who: Incarnation, update: Uuid, at: Duration) {
         let up = self.came_up.get(&who).copied().unwrap_or_default();
-        self.heard.entry((who, update)).or_insert(Heard { last: up, away_until: None }).again(at, TICKET);
+        self.store_contact
+            .entry((who, update))
+            .or_insert(StoreContact { last: up, outage_ended: None })
+            .again(at, RECOVERY_AFTER);
     }
 
     /// Records how long an append took, or that it failed. The event store counts as fast enough for a call only after
@@ -435,13 +442,13 @@ impl Judge {
     /// Records that the event store serves a worker well enough to bring a node back.
     fn is_served(&mut self, who: Incarnation, update: Uuid, at: Duration) {
         let up = self.came_up.get(&who).copied().unwrap_or_default();
-        let served = self.written.entry((who, update)).or_insert(Heard { last: up, away_until: None });
-        served.again(at, TICKET_WITH_LEADER);
+        let served = self.written.entry((who, update)).or_insert(StoreContact { last: up, outage_ended: None });
+        served.again(at, RECOVERY_AFTER_WITH_LEADER);
     }
 
     /// Records whether some worker can reach the event store and EC2, and whether the lease holder is alive.
-    pub fn hands_are_free(&mut self, free: bool, holder_lives: bool) {
-        (self.hands_free, self.holder_lives) = (free, holder_lives);
+    pub fn set_worker_availability(&mut self, free: bool, holder_alive: bool) {
+        (self.worker_can_act, self.holder_alive) = (free, holder_alive);
     }
 
     fn was_retried(&self, now: Duration) -> bool {
@@ -449,7 +456,7 @@ impl Judge {
     }
 
     /// Records whether the event store responded to a worker's request.
-    pub fn answers(&mut self, who: Incarnation, asked: Asked, served: bool) {
+    pub fn answers(&mut self, who: Incarnation, asked: StoreRequest, served: bool) {
         if served {
             self.unserved.remove(&(who, asked));
         } else {
@@ -459,22 +466,24 @@ impl Judge {
 
     /// L2: checks the takeover time. `workers` were alive, not paused and connected to the event store for `passed`.
     pub fn may_take_over(&mut self, now: Duration, workers: impl Iterator<Item = Incarnation>, passed: Duration) {
-        let history = self.active.and_then(|update| self.histories.get(&update)).filter(|_| !self.holder_lives);
+        let history = self.active.and_then(|update| self.histories.get(&update)).filter(|_| !self.holder_alive);
         if history.is_none_or(|h| holder_of(h).is_none() || h.iter().any(Entry::is_end)) {
             return self.idle_for.clear();
         }
         for worker in workers {
-            let served = ![Asked::Append, Asked::Read].iter().any(|asked| self.unserved.contains(&(worker, *asked)));
+            let served = ![StoreRequest::Append, StoreRequest::Read]
+                .iter()
+                .any(|asked| self.unserved.contains(&(worker, *asked)));
             if !served || self.lost_read_until.get(&worker).is_some_and(|until| now < *until) {
                 continue;
             }
             let idle = self.idle_for.entry(worker).or_default();
             *idle += passed;
-            if *idle > TAKEN_OVER {
+            if *idle > TAKEOVER_WITHIN {
                 let for_ = std::mem::take(idle).as_secs();
                 let what =
                     format!("{} has not taken over a dead worker's update, although served for {for_} s", who(worker));
-                self.breach("L2", now, what);
+                self.violation("L2", now, what);
             }
         }
     }
@@ -486,7 +495,7 @@ impl Judge {
     pub fn read_fails(&mut self, who: Incarnation, now: Duration, timeout: Duration) {
         let until = self.lost_read_until.entry(who).or_default();
         *until = (*until).max(now + timeout);
-        if !self.holder_lives {
+        if !self.holder_alive {
             self.start_may_wait(now);
         }
     }
@@ -516,14 +525,14 @@ impl Judge {
         holder_of(self.histories.get(&self.active?)?).map(Incarnation)
     }
 
-    pub fn calendar_steps(&mut self, at: Duration, off: i64) {
-        self.calendar.push((at, off));
+    pub fn clock_stepped(&mut self, at: Duration, off: i64) {
+        self.clock_offset.push((at, off));
     }
 
     /// The wall clock at `at`, or `None` within a second of a clock step.
     fn wall(&self, at: Duration) -> Option<jiff::Timestamp> {
-        let jumps = self.calendar.iter().skip(1).any(|(step, _)| at.abs_diff(*step) < Duration::from_secs(1));
-        let (_, off) = self.calendar.iter().rev().find(|(since, _)| *since <= at)?;
+        let jumps = self.clock_offset.iter().skip(1).any(|(step, _)| at.abs_diff(*step) < Duration::from_secs(1));
+        let (_, off) = self.clock_offset.iter().rev().find(|(since, _)| *since <= at)?;
         (!jumps).then(|| START + jiff::SignedDuration::from_secs(*off) + at)
     }
 
@@ -567,12 +576,12 @@ impl Judge {
     pub fn sends(&mut self, id: Uuid, kind: &str, who: Incarnation, at: Duration) {
         self.sent.entry(id).or_insert((at, who));
         if kind == "CaughtUp" {
-            self.level_then.entry(id).or_default();
+            self.caught_up_when_sent.entry(id).or_default();
         }
     }
 
     /// Observes the cluster and the event store, and checks everything that has changed.
-    pub fn look(&mut self, cluster: &World, store: &World) {
+    pub fn observe(&mut self, cluster: &World, store: &World) {
         for reservation in cluster.reservations() {
             self.reserved.insert(reservation.tag);
             if reservation.is_free {
@@ -580,17 +589,17 @@ impl Judge {
                 self.free_at.insert(kind, cluster.now());
             }
         }
-        self.look_at_nodes(cluster);
-        self.look_at_processes(cluster);
-        self.look_at_scavenges(cluster);
-        self.look_at_probe_writes(cluster);
-        self.keep_levels();
+        self.observe_nodes(cluster);
+        self.observe_processes(cluster);
+        self.observe_scavenges(cluster);
+        self.observe_probe_writes(cluster);
+        self.save_caught_up_times();
         self.read(cluster, store);
     }
 
-    fn look_at_nodes(&mut self, w: &World) {
+    fn observe_nodes(&mut self, w: &World) {
         let now = w.now();
-        let passed = now.saturating_sub(std::mem::replace(&mut self.looked_at, now));
+        let passed = now.saturating_sub(std::mem::replace(&mut self.observed_at, now));
         let leader = w.leader();
         let writer = leader.and_then(|l| w.own_writer(l));
         // Data that only the previous leader had is truncated, so followers need not have it. This also applies if the
@@ -608,7 +617,7 @@ impl Judge {
                 self.leader_writer.remove(0);
             }
         }
-        let in_hand = self.in_hand();
+        let current_node = self.current_node();
         for n in 0..self.nodes.len() {
             let answers = w.reachability(n) == Reachability::Answers;
             let state = w.own_state(n);
@@ -622,10 +631,10 @@ impl Judge {
             let ours = tag.is_some_and(|t| self.active.is_some_and(|u| t.starts_with(&format!("{u}@"))));
             let truth = &mut self.nodes[n];
             set(&mut truth.unfenced_since, !ours, now);
-            set(&mut truth.anothers_since, tag.is_some() && !ours, now);
+            set(&mut truth.other_tag_since, tag.is_some() && !ours, now);
             set(&mut truth.leads_since, in_charge && leader == Some(n), now);
-            set(&mut truth.answers_since, answers, now);
-            set(&mut truth.silent_since, !answers, now);
+            set(&mut truth.responsive_since, answers, now);
+            set(&mut truth.unresponsive_since, !answers, now);
             set(&mut truth.lost_since, !serves, now);
             set(&mut truth.off_since, instance != InstanceState::Running, now);
             set(&mut truth.runs_since, instance == InstanceState::Running, now);
@@ -636,12 +645,12 @@ impl Judge {
             }
             let process = w.process_id(n);
             let begins = truth.process.is_some_and(|before| before != process) && process != ProcessId(Uuid::nil());
-            if begins && !truth.ours && in_hand != Some(n) {
+            if begins && !truth.ours && current_node != Some(n) {
                 truth.restarted = Some(process);
             }
             truth.begins(process);
             if level {
-                truth.level_at = Some(now);
+                truth.caught_up_at = Some(now);
             }
             let ran = truth.state.is_none_or(|s| s == InstanceState::Running);
             let stops = matches!(instance, InstanceState::Stopping | InstanceState::Stopped);
@@ -650,7 +659,7 @@ impl Judge {
             if ran && stops {
                 truth.stops += 1;
                 truth.is_emptied = false;
-                truth.foreign_stop = truth.stop_called.is_none();
+                truth.stopped_externally = truth.stop_called.is_none();
                 if truth.stop_called.take().is_some() {
                     truth.ours = true;
                     stopped = true;
@@ -658,8 +667,8 @@ impl Judge {
             }
             if instance == InstanceState::Terminated {
                 // A terminated instance cannot be brought back.
-                (truth.ours, truth.foreign_stop) = (false, true);
-                truth.type_foreign = true;
+                (truth.ours, truth.stopped_externally) = (false, true);
+                truth.type_changed_externally = true;
             }
             if truth.stop_called.is_some_and(|at| now.saturating_sub(at) > Duration::from_secs(12)) {
                 truth.stop_called = None;
@@ -669,50 +678,51 @@ impl Judge {
             }
             // A recovery start never starts an instance with another update's tag, and it is not known here whether the
             // event store would accept an intent.
-            let fenced_off = truth.anothers_since.is_some();
-            let startable = truth.ours && !truth.foreign_stop && !fenced_off && instance == InstanceState::Stopped;
-            set(&mut truth.startable_since, startable && self.hands_free, now);
+            let fenced_off = truth.other_tag_since.is_some();
+            let startable =
+                truth.ours && !truth.stopped_externally && !fenced_off && instance == InstanceState::Stopped;
+            set(&mut truth.startable_since, startable && self.worker_can_act, now);
             truth.start_failed &= truth.ours;
             if !truth.ours {
                 truth.startable_for = Duration::ZERO;
-            } else if startable && self.hands_free {
+            } else if startable && self.worker_can_act {
                 truth.startable_for += passed;
             }
-            let within = if truth.start_failed { STARTED_AGAIN } else { STARTED };
+            let within = if truth.start_failed { START_RETRIED_WITHIN } else { STARTED_WITHIN };
             if let Some(since) = truth.startable_since.filter(|since| now.saturating_sub(*since) > within) {
                 truth.startable_since = Some(now);
                 let waited = now.saturating_sub(since).as_secs();
                 let what =
                     format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
-                self.breach("S6", now, what);
+                self.violation("S6", now, what);
             }
-            if self.nodes[n].startable_for > STARTED_AT_ALL {
+            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL {
                 let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
                 let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
-                self.breach("S6", now, what);
+                self.violation("S6", now, what);
             }
             if stopped && n < self.voters {
                 let ours: Vec<&str> =
                     (0..self.voters).filter(|m| self.nodes[*m].ours).map(|m| self.names[m].as_str()).collect();
                 if ours.len() > 1 {
                     let what = format!("{} are both out of service because of the update", ours.join(" and "));
-                    self.breach("S1", now, what);
+                    self.violation("S1", now, what);
                 }
             }
         }
     }
 
     /// The current node, according to the committed events.
-    fn in_hand(&self) -> Option<usize> {
+    fn current_node(&self) -> Option<usize> {
         let history = self.histories.get(&self.active?)?;
         let last = history.iter().rev().find(|e| RESULTS.contains(&e.kind.as_str()) || e.kind == "NodeSelected")?;
         self.names.iter().position(|name| last.kind == "NodeSelected" && name == last.text("node"))
     }
 
     /// Saves when each node was last caught up, for the `CaughtUp` events sent since the last observation.
-    fn keep_levels(&mut self) {
-        for then in self.level_then.values_mut().filter(|then| then.is_empty()) {
-            *then = self.nodes.iter().map(|n| n.level_at).collect();
+    fn save_caught_up_times(&mut self) {
+        for then in self.caught_up_when_sent.values_mut().filter(|then| then.is_empty()) {
+            *then = self.nodes.iter().map(|n| n.caught_up_at).collect();
         }
     }
 
@@ -746,7 +756,7 @@ impl Judge {
             if incarnation.is_some_and(|i| record.id != derived_id(&record, i)) {
                 let what =
                     format!("{} at {}: its id is not derived from its content", record.event_type, record.revision);
-                self.breach("S8", now, what);
+                self.violation("S8", now, what);
             }
             let Some(update) = record.stream.strip_prefix("clusterUpdate-").and_then(|u| u.parse::<Uuid>().ok()) else {
                 let update =
@@ -765,17 +775,21 @@ impl Judge {
         match kind {
             "UpdateAdmitted" => {
                 if let Some(active) = self.active {
-                    self.breach("S9", now, format!("{} is admitted while {} is active", short(update), short(active)));
+                    self.violation(
+                        "S9",
+                        now,
+                        format!("{} is admitted while {} is active", short(update), short(active)),
+                    );
                 }
                 self.active = Some(update);
             }
             _ => {
                 if self.active != Some(update) {
-                    self.breach("S9", now, format!("{} is released and is not active", short(update)));
+                    self.violation("S9", now, format!("{} is released and is not active", short(update)));
                 }
                 let ended = self.histories.get(&update).is_some_and(|h| h.iter().any(Entry::is_end));
                 if !ended {
-                    self.breach("S9", now, format!("{} is released before its end", short(update)));
+                    self.violation("S9", now, format!("{} is released before its end", short(update)));
                 }
                 self.active = None;
             }
@@ -816,8 +830,8 @@ impl Judge {
             broken.push(("S8", format!("the id of {} is a duplicate", entry.kind)));
         }
         if !entry.is_command() {
-            broken.extend(judge_fact(history, &entry));
-            broken.extend(crate::policy::judge(history, &entry, sent, wall));
+            broken.extend(check_fact(history, &entry));
+            broken.extend(crate::policy::check(history, &entry, sent, wall));
         }
         if let Some((_, sender)) = self.sent.get(&entry.id)
             && entry.incarnation.is_some_and(|i| i != sender.0)
@@ -835,20 +849,20 @@ impl Judge {
             }
         }
         for (rule, what) in broken {
-            self.breach(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
+            self.violation(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
         }
-        self.judge_truth(w, update, &entry);
-        self.judge_runs(w, update, &entry);
-        self.judge_pending(&entry);
-        self.judge_hooks(update, &entry);
-        self.judge_gates(&entry);
+        self.check_against_world(w, update, &entry);
+        self.check_runs(w, update, &entry);
+        self.check_pending_restarts(&entry);
+        self.check_hooks(update, &entry);
+        self.check_gates(&entry);
     }
 
     /// Checks an event against the true state of the world.
-    fn judge_truth(&mut self, w: &World, update: Uuid, entry: &Entry) {
+    fn check_against_world(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let now = w.now();
         if entry.kind == "UpdatePlanned" {
-            self.judge_who_is_left_out(now, entry);
+            self.check_missing_members(now, entry);
         }
         let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else {
             if entry.is_end() && entry.kind != "UpdateRejected" {
@@ -860,43 +874,43 @@ impl Judge {
                     let off = self.off_for_long(n, now) && planned.contains(&self.names[n]);
                     if off && !named.contains(self.names[n].as_str()) {
                         let what = format!("{} is not running, and the final event does not list it", self.names[n]);
-                        self.breach("S6", now, what);
+                        self.violation("S6", now, what);
                     }
                     // A node that was since stopped externally may stay down, if the final event lists it as not
                     // running.
-                    let theirs = self.nodes[n].foreign_stop && named.contains(self.names[n].as_str());
+                    let theirs = self.nodes[n].stopped_externally && named.contains(self.names[n].as_str());
                     if self.nodes[n].ours && !theirs {
                         let what = format!(
-                            "{} was stopped by the update and is not back, and the final event lists {named:?} as not running",
+                            "{} was stopped by us and is not back; the final event lists {named:?} as not running",
                             self.names[n]
                         );
-                        self.breach("S6", now, what);
+                        self.violation("S6", now, what);
                     }
                 }
             }
             return;
         };
         if entry.kind == "NodeSelected" {
-            self.judge_order(update, n, entry);
+            self.check_order(update, n, entry);
         }
         if entry.kind == "CaughtUp" {
-            self.judge_data(w, update, n, entry);
+            self.check_data_kept(w, update, n, entry);
             // The event may be committed long after it was sent.
             let said = self.sent.get(&entry.id).map_or(now, |(at, _)| *at);
-            let level = self.level_then.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
-            if level.is_none_or(|at| said.saturating_sub(at) > KNOWABLE) {
+            let level = self.caught_up_when_sent.get(&entry.id).and_then(|then| then.get(n).copied().flatten());
+            if level.is_none_or(|at| said.saturating_sub(at) > NOTICED_WITHIN) {
                 let state = w.own_state(n);
-                self.breach("caught up", now, format!("{} has not caught up: it is {state}", self.names[n]));
+                self.violation("caught up", now, format!("{} has not caught up: it is {state}", self.names[n]));
             }
         }
     }
 
     /// S3: a voter that is down and still to be updated goes first, because it already weakens the quorum.
-    fn judge_order(&mut self, update: Uuid, n: usize, entry: &Entry) {
+    fn check_order(&mut self, update: Uuid, n: usize, entry: &Entry) {
         let said = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
         let history = &self.histories[&update];
-        let lost = |m: usize| self.nodes[m].lost_since.is_some_and(|since| since + KNOWABLE < said);
-        if goes_back(history) || n < self.voters && lost(n) {
+        let lost = |m: usize| self.nodes[m].lost_since.is_some_and(|since| since + NOTICED_WITHIN < said);
+        if is_rolling_back(history) || n < self.voters && lost(n) {
             return;
         }
         let named: Option<Vec<&Value>> = history[0].data.get("nodes").map(|_| history[0].list("nodes").collect());
@@ -908,13 +922,13 @@ impl Judge {
         });
         if let Some(m) = passed_over {
             let what = format!("{} is selected before {}, a voter that is down", self.names[n], self.names[m]);
-            self.breach("S3", entry.at, what);
+            self.violation("S3", entry.at, what);
         }
     }
 
     /// Checks the claim that a node kept its data. A node that lost it receives the whole log again, which is more than
     /// it can have missed while stopped.
-    fn judge_data(&mut self, w: &World, update: Uuid, n: usize, entry: &Entry) {
+    fn check_data_kept(&mut self, w: &World, update: Uuid, n: usize, entry: &Entry) {
         let kept = entry.data.pointer("/dataKept/kept").and_then(Value::as_str);
         if !self.nodes[n].is_emptied || kept != Some("yes") {
             return;
@@ -936,23 +950,23 @@ impl Judge {
         if leader > (2 * (leader - had) + leader / 2) * 11 / 10 {
             let how = entry.data.pointer("/dataKept/how").and_then(Value::as_str).unwrap_or_default();
             let what = format!("{} came back empty, but is reported to have kept its data: {how}", self.names[n]);
-            self.breach("data", entry.at, what);
+            self.violation("data", entry.at, what);
         }
     }
 
     /// Whether the instance has been off for so long that a worker must have seen it.
     fn off_for_long(&self, n: usize, now: Duration) -> bool {
-        self.nodes[n].off_since.is_some_and(|since| now.saturating_sub(since) > DESCRIBED)
+        self.nodes[n].off_since.is_some_and(|since| now.saturating_sub(since) > DESCRIBED_WITHIN)
     }
 
     /// Gossip can drop a node that is down. If that node is a configured seed, the plan must report it as missing.
-    fn judge_who_is_left_out(&mut self, now: Duration, plan: &Entry) {
+    fn check_missing_members(&mut self, now: Duration, plan: &Entry) {
         for n in 0..self.nodes.len().min(SEEDS) {
             if self.off_for_long(n, now)
                 && plan.planned().all(|node| node != self.names[n])
-                && !plan.tells("missingMember", &self.addresses[n])
+                && !plan.failed_check("missingMember", &self.addresses[n])
             {
-                self.breach(
+                self.violation(
                     "S6",
                     now,
                     format!("{} is not running, and the plan does not report it as missing", self.names[n]),
@@ -969,7 +983,7 @@ impl Judge {
         if self.calls.is_multiple_of(CALLS_A_MINUTE) {
             let before = std::mem::replace(&mut self.counted_at, now);
             if now.saturating_sub(before) < MINUTE && !self.was_retried(now) {
-                self.breach("spin", now, format!("{CALLS_A_MINUTE} calls since {:.1} s", before.as_secs_f64()));
+                self.violation("spin", now, format!("{CALLS_A_MINUTE} calls since {:.1} s", before.as_secs_f64()));
             }
         }
         let (kinds, target): (&[&str], Option<usize>) = match call {
@@ -988,24 +1002,24 @@ impl Judge {
             }
         };
         let Some(n) = target else {
-            return self.breach("S5", now, format!("{call}: not a node of this cluster"));
+            return self.violation("S5", now, format!("{call}: not a node of this cluster"));
         };
         if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
             && self.runs_on.get(&me) == Some(&n)
         {
-            self.breach("S9", now, format!("{call}: {} runs on it", who(me)));
+            self.violation("S9", now, format!("{call}: {} runs on it", who(me)));
         }
         let Some(update) = self.active else {
-            return self.breach("S4", now, format!("{call}: no update is active"));
+            return self.violation("S4", now, format!("{call}: no update is active"));
         };
         let history = self.histories.get(&update).cloned().unwrap_or_default();
         if history.iter().any(Entry::is_end) {
-            self.breach("S4", now, format!("{call}: the update has ended"));
+            self.violation("S4", now, format!("{call}: the update has ended"));
         }
         if let Call::SetPriority { priority, .. } = call {
             let node = &mut self.nodes[n];
             // The worker cannot yet know of a priority that an operator set a moment ago.
-            node.priority_disputed |= node.priority_set_at.is_some_and(|at| now.saturating_sub(at) < KNOWABLE);
+            node.priority_disputed |= node.priority_set_at.is_some_and(|at| now.saturating_sub(at) < NOTICED_WITHIN);
             if *priority == node.priority {
                 node.lowered_at = None;
             } else {
@@ -1020,10 +1034,10 @@ impl Judge {
             let lowest =
                 (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
             if !lowered && !lowest {
-                self.breach("S10", now, format!("{call}: its priority was not lowered during this node update"));
+                self.violation("S10", now, format!("{call}: its priority was not lowered during this node update"));
             }
         }
-        self.judge_plan(now, &history, n, call);
+        self.check_plan(now, &history, n, call);
         // A requested reboot takes the node out of service, as a stop does.
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
         let stop = match call {
@@ -1031,32 +1045,32 @@ impl Judge {
             _ => None,
         };
         let call = stop.as_ref().unwrap_or(call);
-        self.judge_warrant(now, &history, n, me, kinds, call);
+        self.check_intent(now, &history, n, me, kinds, call);
         // A node that does not come back is stopped again, regardless of the hooks.
         if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
-            self.judge_drained(now, n);
+            self.check_drained(now, n);
         }
-        self.judge_service(w, n, me, call);
+        self.check_service(w, n, me, call);
         if is_task {
             // The instance keeps running, so a stop from now on is an external change.
             self.nodes[n].stop_called = None;
         }
-        self.judge_fence(now, &history, n, update, call);
-        self.judge_capacity(w, &history, n, call);
+        self.check_fencing_tag(now, &history, n, update, call);
+        self.check_capacity(w, &history, n, call);
     }
 
     /// With capacity reservation, a serving node may be stopped only if a reservation for its current type was recently
     /// unused.
-    fn judge_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
+    fn check_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
         let holds = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
         let turn = history.iter().rev().take_while(|e| e.kind != "NodeSelected");
         let is_back = turn.into_iter().any(|e| e.kind == "InstanceStarted");
         let (Call::StopInstance { instance }, true, false) = (call, holds, is_back) else { return };
         let kind = (w.instance_type(n).to_owned(), w.zone_of(instance).unwrap_or_default());
         let since = self.free_at.get(&kind).copied();
-        if since.is_none_or(|at| w.now().saturating_sub(at) > EC2_KNOWABLE) {
+        if since.is_none_or(|at| w.now().saturating_sub(at) > EC2_NOTICED_WITHIN) {
             let what = format!("{call}: no reservation has been unused for {} in {} since {since:?}", kind.0, kind.1);
-            self.breach("capacity", w.now(), what);
+            self.violation("capacity", w.now(), what);
         }
     }
 
@@ -1069,23 +1083,23 @@ impl Judge {
         }
     }
 
-    fn judge_plan(&mut self, now: Duration, history: &[Entry], n: usize, call: &Call) {
+    fn check_plan(&mut self, now: Duration, history: &[Entry], n: usize, call: &Call) {
         let plan = history.iter().find(|e| e.kind == "UpdatePlanned");
         let mut members = plan.into_iter().flat_map(|p| p.list("members"));
         let planned = members.find(|m| m.get("node").and_then(Value::as_str) == Some(&self.names[n]));
         let instance = planned.and_then(|m| m.get("instance")).and_then(Value::as_str);
         if instance != Some(self.instances[n].as_str()) {
-            self.breach("S5", now, format!("{call}: not in the plan"));
+            self.violation("S5", now, format!("{call}: not in the plan"));
         }
         let voters = plan.and_then(|p| p.data.get("voters")).and_then(Value::as_u64);
         if voters != Some(self.voters as u64) {
             let what = format!("{call}: the plan says {voters:?} voters, {} are configured", self.voters);
-            self.breach("S3", now, what);
+            self.violation("S3", now, what);
         }
     }
 
     /// S4: a call must follow the caller's own recorded intent, once and in time, or be a recovery start.
-    fn judge_warrant(
+    fn check_intent(
         &mut self,
         now: Duration,
         history: &[Entry],
@@ -1154,16 +1168,17 @@ impl Judge {
         if why.is_empty() {
             let assigned = history.iter().rev().find(|e| e.kind == "WorkerAssigned");
             let taken_over = assigned.filter(|e| e.text("reason") != "admitted" && e.incarnation == Some(me.0));
-            let quiet =
-                taken_over.and_then(|e| self.sent.get(&e.id)).is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET);
+            let quiet = taken_over
+                .and_then(|e| self.sent.get(&e.id))
+                .is_some_and(|(at, _)| now.saturating_sub(*at) < QUIET_AFTER_TAKEOVER);
             let returns = matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. });
             if quiet && !returns {
-                self.breach("S4", now, format!("{call}: too soon after a takeover"));
+                self.violation("S4", now, format!("{call}: too soon after a takeover"));
             }
             // If a recovery start is also allowed, this may be one, so it does not prove that the event store is
             // available.
             if let (Call::StartInstance { .. }, Some(update)) = (call, self.active)
-                && !self.ticket_is_open(me, now)
+                && !self.may_recovery_start(me, now)
             {
                 self.is_served(me, update, now);
             }
@@ -1190,52 +1205,53 @@ impl Judge {
             | Call::Resign { .. }
             | Call::SetPriority { .. } => false,
         };
-        let away = self.ticket_is_open(me, now);
+        let away = self.may_recovery_start(me, now);
         // EC2 can report stale state for a while, and starting a running instance has no effect.
-        let runs = self.nodes[n].runs_since.is_some_and(|since| now.saturating_sub(since) >= EC2_KNOWABLE);
+        let runs = self.nodes[n].runs_since.is_some_and(|since| now.saturating_sub(since) >= EC2_NOTICED_WITHIN);
         if !(for_it && returns && away && !runs) {
-            self.breach("S4", now, format!("{call}: {}", why.join(", ")));
+            self.violation("S4", now, format!("{call}: {}", why.join(", ")));
         }
     }
 
     /// Whether this worker has been unable to append for long enough to allow a recovery start.
-    fn ticket_is_open(&self, me: Incarnation, now: Duration) -> bool {
+    fn may_recovery_start(&self, me: Incarnation, now: Duration) -> bool {
         let of = (me, self.active.unwrap_or_default());
         let up = self.came_up.get(&me).copied().unwrap_or_default();
-        let since_up = Heard { last: up, away_until: None };
-        self.heard.get(&of).unwrap_or(&since_up).was_away(now, TICKET)
-            || self.written.get(&of).unwrap_or(&since_up).was_away(now, TICKET_WITH_LEADER)
+        let since_up = StoreContact { last: up, outage_ended: None };
+        self.store_contact.get(&of).unwrap_or(&since_up).was_unavailable(now, RECOVERY_AFTER)
+            || self.written.get(&of).unwrap_or(&since_up).was_unavailable(now, RECOVERY_AFTER_WITH_LEADER)
     }
 
     /// S1, S2, S3, S6: checks a call against which nodes are serving.
-    fn judge_service(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
+    fn check_service(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
         let now = w.now();
         let takes = matches!(call, Call::StopInstance { .. } | Call::Resign { .. });
         // A worker that cannot reach the only node has no other node to ask whether it is serving (docs/faults.md).
-        let can_know = self.nodes.len() > 1 || self.knowable == KNOWABLE_AT_BEST;
+        let can_know = self.nodes.len() > 1 || self.noticed_within == NOTICED_WITHIN_RELIABLY;
         if let Call::RebootInstance { .. } = call
             && can_know
-            && let Some(since) = self.nodes[n].answers_since.filter(|since| now.saturating_sub(*since) >= self.knowable)
+            && let Some(since) =
+                self.nodes[n].responsive_since.filter(|since| now.saturating_sub(*since) >= self.noticed_within)
         {
             let answered = now.saturating_sub(since).as_secs_f64();
-            self.breach("reboot", now, format!("{call}: {} has been responding for {answered:.1} s", self.names[n]));
+            self.violation("reboot", now, format!("{call}: {} has been responding for {answered:.1} s", self.names[n]));
         }
         if !matches!(call, Call::ModifyType { .. } | Call::StartInstance { .. } | Call::RebootInstance { .. }) {
             let down: Vec<usize> = (0..self.nodes.len()).filter(|m| *m != n && self.nodes[*m].ours).collect();
             for m in down {
                 let what = format!("{call}, while {} is down because of the update", self.names[m]);
-                self.breach(if n < self.voters && m < self.voters { "S1" } else { "S6" }, now, what);
+                self.violation(if n < self.voters && m < self.voters { "S1" } else { "S6" }, now, what);
             }
         }
         if let Call::StopInstance { .. } = call {
             self.nodes[n].stop_called = Some(now);
             if let Some(since) = self.nodes[n].leads_since
-                && now.saturating_sub(since) >= self.knowable
+                && now.saturating_sub(since) >= self.noticed_within
                 && self.voters > 1
             {
                 let what =
                     format!("{call} by {}: it has led for {:.1} s", who(me), now.saturating_sub(since).as_secs_f64());
-                self.breach("S2", now, what);
+                self.violation("S2", now, what);
             }
         }
         if let Call::StopInstance { .. } = call
@@ -1252,12 +1268,14 @@ impl Judge {
                 .filter(|m| *m != n && !alone && (n >= self.voters || *m >= self.voters))
                 .filter(planned);
             let silent = |m: &usize| {
-                self.nodes[*m].silent_since.filter(|since| now.saturating_sub(*since) >= self.loss_knowable(w, *m))
+                self.nodes[*m]
+                    .unresponsive_since
+                    .filter(|since| now.saturating_sub(*since) >= self.loss_noticed_within(w, *m))
             };
             let silent: Vec<(usize, Duration)> = beside.filter_map(|m| Some((m, silent(&m)?))).collect();
             for (m, since) in silent {
                 let for_ = now.saturating_sub(since).as_secs_f64();
-                self.breach(
+                self.violation(
                     "S2",
                     now,
                     format!("{call}, while {} has been unresponsive for {for_:.1} s", self.names[m]),
@@ -1265,14 +1283,14 @@ impl Judge {
             }
         }
         if takes && n < self.voters && self.voters > 2 && !self.nodes[n].ours {
-            self.judge_restarts(w, n, call);
+            self.check_recent_restarts(w, n, call);
         }
         // With two voters, the other one cannot serve while ours is down, and only bringing ours back restores it.
         let halved = self.voters == 2 && self.nodes[n].ours && matches!(call, Call::StopInstance { .. });
         if takes && n < self.voters && !halved {
             for m in (0..self.voters).filter(|m| *m != n) {
                 if let Some(since) = self.nodes[m].lost_since
-                    && now.saturating_sub(since) >= self.loss_knowable(w, m)
+                    && now.saturating_sub(since) >= self.loss_noticed_within(w, m)
                 {
                     let what = format!(
                         "{call}, while voter {} has been {} for {:.1} s",
@@ -1280,18 +1298,18 @@ impl Judge {
                         w.own_state(m),
                         now.saturating_sub(since).as_secs_f64()
                     );
-                    self.breach("S3", now, what);
+                    self.violation("S3", now, what);
                 }
-                let level = self.nodes[m].level_at;
-                if level.is_none_or(|at| now.saturating_sub(at) >= self.level_knowable) {
+                let level = self.nodes[m].caught_up_at;
+                if level.is_none_or(|at| now.saturating_sub(at) >= self.lag_noticed_within) {
                     let what = format!("{call}, while voter {} has not been caught up since {level:?}", self.names[m]);
-                    self.breach("S3", now, what);
+                    self.violation("S3", now, what);
                 }
-                let leads = self.nodes[m].leads_since.filter(|since| now.saturating_sub(*since) >= self.knowable);
+                let leads = self.nodes[m].leads_since.filter(|since| now.saturating_sub(*since) >= self.noticed_within);
                 if let (Some(since), Call::Resign { .. }) = (leads, call) {
                     let leads = now.saturating_sub(since).as_secs_f64();
                     let what = format!("{call}, while {} has led for {leads:.1} s", self.names[m]);
-                    self.breach("S2", now, what);
+                    self.violation("S2", now, what);
                 }
             }
         }
@@ -1299,21 +1317,22 @@ impl Judge {
 
     /// No voter is taken out of service soon after another restarted unexpectedly. A voter that is already down is
     /// exempt.
-    fn judge_restarts(&mut self, w: &World, n: usize, call: &Call) {
+    fn check_recent_restarts(&mut self, w: &World, n: usize, call: &Call) {
         let now = w.now();
-        let answers =
-            |m: usize| self.nodes[m].answers_since.is_some_and(|since| now.saturating_sub(since) >= self.knowable);
+        let answers = |m: usize| {
+            self.nodes[m].responsive_since.is_some_and(|since| now.saturating_sub(since) >= self.noticed_within)
+        };
         let is_young = |m: usize| {
             let age = w.process_age(m);
-            let older = |k: usize| k != m && answers(k) && w.process_age(k) > age + APART;
+            let older = |k: usize| k != m && answers(k) && w.process_age(k) > age + STARTED_TOGETHER;
             self.nodes[m].restarted == Some(w.process_id(m))
-                && age < STEADY
+                && age < STABLE_AFTER
                 && answers(m)
                 && (0..self.voters).any(older)
         };
         if let Some(m) = (0..self.voters).find(|m| *m != n && answers(n) && is_young(*m)) {
             let age = w.process_age(m).as_secs_f64();
-            self.breach(
+            self.violation(
                 "restart",
                 now,
                 format!("{call}, while {} has run for {age:.1} s since it restarted", self.names[m]),
@@ -1323,22 +1342,22 @@ impl Judge {
 
     /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags
     /// do not change while the node is out of service.
-    fn judge_fence(&mut self, now: Duration, history: &[Entry], n: usize, update: Uuid, call: &Call) {
-        let long = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_KNOWABLE);
-        let (unfenced, anothers) = (long(self.nodes[n].unfenced_since), long(self.nodes[n].anothers_since));
+    fn check_fencing_tag(&mut self, now: Duration, history: &[Entry], n: usize, update: Uuid, call: &Call) {
+        let long = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_NOTICED_WITHIN);
+        let (unfenced, anothers) = (long(self.nodes[n].unfenced_since), long(self.nodes[n].other_tag_since));
         if let Call::StopInstance { .. } = call
             && unfenced
         {
-            self.breach("fence", now, format!("{call}: it does not carry the tag of {}", short(update)));
+            self.violation("fence", now, format!("{call}: it does not carry the tag of {}", short(update)));
         }
         let (Call::Tag { value, .. } | Call::Untag { value, .. }) = call else { return };
         if !value.starts_with(&format!("{update}@")) {
-            self.breach("fence", now, format!("{call}: the value is not one of {}", short(update)));
+            self.violation("fence", now, format!("{call}: the value is not one of {}", short(update)));
         }
         if let Call::Tag { .. } = call
             && anothers
         {
-            self.breach("fence", now, format!("{call}: it has another update's tag"));
+            self.violation("fence", now, format!("{call}: it has another update's tag"));
         }
         let of_node = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
         let service = of_node.map(|e| (e.kind.as_str(), e.text("what")));
@@ -1347,12 +1366,12 @@ impl Judge {
             .find(|(kind, what)| matches!(*kind, "CaughtUp" | "InstanceStopRequested") || *what == "stopNotDone")
             .is_some_and(|(kind, _)| kind == "InstanceStopRequested");
         if down {
-            self.breach("fence", now, format!("{call}: {} is out of service", self.names[n]));
+            self.violation("fence", now, format!("{call}: {} is out of service", self.names[n]));
         }
     }
 
     /// No tag is left on an instance, unless an event records that its removal failed.
-    fn fences_left(&mut self, w: &World) {
+    fn check_no_tags_left(&mut self, w: &World) {
         for n in 0..self.nodes.len() {
             let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
             // The tags of a terminated instance do not matter.
@@ -1362,7 +1381,7 @@ impl Judge {
             let last = history.iter().rev().find(|e| e.kind == "Untagged" && e.text("node") == self.names[n]);
             if last.is_none_or(|e| e.text("code").is_empty()) {
                 let what = format!("{} still carries a tag of {}", self.names[n], short(*update));
-                self.breach("fence", w.now(), what);
+                self.violation("fence", w.now(), what);
             }
         }
     }
@@ -1376,23 +1395,23 @@ impl Judge {
     }
 
     /// Checks the final state, after all faults are repaired and the update has ended.
-    pub fn at_the_end(&mut self, w: &World, update: Uuid, calm: bool) {
+    pub fn check_final_state(&mut self, w: &World, update: Uuid, calm: bool) {
         let now = w.now();
         for n in 0..self.nodes.len() {
-            if w.instance_state(n) != InstanceState::Running && !self.nodes[n].foreign_stop {
+            if w.instance_state(n) != InstanceState::Running && !self.nodes[n].stopped_externally {
                 let what = format!("{} is not running", self.names[n]);
-                self.breach("S6", now, what);
+                self.violation("S6", now, what);
             }
             let (priority, before) = (w.priority(n), self.nodes[n].priority);
             if !self.nodes[n].priority_disputed && priority != before {
                 let what = format!("{} is left with priority {priority}, it had {before}", self.names[n]);
-                self.breach("S7", now, what);
+                self.violation("S7", now, what);
             }
         }
-        self.fences_left(w);
+        self.check_no_tags_left(w);
         for reservation in w.reservations() {
             let what = format!("{} is left, for {}", reservation.id, reservation.instance_type);
-            self.breach("reserved", now, what);
+            self.violation("reserved", now, what);
         }
         let history = self.histories.get(&update).cloned().unwrap_or_default();
         let results = crate::policy::results(&history);
@@ -1410,23 +1429,23 @@ impl Judge {
                 "NodeUpdated" | "NodeRolledBack" => f.text("type") == is,
                 _ => false,
             });
-            if is != e.text("type") && !self.nodes[n].type_foreign && !again {
+            if is != e.text("type") && !self.nodes[n].type_changed_externally && !again {
                 let what = format!("{} is {is}, its {} says {}", self.names[n], e.kind, e.text("type"));
-                self.breach("S8", now, what);
+                self.violation("S8", now, what);
             }
         }
         let completed = history.iter().any(|e| e.kind == "UpdateCompleted");
         if calm {
             if !completed {
-                self.breach("L1", now, "nothing went wrong, and the update did not complete".into());
+                self.violation("L1", now, "nothing went wrong, and the update did not complete".into());
             }
             if w.elections() > 1 {
-                self.breach("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));
+                self.violation("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));
             }
             let stops = u32::from(!["Ec2InstanceReboot", "Scavenge", "Command"].contains(&operation(&history)));
             if self.nodes.iter().any(|n| n.stops != stops) {
                 let what = format!("nothing went wrong, and instances were stopped {:?} times", self.stops());
-                self.breach("S8", now, what);
+                self.violation("S8", now, what);
             }
         }
     }
@@ -1454,7 +1473,7 @@ fn holder_of(history: &[Entry]) -> Option<Uuid> {
 }
 
 /// S8 and L3: checks a fact against the preceding events.
-fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
+fn check_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
     let mut broken = Vec::new();
     let node = entry.text("node");
     if history.iter().any(Entry::is_end) && entry.kind != "CommandRefused" {
@@ -1486,11 +1505,11 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
     // After a retry or a rollback, a node that already has a result can be selected again.
     let last_result = history.iter().rposition(|e| results.contains(&e.kind.as_str()) && e.text("node") == node);
     let last_selected = history.iter().rposition(|e| e.kind == "NodeSelected" && e.text("node") == node);
-    let in_hand = last_selected > last_result;
-    if results.contains(&entry.kind.as_str()) && last_result.is_some() && !in_hand {
+    let current_node = last_selected > last_result;
+    if results.contains(&entry.kind.as_str()) && last_result.is_some() && !current_node {
         // A failed node that is retried may turn out to be in the requested state already.
         let retried = last_result.is_some_and(|at| history[at..].iter().any(|e| e.kind == "UpdateResumed"));
-        let skipped_again = entry.kind == "NodeSkipped" && (goes_back(history) || retried);
+        let skipped_again = entry.kind == "NodeSkipped" && (is_rolling_back(history) || retried);
         if !skipped_again {
             broken.push(("S8", "the node has a result already".into()));
         }
@@ -1500,9 +1519,9 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
             let since = &history[at..];
             let retried = since.iter().any(|e| e.kind == "UpdateResumed");
             match &*history[at].kind {
-                "NodeUpdated" => goes_back(history),
+                "NodeUpdated" => is_rolling_back(history),
                 // A retry skipped it because it had the target type, but a rollback must still change it.
-                "NodeSkipped" => goes_back(history) || retried,
+                "NodeSkipped" => is_rolling_back(history) || retried,
                 _ => retried,
             }
         });
@@ -1532,8 +1551,8 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
         "Tagged" => &["TagRequested"],
         _ => &[],
     };
-    let by_ticket = entry.data.get("returnTicket").and_then(Value::as_bool) == Some(true);
-    if !intents.is_empty() && !by_ticket {
+    let by_recovery_start = entry.data.get("returnTicket").and_then(Value::as_bool) == Some(true);
+    if !intents.is_empty() && !by_recovery_start {
         let open = |e: &&Entry| intents.contains(&e.kind.as_str());
         let last = history.iter().rev().find(|e| e.text("node") == node && (open(e) || e.kind == entry.kind));
         if last.filter(open).is_none() {
@@ -1574,7 +1593,7 @@ fn judge_fact(history: &[Entry], entry: &Entry) -> Vec<(&'static str, String)> {
 }
 
 /// Whether the update is rolling back, because of a command or because of its failure policy.
-pub fn goes_back(history: &[Entry]) -> bool {
+pub fn is_rolling_back(history: &[Entry]) -> bool {
     // A rollback before the plan is refused, because there is nothing to roll back.
     let planned = history.iter().position(|e| e.kind == "UpdatePlanned").unwrap_or(history.len());
     let by_command = history[planned..].iter().any(|e| e.kind == "RollbackRequested");

@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::ids::Incarnation;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{Entry, Judge, goes_back};
+use super::{Checker, Entry, is_rolling_back};
 
 /// The names of the hooks in events. Their commands have the same names.
 pub const BEFORE_NODE: &str = "beforeNode";
@@ -18,7 +18,7 @@ pub const WHILE_OUT: &str = "whileOut";
 const FAILED_POLLS: usize = 3;
 
 /// A worker processes the result of a health check within this time, unless it is paused or slow.
-const HEARD_WITHIN: Duration = Duration::from_secs(2);
+const PROCESSED_WITHIN: Duration = Duration::from_secs(2);
 
 /// A finished health check.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ pub(super) fn is_overridden(history: &[Entry], gate: &str) -> bool {
     })
 }
 
-impl Judge {
+impl Checker {
     /// Whether the plan of the active update names a hook.
     fn has_hook(&self, hook: &str) -> bool {
         let plan = self.history().iter().find(|e| e.kind == "UpdatePlanned");
@@ -56,7 +56,7 @@ impl Judge {
         if let Some(at) = self.runs.iter().rposition(|run| run.id == id) {
             let selected = self.last_of(n, &["NodeSelected"]).is_some_and(|e| e.at > self.runs[at].began);
             if selected || self.runs[at..].iter().any(|run| run.node == n && run.id != id) {
-                self.breach(
+                self.violation(
                     "run id",
                     now,
                     format!("{hook} of {node} runs as {id}, as it did in an earlier node update"),
@@ -65,7 +65,7 @@ impl Judge {
         }
         if hook == BEFORE_NODE {
             if let Some(m) = (0..self.names.len()).find(|m| *m != n && self.stays_drained(*m)) {
-                self.breach("drain", now, format!("{node} is drained while {} still is", self.names[m]));
+                self.violation("drain", now, format!("{node} is drained while {} still is", self.names[m]));
             }
             self.skipped.remove(&n);
         }
@@ -82,11 +82,11 @@ impl Judge {
     }
 
     /// Checks that a node that is being taken out of service is drained.
-    pub(super) fn judge_drained(&mut self, now: Duration, n: usize) {
+    pub(super) fn check_drained(&mut self, now: Duration, n: usize) {
         let last = self.runs.iter().rfind(|run| run.node == n && [BEFORE_NODE, AFTER_NODE].contains(&run.what));
         let is_drained = last.is_some_and(|run| run.what == BEFORE_NODE && run.succeeded());
         if self.has_hook(BEFORE_NODE) && !is_drained && !is_overridden(self.history(), BEFORE_NODE) {
-            self.breach("drain", now, format!("{} is taken out of service, and is not drained", self.names[n]));
+            self.violation("drain", now, format!("{} is taken out of service, and is not drained", self.names[n]));
         }
     }
 
@@ -98,7 +98,7 @@ impl Judge {
     }
 
     /// Checks an event against what the hooks actually did.
-    pub(super) fn judge_hooks(&mut self, update: Uuid, entry: &Entry) {
+    pub(super) fn check_hooks(&mut self, update: Uuid, entry: &Entry) {
         let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
         let polls = || self.polls.iter().filter(|poll| Some(poll.by.0) == entry.incarnation && poll.at <= sent);
         let n = self.names.iter().position(|name| name == entry.text("node"));
@@ -113,10 +113,11 @@ impl Judge {
                 (!was_answered).then(|| ("outcome", "HealthChanged: no recent health check had that result".to_owned()))
             }
             ("NodeSelected", _) if self.has_hook(WHILE_OUT) => {
-                let heard = if self.knowable == super::KNOWABLE { super::KNOWABLE } else { HEARD_WITHIN };
+                let heard =
+                    if self.noticed_within == super::NOTICED_WITHIN { super::NOTICED_WITHIN } else { PROCESSED_WITHIN };
                 let is_heard = |poll: &&Poll| poll.healthy || poll.at + heard < sent;
                 let is_healthy = polls().filter(is_heard).rev().take(FAILED_POLLS).any(|poll| poll.healthy);
-                let may = is_healthy || goes_back(self.history()) || is_overridden(self.history(), WHILE_OUT);
+                let may = is_healthy || is_rolling_back(self.history()) || is_overridden(self.history(), WHILE_OUT);
                 (!may).then(|| ("health", format!("{} is selected while the health check fails", entry.text("node"))))
             }
             _ if entry.is_end() && self.active == Some(update) => {
@@ -126,7 +127,7 @@ impl Judge {
             _ => None,
         };
         if let Some((rule, what)) = broken {
-            self.breach(rule, entry.at, what);
+            self.violation(rule, entry.at, what);
         }
     }
 

@@ -8,7 +8,7 @@ use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{ACT_WINDOW, Entry, Judge, operation, who};
+use super::{ACT_WINDOW, Checker, Entry, operation, who};
 
 /// The kinds of run other than hooks.
 pub(super) const COMMAND: &str = "command";
@@ -37,7 +37,7 @@ impl Run {
     }
 }
 
-impl Judge {
+impl Checker {
     /// The history of the active update.
     pub(super) fn history(&self) -> &[Entry] {
         self.active.and_then(|update| self.histories.get(&update)).map_or(&[], Vec::as_slice)
@@ -54,7 +54,7 @@ impl Judge {
         let intent = self.last_of(n, &[if is_task { "TaskStarted" } else { "HookStarted" }]).map(|e| e.id);
         if let Some(other) = self.runs.iter().find(|run| run.ended.is_none()) {
             let (node, other, of) = (&self.names[n], other.what, &self.names[other.node]);
-            self.breach("overlap", now, format!("{what} of {node} starts while {other} of {of} runs"));
+            self.violation("overlap", now, format!("{what} of {node} starts while {other} of {of} runs"));
         }
         self.runs.push(Run { what, node: n, intent, id, began: now, ended: None, process: None });
         self.runs.len() - 1
@@ -71,12 +71,12 @@ impl Judge {
     pub fn command_begins(&mut self, now: Duration, n: usize, id: Uuid) -> usize {
         let id = id.to_string();
         if self.last_of(n, &["TaskStarted"]).is_some_and(|e| e.text("run") != id) {
-            self.breach("recorded", now, format!("a command runs as {id}, which is not the run id of its intent"));
+            self.violation("recorded", now, format!("a command runs as {id}, which is not the run id of its intent"));
         }
         let selected = self.last_of(n, &["NodeSelected"]).map_or(now, |e| e.at);
         let earlier = self.runs.iter().rfind(|run| run.what == COMMAND && run.node == n);
         if earlier.is_some_and(|run| (run.id == id) != (run.began >= selected)) {
-            self.breach(
+            self.violation(
                 "run id",
                 now,
                 format!("{id} does not uniquely identify this node update of {}", self.names[n]),
@@ -105,12 +105,16 @@ impl Judge {
     /// Checks a call as it takes effect, which can be seconds after it was made.
     fn arrives(&mut self, now: Duration, what: &str, n: usize) {
         if self.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.text("outcome") == "notStarted") {
-            self.breach("recorded", now, format!("{what} of {} starts, and is recorded as not started", self.names[n]));
+            self.violation(
+                "recorded",
+                now,
+                format!("{what} of {} starts, and is recorded as not started", self.names[n]),
+            );
         }
     }
 
     /// Detects the end of a scavenge. A scavenge also ends when its process exits.
-    pub(super) fn look_at_scavenges(&mut self, w: &World) {
+    pub(super) fn observe_scavenges(&mut self, w: &World) {
         let Some(number) = self.runs.iter().rposition(|run| run.what == SCAVENGE && run.ended.is_none()) else {
             return;
         };
@@ -135,7 +139,7 @@ impl Judge {
             Some(e) if once && !self.called.insert(e.id) => "its intent was already used for a call",
             Some(_) => return,
         };
-        self.breach("recorded", now, format!("{} calls {what}: {why}", who(me)));
+        self.violation("recorded", now, format!("{} calls {what}: {why}", who(me)));
     }
 
     pub fn stops_scavenge(&mut self, now: Duration, me: Incarnation, n: usize) {
@@ -156,7 +160,7 @@ impl Judge {
     }
 
     /// Checks the newest event of a history against the runs.
-    pub(super) fn judge_runs(&mut self, w: &World, update: Uuid, entry: &Entry) {
+    pub(super) fn check_runs(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let n = self.names.iter().position(|name| name == entry.text("node"));
         let untrue = match (entry.kind.as_str(), n) {
             ("TaskEnded", Some(n)) => self.untrue_of_task(w, n, entry),
@@ -179,10 +183,10 @@ impl Judge {
         };
         if let Some(untrue) = untrue {
             let what = format!("{} at {} {}: {untrue}", entry.kind, entry.revision, entry.text("outcome"));
-            self.breach("outcome", entry.at, what);
+            self.violation("outcome", entry.at, what);
         }
         if entry.is_end() && self.active == Some(update) {
-            self.judge_cleanup(w, entry);
+            self.check_cleanup(w, entry);
         }
     }
 
@@ -222,9 +226,11 @@ impl Judge {
                 Some("the scavenge succeeded")
             }
             ("Ec2InstanceReboot", "succeeded") if own.is_none() && !is_replaced => Some("it was not rebooted"),
-            ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => {
-                self.nodes[n].answers_since.filter(|since| *since + super::DESCRIBED < entry.at).map(|_| "it rebooted")
-            }
+            ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => self
+                .nodes[n]
+                .responsive_since
+                .filter(|since| *since + super::DESCRIBED_WITHIN < entry.at)
+                .map(|_| "it rebooted"),
             _ => None,
         }
     }
@@ -239,7 +245,7 @@ impl Judge {
         let is_done = match operation(self.history()) {
             "Command" => succeeded(COMMAND),
             "Scavenge" => succeeded(SCAVENGE),
-            _ => self.restarts[n].process_began.is_some_and(|at| at + super::KNOWABLE >= selected),
+            _ => self.restarts[n].process_began.is_some_and(|at| at + super::NOTICED_WITHIN >= selected),
         };
         // A resize may find that the type was already changed externally.
         let is_resize = operation(self.history()) == "Ec2InstanceTypeUpdate";
@@ -247,21 +253,21 @@ impl Judge {
     }
 
     /// No update ends while one of its runs is unfinished or lacks an outcome, or while a reservation remains.
-    fn judge_cleanup(&mut self, w: &World, end: &Entry) {
+    fn check_cleanup(&mut self, w: &World, end: &Entry) {
         let was_stopped = |run: &Run| self.nodes[run.node].runs_since.is_none_or(|since| since > run.began);
         if let Some(run) = self.runs.iter().find(|run| run.ended.is_none() && !was_stopped(run)) {
-            self.breach("cleanup", end.at, format!("{} of {} still runs", run.what, self.names[run.node]));
+            self.violation("cleanup", end.at, format!("{} of {} still runs", run.what, self.names[run.node]));
         }
         for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"]] {
             for n in 0..self.names.len() {
                 let is_there = w.instance_state(n) != InstanceState::Terminated;
                 if is_there && self.last_of(n, &pair).is_some_and(|e| e.kind == pair[0]) {
-                    self.breach("cleanup", end.at, format!("{} of {} has no outcome", pair[0], self.names[n]));
+                    self.violation("cleanup", end.at, format!("{} of {} has no outcome", pair[0], self.names[n]));
                 }
             }
         }
         if let Some(reservation) = w.reservations().first() {
-            self.breach("reserved", end.at, format!("{} is left as the update ends", reservation.id));
+            self.violation("reserved", end.at, format!("{} is left as the update ends", reservation.id));
         }
     }
 

@@ -9,8 +9,8 @@ use esdb_rollout_sim::world::Random;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::judge::{Entry, goes_back};
-use crate::policy::says_what_becomes_of;
+use crate::invariants::{Entry, is_rolling_back};
+use crate::policy::decides_failure;
 use crate::scenario::{Act, Command, Scenario};
 
 /// The `by` of approvals and retries. Their acknowledgements carry this name, which distinguishes them from a resume.
@@ -18,7 +18,7 @@ pub const APPROVER: &str = "cat";
 
 /// An operator who watches an update and responds when it needs attention.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Person {
+pub struct Operator {
     /// The range of the response time, in milliseconds.
     pub after: (u64, u64),
     /// The percentage of responses that are sent twice.
@@ -58,7 +58,7 @@ pub fn draw(s: &mut Scenario) {
     policy(&mut r, s, count);
     if r.percent(40) {
         let slow = r.percent(30);
-        s.person = Some(Person {
+        s.operator = Some(Operator {
             after: (200, if slow { 90_000 } else { 10_000 }),
             twice: if r.percent(25) { 50 } else { 0 },
             old: if r.percent(25) { 50 } else { 0 },
@@ -134,7 +134,7 @@ fn commands(r: &mut Random, s: &mut Scenario) {
 
 /// A command that an operator is about to send.
 #[derive(Clone, Debug)]
-pub struct Said {
+pub struct Response {
     pub at: Duration,
     pub update: Uuid,
     pub kind: &'static str,
@@ -143,15 +143,15 @@ pub struct Said {
 
 /// The events that an operator has read, and the responses that are still to be sent.
 #[derive(Debug, Default)]
-pub struct Answering {
+pub struct Responder {
     read: BTreeMap<Uuid, usize>,
     answered: BTreeSet<(Uuid, u64)>,
-    due: Vec<Said>,
+    due: Vec<Response>,
 }
 
-impl Answering {
+impl Responder {
     /// Reads new events, and schedules a response to each one that needs it.
-    pub fn notice(&mut self, person: &Person, r: &mut Random, now: Duration, all: &BTreeMap<Uuid, Vec<Entry>>) {
+    pub fn notice(&mut self, operator: &Operator, r: &mut Random, now: Duration, all: &BTreeMap<Uuid, Vec<Entry>>) {
         for (update, history) in all {
             let from = self.read.insert(*update, history.len()).unwrap_or(0);
             for e in &history[from..] {
@@ -166,17 +166,17 @@ impl Answering {
                     ("UpdateParked", _) => ("RetryRequested", answers(e.revision)),
                     _ => continue,
                 };
-                if !self.answered.insert((*update, e.revision)) || r.percent(person.silent) {
+                if !self.answered.insert((*update, e.revision)) || r.percent(operator.silent) {
                     continue;
                 }
-                let at = now + r.millis(person.after.0, person.after.1);
-                let says = |at, data: &Value| Said { at, update: *update, kind: answer.0, data: data.clone() };
-                if r.percent(person.old) {
+                let at = now + r.millis(operator.after.0, operator.after.1);
+                let says = |at, data: &Value| Response { at, update: *update, kind: answer.0, data: data.clone() };
+                if r.percent(operator.old) {
                     let old = json!({ "answers": r.below(e.revision.max(1)), "by": APPROVER });
-                    self.due.push(Said { kind: "ApprovalGranted", ..says(at, &old) });
+                    self.due.push(Response { kind: "ApprovalGranted", ..says(at, &old) });
                 }
                 self.due.push(says(at, &answer.1));
-                if r.percent(person.twice) {
+                if r.percent(operator.twice) {
                     let later = at + r.millis(0, 5_000);
                     self.due.push(says(later, &answer.1));
                 }
@@ -185,7 +185,7 @@ impl Answering {
     }
 
     /// Removes and returns the responses that are due.
-    pub fn due(&mut self, now: Duration) -> Vec<Said> {
+    pub fn due(&mut self, now: Duration) -> Vec<Response> {
         let (due, later) = std::mem::take(&mut self.due).into_iter().partition(|s| s.at <= now);
         self.due = later;
         due
@@ -193,7 +193,7 @@ impl Answering {
 }
 
 /// The command that unblocks an update that waits for an operator, once all faults are repaired.
-pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
+pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
     let newest = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
     let resuming = newest(&["UpdatePaused", "ResumeRequested"]).is_some_and(|e| e.kind == "ResumeRequested");
     let paused = crate::policy::paused(history);
@@ -205,7 +205,7 @@ pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
     let awaited = newest(&["ApprovalAwaited", "NodeSelected"]).filter(|e| e.kind == "ApprovalAwaited");
     let held = newest(&["UpdateParked"]).filter(|e| {
         e.text("code") == "heldAfterFailure"
-            && !history.iter().any(|f| says_what_becomes_of(history, f, e.revision) && f.revision > e.revision)
+            && !history.iter().any(|f| decides_failure(history, f, e.revision) && f.revision > e.revision)
     });
     if history.last()?.is_end() {
         return None;
@@ -227,7 +227,7 @@ pub fn helps(history: &[Entry]) -> Option<(&'static str, Value)> {
         return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
     }
     // A rollback waits only at the `dataUnknown` gate.
-    let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !goes_back(history));
+    let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !is_rolling_back(history));
     let awaited = awaited.filter(|a| !paused && !granted(a))?;
     Some(("ApprovalGranted", json!({ "answers": awaited.revision, "by": APPROVER })))
 }

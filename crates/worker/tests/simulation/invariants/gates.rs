@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::hooks::is_overridden;
-use super::{Entry, Judge, KNOWABLE, START, goes_back};
+use super::{Checker, Entry, NOTICED_WITHIN, START, is_rolling_back};
 
 /// The stream of the cluster's change freezes.
 pub const FREEZES: &str = "frozenCluster-prod";
@@ -21,35 +21,35 @@ fn time(value: &Value) -> Option<Timestamp> {
     value.as_str()?.parse().ok()
 }
 
-impl Judge {
+impl Checker {
     /// Records a committed event of [`FREEZES`].
     pub(super) fn freeze_changes(&mut self, now: Duration, kind: &str, data: &Value) {
         self.note(now, format_args!("store {kind} {data}"));
         self.freezes.push((now, time(&data["until"])));
     }
 
-    pub(super) fn look_at_probe_writes(&mut self, w: &World) {
+    pub(super) fn observe_probe_writes(&mut self, w: &World) {
         let from = std::mem::replace(&mut self.probed_to, w.committed_len());
         if from < self.probed_to && w.committed_from(from).any(|record| record.event_type == "ProbeWritten") {
             self.probe_writes.push(w.now());
         }
     }
 
-    pub(super) fn judge_gates(&mut self, entry: &Entry) {
+    pub(super) fn check_gates(&mut self, entry: &Entry) {
         if entry.kind == "WritesProbed" {
-            self.judge_probe(entry);
+            self.check_probe(entry);
         }
-        if entry.kind != "NodeSelected" || goes_back(self.history()) {
+        if entry.kind != "NodeSelected" || is_rolling_back(self.history()) {
             return;
         }
         let (node, sent) = (entry.text("node"), self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at));
         // It is a violation only if every freeze event that the worker could have read says that the cluster is frozen.
-        let known = self.freezes.iter().rposition(|(at, _)| *at + KNOWABLE < sent);
-        let walls = [sent, sent.saturating_sub(KNOWABLE)].map(|at| self.wall(at));
+        let known = self.freezes.iter().rposition(|(at, _)| *at + NOTICED_WITHIN < sent);
+        let walls = [sent, sent.saturating_sub(NOTICED_WITHIN)].map(|at| self.wall(at));
         let holds = |until: &Option<Timestamp>| walls.iter().all(|wall| wall.is_some() && wall < until);
         if known.is_some_and(|from| self.freezes[from..].iter().filter(|(at, _)| *at <= entry.at).all(|f| holds(&f.1)))
         {
-            self.breach("freeze", entry.at, format!("{node} is selected while the cluster is frozen"));
+            self.violation("freeze", entry.at, format!("{node} is selected while the cluster is frozen"));
         }
         let history = self.history();
         let limit = history.first().and_then(|request| request.data["probe"]["maxWriteGapSeconds"].as_f64());
@@ -57,15 +57,17 @@ impl Judge {
         let gaps = since_last.filter_map(|e| e.data["writes"]["longestGapSeconds"].as_f64());
         let too_long = gaps.into_iter().find(|gap| limit.is_some_and(|limit| *gap > limit));
         if let Some(gap) = too_long.filter(|_| !is_overridden(history, "writeGap")) {
-            self.breach("write gap", entry.at, format!("{node} is selected after a write has waited {gap} s"));
+            self.violation("write gap", entry.at, format!("{node} is selected after a write has waited {gap} s"));
         }
     }
 
     /// Checks that the measured interval contains no write gap longer than the event reports.
-    fn judge_probe(&mut self, entry: &Entry) {
+    fn check_probe(&mut self, entry: &Entry) {
         let interval = time(&entry.data["measuredFrom"]).zip(time(&entry.data["measuredUntil"]));
         // The interval is in wall-clock time, so skip runs in which the clock was stepped.
-        let Some((from, until)) = interval.filter(|_| self.calendar.iter().all(|(_, off)| *off == 0)) else { return };
+        let Some((from, until)) = interval.filter(|_| self.clock_offset.iter().all(|(_, off)| *off == 0)) else {
+            return;
+        };
         let [from, until] = [from, until].map(|at| at.duration_since(START).as_secs_f64());
         let writes = self.probe_writes.iter().map(Duration::as_secs_f64).filter(|at| (from..until).contains(at));
         let marks: Vec<f64> = [from].into_iter().chain(writes).chain([until]).collect();
@@ -73,7 +75,7 @@ impl Judge {
         let reported = entry.data["writes"]["longestGapSeconds"].as_f64().unwrap_or_default();
         if longest > reported + BETWEEN_WRITES {
             let what = format!("no write was accepted for {longest:.1} s of {from:.1} to {until:.1}, not {reported} s");
-            self.breach("write gap", entry.at, what);
+            self.violation("write gap", entry.at, what);
         }
     }
 }
