@@ -347,7 +347,10 @@ async fn the_report_is_a_download_in_the_requested_time_zone() {
     let name = format!("attachment; filename=\"update-{}.html\"", first.update);
     assert_eq!(response.headers()["content-disposition"], name.as_str());
     let html = response.text().await.unwrap();
-    assert!(html.contains("All 4 nodes of prod run as m6i.xlarge.") && html.contains(" in Europe/Madrid"), "{html}");
+    assert!(
+        html.contains("All 4 nodes of prod are running as m6i.xlarge.") && html.contains(" in Europe/Madrid"),
+        "{html}"
+    );
     assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));
     assert_eq!(served.get(&format!("{report}?timeZone=Nowhere")).await.status(), 400);
     // The page shows the same timeline, in the viewer's time zone.

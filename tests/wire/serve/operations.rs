@@ -198,7 +198,7 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
     let mut running = Running::start(Rig::new(quick_world(501)), command("crash"), None).await;
     let during = running.status_at("nodeSilent").await;
     assert_eq!(during.progress.not_running, [FIRST.0.into()], "{during}");
-    assert_contains(&during.to_string(), &["esdb-4 does not answer during command `crash`"]);
+    assert_contains(&during.to_string(), &["esdb-4 is not responding during command `crash`"]);
 
     let failure = "command `crash` on esdb-4 failed: exit code 3\n";
     let alert = running.message("needsPerson").await;
@@ -206,10 +206,10 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
     assert_contains(&alert.subject, &["esdb-4 is DOWN", "the command `crash version=24.10`"]);
     assert_eq!(json!(alert)["operation"]["arguments"]["version"], "24.10");
     let status = running.status_at("nodeSilent").await.to_string();
-    let first = format!("{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nesdb-4 is DOWN, for ");
+    let first = format!("{failure}  | unpacking\n  | stopping the server\n  | the disk is full\nesdb-4 is DOWN (");
     assert!(status.starts_with(&first), "{status}");
-    assert_contains(&status, &["command `crash version=24.10` on prod: parked"]);
-    assert_lacks(&status, &["another start", "booting", "restart of"]);
+    assert_contains(&status, &["Command `crash version=24.10` on prod: parked"]);
+    assert_lacks(&status, &["another restart", "booting", "restart of", "Restart of"]);
 
     let cluster = running.open_page().await;
     let update = &cluster["update"];
@@ -227,7 +227,7 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
         let scavenge = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
         let mut running = Running::start(Rig::new(quick_world(502)), scavenge, None).await;
         let status = running.status_at("taskRuns").await;
-        assert_contains(&status.to_string(), &["scavenge (throttle 1%) of prod", "running scavenge on esdb-4"]);
+        assert_contains(&status.to_string(), &["Scavenge (throttle 1%) of prod", "running scavenge on esdb-4"]);
         if dies {
             running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
         }
@@ -284,10 +284,10 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     );
     assert_eq!(json!(status)["warnings"][0]["node"], FIRST.0);
     let ended = running.message("ended").await;
-    assert!(ended.subject.ends_with("is completed, with 1 warning") && ended.text.contains(warning), "{ended:?}");
+    assert!(ended.subject.ends_with("has completed, with 1 warning") && ended.text.contains(warning), "{ended:?}");
 
     assert_eq!(running.open_page().await["update"]["warnings"][0]["code"], "restartNotSeen");
-    assert_contains(&running.text("/api/updates/ID/report").await, &["completed, with 1 warning", warning]);
+    assert_contains(&running.text("/api/updates/ID/report").await, &["completed with 1 warning", warning]);
     assert_contains(&running.text("/metrics").await, &["esdb_rollout_update_warnings{cluster=\"prod\"} 1\n"]);
     let events = running.events().await;
     assert_contains(
@@ -311,13 +311,13 @@ async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts
         let resize = json!({ "targetInstanceType": "m6i.xlarge" });
         let mut running = Running::start(Rig::new(quick_world(505)), resize, Some("refuse")).await;
         let trouble = running.status_at("hookFailed").await.trouble.expect("it is parked");
-        assert_eq!((trouble.title.as_str(), trouble.node), ("the before_node hook fails", Some(FIRST.0.into())));
+        assert_eq!((trouble.title.as_str(), trouble.node), ("the before_node hook is failing", Some(FIRST.0.into())));
         if cancels {
             running.rig.append(CancelRequested::default().into(), 2).await;
             running.status_at("cancelled").await;
             running.open_page().await;
             let report = running.text("/api/updates/ID/report").await;
-            assert_contains(&report, &["1 prepared by before_node, not changed, 3 not touched"]);
+            assert_contains(&report, &["1 prepared by before_node, not changed, 3 not changed"]);
         } else {
             let update = running.open_page().await["update"].take();
             assert_eq!(update["retrySkips"], "before_node");
@@ -333,7 +333,7 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     running.rig.until("NodeUpdated", 1).await;
     running.rig.append(RollbackRequested::default().into(), 2).await;
     let status = running.status_at("cancelled").await;
-    let expected = "was undone, since the command `tune` cannot be rolled back: esdb-4 stays changed";
+    let expected = "was undone, because the command `tune` cannot be rolled back: esdb-4 stays changed";
     let ended = running.message("ended").await;
     assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
     for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
@@ -358,8 +358,8 @@ async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     running.open_page().await;
     let (report, longest) =
         (running.text("/api/updates/ID/report").await, esdb_rollout::domain::writes::at_most(longest));
-    assert_contains(&report, &["Longest write wait", &format!("<p>{longest}, "), "NOT MEASURED"]);
-    assert_lacks(&report, &["<p>No writes", "may have stood still", "does not say whether an application noticed"]);
+    assert_contains(&report, &["Longest write gap", &format!("<p>{longest}, "), "NOT MEASURED"]);
+    assert_lacks(&report, &["<p>No writes", "may have been blocked", "effect on applications was not measured"]);
 }
 
 /// A node client that rejects the certificate of one node.
