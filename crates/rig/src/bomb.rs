@@ -1,4 +1,4 @@
-//! A worker that dies at one of its appends and calls.
+//! Crash injection: halts a worker at a chosen append or mutating call.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,14 +9,14 @@ use tokio::sync::Notify;
 use super::Rig;
 use super::tap::{Kind, Tap, tapped};
 
-/// Whether the process dies before the call leaves it, or after its effect and before it hears of it.
+/// Whether the worker crashes before it sends the call, or after the call takes effect but before the response arrives.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum When {
     Before,
     After,
 }
 
-/// Counts appends to streams of updates and admissions, and calls that change something, and dies at one of them.
+/// Counts mutating calls and appends to update and admission streams, and halts the worker at the chosen one.
 pub struct Bomb {
     count: AtomicUsize,
     at: usize,
@@ -24,7 +24,7 @@ pub struct Bomb {
     pub gone: Notify,
 }
 
-/// The number of what is not counted.
+/// The number given to calls that are not counted.
 const UNCOUNTED: usize = usize::MAX;
 
 impl Bomb {

@@ -1,4 +1,4 @@
-//! A worker on the simulated world, in process and in virtual time.
+//! A test harness that runs a worker against the simulator, in process and in virtual time.
 
 #![expect(missing_docs, reason = "for tests alone: names say what it is")]
 
@@ -27,7 +27,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-/// The world at the real durations of EC2.
+/// Returns a configuration with realistic EC2 timing.
 pub fn world(seed: u64) -> WorldConfig {
     WorldConfig {
         seed,
@@ -48,7 +48,7 @@ pub fn world(seed: u64) -> WorldConfig {
     }
 }
 
-/// A small and quick world: for tests that run it many times.
+/// Returns a small, fast configuration, for tests that run many simulations.
 pub fn quick_world(seed: u64) -> WorldConfig {
     WorldConfig {
         ec2_stop: Duration::from_secs(4),
@@ -136,7 +136,7 @@ impl Rig {
         history
     }
 
-    /// Adds what was written since. Says whether there was any.
+    /// Appends the update's new events to `history`, and returns whether there were any.
     pub async fn read_on(&self, history: &mut Vec<Recorded>) -> bool {
         let from = history.last().map_or(Revision(0), |last| last.revision.next());
         for _ in 0..200 {
@@ -155,7 +155,7 @@ impl Rig {
         (tokio::spawn(self.worker(number).run(StartPoint::CheckpointOrBeginning, stopped)), stop)
     }
 
-    /// Another handle on the same world.
+    /// Returns another handle to the same world and ports.
     pub fn share(&self) -> Rig {
         Rig {
             world: self.world.clone(),
@@ -167,12 +167,12 @@ impl Rig {
         }
     }
 
-    /// Deletes a stream for good.
+    /// Deletes a stream permanently.
     pub async fn tombstone(&self, stream: &str) {
         self.delete(stream, Write::Tombstone).await;
     }
 
-    /// Deletes a stream, one way or the other.
+    /// Soft-deletes or tombstones a stream.
     pub async fn delete(&self, stream: &str, how: Write) {
         for _ in 0..200 {
             if let Some(leader) = self.world.with(|w| w.leader()) {
@@ -186,7 +186,7 @@ impl Rig {
         panic!("{stream} could not be deleted");
     }
 
-    /// Waits until a fact of this type stands `times` times.
+    /// Waits until the history contains `times` events of this type.
     pub async fn until(&self, fact: &str, times: usize) {
         let mut history = Vec::new();
         for _ in 0..20_000 {
@@ -222,7 +222,7 @@ impl Rig {
         self.run_as(0, request, limit).await
     }
 
-    /// The same with a worker of this number: each has an incarnation of its own.
+    /// Like [`Self::run`], with a worker number that determines the worker's incarnation.
     pub async fn run_as(&self, number: u128, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
         self.append(request.into(), 1 + 100 * number).await;
         let (worker, stop) = self.spawn(number);
@@ -233,7 +233,7 @@ impl Rig {
     }
 }
 
-/// A history, a line an event.
+/// Formats a history with one line per event.
 pub fn lines(history: &[Recorded]) -> String {
     let zero = history.first().map(|r| r.at).unwrap_or_default();
     let mut text = String::new();
@@ -273,7 +273,7 @@ pub fn lines(history: &[Recorded]) -> String {
     text
 }
 
-/// Type and node of each fact, without what is timing.
+/// Formats the type and node of each event, without timing.
 pub fn outline(history: &[Recorded]) -> String {
     let mut text = String::new();
     for r in history {
@@ -285,7 +285,7 @@ pub fn outline(history: &[Recorded]) -> String {
     text
 }
 
-/// Looks at the world itself, all the time, and keeps what must not be.
+/// A monitor that polls the simulator's actual state and records safety violations.
 pub struct Truth {
     found: Arc<std::sync::Mutex<Vec<String>>>,
     stops: Arc<std::sync::Mutex<Vec<u32>>>,
@@ -293,12 +293,12 @@ pub struct Truth {
 }
 
 impl Truth {
-    /// How often each node's instance was stopped so far.
+    /// Returns the number of times each node's instance has been stopped.
     pub fn stops(&self) -> Vec<u32> {
         self.stops.lock().unwrap().clone()
     }
 
-    /// Panics with what was found wrong; gives how often each node's instance was stopped.
+    /// Panics if there were violations. Otherwise returns the number of times each node's instance was stopped.
     pub fn check(self) -> Vec<u32> {
         self.task.abort();
         let found = self.found.lock().unwrap();
@@ -308,7 +308,8 @@ impl Truth {
 }
 
 impl Rig {
-    /// S1: at most one voter is out of service by our doing. S2: no instance is stopped whose node led just before.
+    /// Starts monitoring two invariants. S1: at most one voter's instance is not running. S2: the leader's instance is
+    /// never stopped.
     pub fn watch_truth(&self) -> Truth {
         use esdb_rollout_core::domain::instance::InstanceState;
         let found = Arc::new(std::sync::Mutex::new(Vec::new()));

@@ -1,4 +1,4 @@
-//! Ports with somebody in between who is told of each call before it leaves and after it was answered.
+//! Port wrappers that let a test intercept each call before it is sent and after its response arrives.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,31 +19,31 @@ use tokio::sync::mpsc;
 
 use super::Rig;
 
-/// A call of a worker.
+/// The kind of call that a worker makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Append,
     Read,
-    /// A subscription is made.
+    /// Opens a subscription.
     Subscribe,
-    /// Asks a node.
+    /// Queries a node.
     Node,
-    /// Tells a node something.
+    /// Sends a mutating request to a node.
     NodeChange,
-    /// Asks EC2.
+    /// Queries EC2.
     Ec2,
     /// Changes an instance.
     Ec2Change,
 }
 
-/// Who is told.
+/// An interceptor that observes calls and injects failures.
 #[async_trait]
 pub trait Tap: Send + Sync {
-    /// A call is about to leave; `to` is the stream, the node or the instance. Gives a number by which its answer is told.
+    /// Runs before a call is sent. `to` is the stream, node or instance. The result is passed to [`Self::after`].
     async fn before(&self, kind: Kind, to: &str) -> usize;
-    /// It was answered.
+    /// Runs after the response arrives.
     async fn after(&self, number: usize);
-    /// Whether whoever answers shows nothing of a stream, as one does who led until a moment ago and has not heard of what came since.
+    /// Whether reads of a stream return nothing, as they can on a former leader that has not received the latest writes.
     fn hides(&self, _stream: &str) -> bool {
         false
     }
@@ -51,23 +51,23 @@ pub trait Tap: Send + Sync {
     fn own_instance(&self) -> Option<&InstanceId> {
         None
     }
-    /// Whether the store gives no answer to reads of this stream and appends to it, nor its nodes to a probe (`gossip`).
+    /// Whether the event store is unavailable for this stream. The name `gossip` selects the probe of its nodes.
     fn is_away(&self, _stream: &str) -> bool {
         false
     }
-    /// Whether the worker does not reach the store's leader, but its other nodes: what they hold, and what they say, it hears.
+    /// Whether the event store's leader is unreachable, while local reads and gossip on the other nodes still work.
     fn has_no_way_to_the_leader(&self) -> bool {
         false
     }
-    /// Whether an append to this stream is taken, and its answer lost.
+    /// Whether an append to this stream succeeds but its response is lost.
     fn loses_answers(&self, _stream: &str) -> bool {
         false
     }
-    /// Whether no node says when its process began.
+    /// Whether the nodes omit their process start time.
     fn hides_processes(&self) -> bool {
         false
     }
-    /// Whether whoever answers denies a read of a stream, or an append to it.
+    /// Whether a read of this stream, or an append to it, fails with access denied.
     fn denies(&self, _kind: Kind, _stream: &str) -> bool {
         false
     }
@@ -87,7 +87,7 @@ impl<T: ?Sized> Tapped<T> {
     }
 }
 
-/// The same world through ports that tell.
+/// Returns a rig on the same world whose ports go through `tap`.
 pub fn tapped(rig: &Rig, tap: Arc<dyn Tap>) -> Rig {
     Rig {
         log: Arc::new(Tapped { inner: rig.log.clone(), tap: tap.clone() }),
@@ -256,7 +256,7 @@ impl Fleet for Tapped<dyn Fleet> {
     }
 }
 
-/// The store, and the cluster's nodes with it, are out of reach of everybody.
+/// An interceptor that makes the event store, including the probe of its nodes, unavailable while the flag is set.
 #[derive(Default)]
 pub struct Away(pub AtomicBool);
 

@@ -1,7 +1,9 @@
-//! A simulated EventStoreDB cluster on a simulated EC2: a pure, deterministic world, and the ports to it, in process and in virtual time. The
-//! crate `esdb-rollout-wire` serves the same world on loopback ports.
+//! A simulated EventStoreDB cluster on a simulated EC2.
 //!
-//! A double of the surroundings, never of the product.
+//! [`world`] is a pure, deterministic model. [`ports`] implements the worker's ports on top of it, in process and in
+//! virtual time. The `esdb-rollout-wire` crate serves the same model on loopback ports.
+//!
+//! The simulator replaces only external systems, never a part of `esdb-rollout` itself.
 
 pub mod model;
 pub mod ports;

@@ -1,4 +1,4 @@
-//! What is asked of the simulated world and what it answers: shared by its two faces.
+//! Configuration, request and response types of the simulator, shared by the in-process ports and the network servers.
 
 use std::time::Duration;
 
@@ -6,160 +6,161 @@ use uuid::Uuid;
 
 use esdb_rollout_core::domain::ids::Address;
 
-/// Number of a node in the world: voters first, then read-only replicas; node `n` runs on instance `n`.
+/// The index of a node. Voters come first, then read-only replicas. Node `n` runs on instance `n`.
 pub type NodeIx = usize;
 
-/// How the world begins, and how quick it is. Durations are as they pass in the world: speed is already applied.
+/// The initial state and timing of a simulation. Durations already include any speed factor.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorldConfig {
-    /// Seed of everything random in the world.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Voting nodes.
+    /// The number of voting nodes.
     pub voters: usize,
-    /// Read-only replicas.
+    /// The number of read-only replicas.
     pub replicas: usize,
     /// HTTP and gRPC address of each node, in order.
     pub addresses: Vec<Address>,
-    /// Name of each node, in order: the tag `Name` of its instance.
+    /// The name of each node, in order. It becomes the `Name` tag of the node's instance.
     pub names: Vec<String>,
-    /// Server version, such as `23.10.5.0`. From 24.10 on a resigning leader loses ties, and `esVersion`-dependent keys appear.
+    /// The server version, such as `23.10.5.0`. It determines whether gossip includes `esVersion`. From 24.10, a
+    /// resigning leader loses ties in an election.
     pub version: String,
-    /// Type of the instances at the start.
+    /// The initial instance type.
     pub instance_type: String,
     /// Types that EC2 offers, each with its architecture.
     pub offered_types: Vec<(String, String)>,
-    /// From StopInstances to `stopped`.
+    /// The time from `StopInstances` to `stopped`.
     pub ec2_stop: Duration,
-    /// From StartInstances to `running`.
+    /// The time from `StartInstances` to `running`.
     pub ec2_start: Duration,
-    /// From `running` to the process's first HTTP answer.
+    /// The time from `running` to the server's first HTTP response.
     pub boot: Duration,
-    /// Bytes per second at which a node that is behind fetches the log.
+    /// The rate at which a lagging node catches up.
     pub catch_up_bytes_per_second: u64,
-    /// Bytes per second of other clients' writes, as filler records.
+    /// The write load from other clients, simulated with filler records.
     pub load_bytes_per_second: u64,
-    /// Bytes of log that exist at the start.
+    /// The initial size of the log.
     pub initial_log_bytes: u64,
-    /// Faults to play.
+    /// The faults to inject.
     pub faults: Vec<Fault>,
 }
 
-/// A fault the world plays by itself. Names for the command line are given by [`Fault::by_name`].
+/// A fault that the simulator injects automatically. [`Fault::by_name`] maps command-line names to faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// StartInstances of a type fails with this code the first `times` times (`u32::MAX`: always).
+    /// `StartInstances` fails for one instance type.
     StartFails {
         /// The type that cannot be started.
         instance_type: String,
-        /// EC2's code.
+        /// The EC2 error code.
         code: String,
-        /// How often.
+        /// The number of calls that fail. `u32::MAX` means all of them.
         times: u32,
     },
-    /// The first `times` resignations are answered 200 and change nothing.
+    /// Resignation requests return 200 but have no effect.
     ResignationsIgnored {
-        /// How often.
+        /// The number of requests that are ignored.
         times: u32,
     },
-    /// The first `times` resigning leaders win the election again.
+    /// A leader that resigns is re-elected.
     ResignedLeaderWinsAgain {
-        /// How often.
+        /// The number of elections affected.
         times: u32,
     },
-    /// The node with this number comes back without its data after its first stop: its volume is not mounted. After the next one it is.
+    /// After its first stop, a node starts without its data because its volume is not mounted. The next stop mounts it.
     ComesBackEmpty {
-        /// The node.
+        /// The affected node.
         node: NodeIx,
     },
-    /// The process of this node does not answer after its instance was started (for `Duration`; for ever if `None`).
+    /// A node's server is unresponsive after its instance starts.
     StaysSilent {
-        /// The node.
+        /// The affected node.
         node: NodeIx,
-        /// How long.
+        /// How long the server is unresponsive. `None` means indefinitely.
         for_: Option<Duration>,
     },
-    /// The node's process exits with code 0 once after rejoining and is started again by its supervisor.
+    /// A node's server exits once with code 0 after it rejoins, and its supervisor restarts it.
     ExitsOnceAfterRejoining {
-        /// The node.
+        /// The affected node.
         node: NodeIx,
     },
-    /// Every EC2 call is throttled with this probability, in percent.
+    /// EC2 throttles calls at random.
     Throttled {
-        /// Percent.
+        /// The probability that a call is throttled.
         percent: u32,
     },
-    /// The instance of this node is started by EC2 and falls back to `stopped` with this state reason (asynchronous failure).
+    /// `StartInstances` succeeds, but the instance then returns to `stopped` (an asynchronous failure).
     FallsBackToStopped {
-        /// The node; any if `None`.
+        /// The affected node. `None` means any node.
         node: Option<NodeIx>,
-        /// Code of the state reason.
+        /// The state reason code.
         reason: String,
-        /// How often (`u32::MAX`: always).
+        /// The number of starts that fail. `u32::MAX` means all of them.
         times: u32,
     },
-    /// From the first start that it meets, every start fails with this code, whatever the type.
+    /// Every `StartInstances` call fails for a period, regardless of the instance type.
     EveryStartFails {
-        /// EC2's code.
+        /// The EC2 error code.
         code: String,
-        /// For so long.
+        /// The length of the period, which begins with the first start.
         for_: Duration,
     },
-    /// The first `times` calls of this action are answered with this code and change nothing.
+    /// Calls to one EC2 action fail and have no effect.
     CallFails {
         /// The action, such as `StopInstances`.
         action: String,
-        /// EC2's code.
+        /// The EC2 error code.
         code: String,
-        /// How often.
+        /// The number of calls that fail.
         times: u32,
     },
-    /// From the first stop on, EC2 accepts nobody's credentials.
+    /// EC2 rejects all credentials for a period.
     CredentialsExpire {
-        /// For so long.
+        /// The length of the period, which begins with the first stop.
         for_: Duration,
     },
-    /// The first stop of this node's instance takes so long.
+    /// The first stop of a node's instance hangs.
     StopHangs {
-        /// The node.
+        /// The affected node.
         node: NodeIx,
-        /// How long.
+        /// How long the stop takes.
         for_: Duration,
     },
-    /// Somebody stops the instance of this node after it was stopped and started again, once.
+    /// An external change stops a node's instance once, after the instance was stopped and started again.
     SomebodyStops {
-        /// The node.
+        /// The affected node.
         node: NodeIx,
-        /// Code of the state reason.
+        /// The state reason code.
         reason: String,
-        /// So long after it runs.
+        /// The delay after the instance reaches `running`.
         after: Duration,
     },
-    /// Somebody changes the type of the first instance that is stopped, at once.
+    /// An external change modifies the type of the first instance that stops, as soon as it has stopped.
     SomebodyChangesType {
-        /// To.
+        /// The new instance type.
         to: String,
     },
-    /// When the first voter's instance is stopped, other voters freeze: so many that those left are no majority.
+    /// When the first voter is stopped, enough other voters freeze that the cluster loses quorum.
     OthersFreeze {
-        /// For so long.
+        /// How long the voters stay frozen.
         for_: Duration,
     },
-    /// When the first voter's instance is stopped, the volumes of as many other voters hang, while their sockets live.
+    /// Like [`Fault::OthersFreeze`], but only the voters' volumes hang. Their servers keep responding.
     OthersVolumesHang {
-        /// For so long.
+        /// How long the volumes hang.
         for_: Duration,
     },
-    /// When the first voter's instance is stopped, the volumes of as many other voters write only now and then, all that awaits them at once.
+    /// Like [`Fault::OthersVolumesHang`], but the volumes periodically flush all pending writes.
     OthersVolumesCrawl {
-        /// From one write to the next.
+        /// The interval between flushes.
         every: Duration,
-        /// For so long.
+        /// How long the volumes stay slow.
         for_: Duration,
     },
 }
 
 impl Fault {
-    /// After how long it is over by itself, counted from when it strikes; `None` where it strikes a number of times, or for ever.
+    /// Returns how long the fault lasts once triggered, or `None` if it is permanent or limited by a count.
     pub fn passes_after(&self) -> Option<Duration> {
         match self {
             Fault::EveryStartFails { for_, .. }
@@ -183,27 +184,27 @@ impl Fault {
     }
 }
 
-/// Whether and how a node's process answers.
+/// Whether a node's server accepts connections and responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reachability {
     /// Connections are refused.
     Refused,
-    /// Connections are accepted, nothing is answered (frozen process or network).
+    /// Connections are accepted but get no response, because the process or the network is frozen.
     Silent,
-    /// It answers.
+    /// The server responds.
     Answers,
 }
 
 /// A stored record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Position in the log, bytes: commit and prepare position.
+    /// The byte offset in the log, used as both the commit and the prepare position.
     pub position: u64,
-    /// Bytes it takes in the log.
+    /// The size of the record in the log, in bytes.
     pub size: u64,
-    /// Stream.
+    /// The stream name.
     pub stream: String,
-    /// Number in the stream; `u64::MAX >> 1` (9223372036854775807) for a tombstone.
+    /// The revision in the stream, or `u64::MAX >> 1` (9223372036854775807) for a tombstone.
     pub revision: u64,
     /// Event id.
     pub id: Uuid,
@@ -211,11 +212,11 @@ pub struct Record {
     pub event_type: String,
     /// Whether it was appended with content type `application/json`.
     pub is_json: bool,
-    /// Data.
+    /// The event payload.
     pub data: Vec<u8>,
     /// Custom metadata.
     pub metadata: Vec<u8>,
-    /// When it was written: .NET ticks (100 ns) since 1970-01-01.
+    /// The creation time, in .NET ticks (100 ns) since 1970-01-01.
     pub created_ticks: i64,
 }
 
@@ -228,67 +229,67 @@ pub struct ProposedEvent {
     pub event_type: String,
     /// Whether its content type is `application/json`.
     pub is_json: bool,
-    /// Data.
+    /// The event payload.
     pub data: Vec<u8>,
     /// Custom metadata.
     pub metadata: Vec<u8>,
 }
 
-/// What an append, delete or tombstone demands of the stream.
+/// The optimistic concurrency check of an append, delete or tombstone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpectedRevision {
-    /// Anything.
+    /// The stream may be in any state.
     Any,
     /// The stream does not exist.
     NoStream,
     /// The stream exists.
     StreamExists,
-    /// Its last event has this number.
+    /// The stream's last event has this revision.
     Exact(u64),
 }
 
-/// What is to be written.
+/// A write operation on a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     /// Append these events.
     Append(Vec<ProposedEvent>),
-    /// Delete the stream softly (`$tb`).
+    /// Soft-delete the stream by setting `$tb`.
     Delete,
-    /// Delete the stream for good.
+    /// Delete the stream permanently.
     Tombstone,
 }
 
-/// How a write ended.
+/// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// Acknowledged: number of the last event (`None` for an empty append to no stream) and position of the last record.
+    /// The write was acknowledged.
     Done {
-        /// Number of the last event.
+        /// The revision of the last event, or `None` after an empty append to a stream that does not exist.
         last_revision: Option<u64>,
-        /// Log position.
+        /// The log position of the last record.
         position: u64,
     },
-    /// The stream is not as expected; its last number, `None` if it has no events.
+    /// The stream is not at the expected revision.
     WrongExpectedVersion {
-        /// Number of its last event.
+        /// The revision of the stream's last event, or `None` if it has no events.
         current: Option<u64>,
     },
     /// The stream is tombstoned.
     StreamDeleted,
-    /// Total size over the limit of 1,048,576 bytes.
+    /// The total size exceeds the limit of 1,048,576 bytes.
     TooLarge,
     /// See [`NotHandled`].
     NotHandled(NotHandled),
-    /// ABORTED; the text after `Operation timed out: `. The outcome is unknown to the client.
+    /// gRPC status ABORTED, with the text that follows `Operation timed out: `. The write may still have succeeded.
     TimedOut(&'static str),
 }
 
-/// Why a node does not handle a request now.
+/// The reason why a node cannot handle a request at the moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotHandled {
     /// UNAVAILABLE `Server Is Not Ready`.
     NotReady,
-    /// NOT_FOUND `Leader info available` with the leader the node believes in (perhaps a dead one).
+    /// NOT_FOUND `Leader info available`, with the last leader known to the node. That leader may be down.
     NotLeader(Address),
     /// UNKNOWN `No leader info available in response`.
     NoLeaderInfo,
@@ -303,25 +304,25 @@ pub enum Direction {
     Backwards,
 }
 
-/// Where a read of a stream starts (inclusive).
+/// The starting point of a stream read (inclusive).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamStart {
-    /// At its beginning.
+    /// The first event.
     Start,
-    /// At its end.
+    /// The last event.
     End,
-    /// At this number.
+    /// The event with this revision.
     Revision(u64),
 }
 
-/// Where a read of `$all` starts (forwards inclusive, backwards exclusive).
+/// The starting point of a read of `$all`: inclusive for forward reads, exclusive for backward reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllStart {
-    /// At its beginning.
+    /// The start of the log.
     Start,
-    /// At its end.
+    /// The end of the log.
     End,
-    /// At this commit position.
+    /// This commit position.
     Position(u64),
 }
 
@@ -338,40 +339,40 @@ pub enum Filter {
     TypeRegex(String),
 }
 
-/// A stream as a read sees it.
+/// One page of a stream read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamPage {
-    /// The events asked for.
+    /// The requested events.
     pub records: Vec<Record>,
-    /// Number of the first event that still exists (`$maxCount`, `$maxAge`, `$tb` hide older ones).
+    /// The revision of the first visible event. `$maxCount`, `$maxAge` and `$tb` hide older events.
     pub first: u64,
-    /// Number of the last event.
+    /// The revision of the stream's last event.
     pub last: u64,
 }
 
-/// How a read ended.
+/// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadOutcome<T> {
-    /// Found.
+    /// The read succeeded.
     Found(T),
-    /// Never written or softly deleted.
+    /// The stream was never written or is soft-deleted.
     NoStream,
-    /// Tombstoned.
+    /// The stream is tombstoned.
     StreamDeleted,
     /// See [`NotHandled`].
     NotHandled(NotHandled),
 }
 
-/// An EC2 error: code and message as EC2 words them.
+/// An error response from EC2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ec2Fault {
-    /// EC2's code.
+    /// The error code, such as `IncorrectInstanceState`.
     pub code: String,
-    /// EC2's message.
+    /// The error message, in EC2's wording.
     pub message: String,
 }
 
-/// An error of EC2, in its words.
+/// Creates an EC2 error response.
 pub fn fault(code: &str, message: impl Into<String>) -> Ec2Fault {
     Ec2Fault { code: code.to_owned(), message: message.into() }
 }

@@ -1,4 +1,4 @@
-//! The small services: gossip, what the server can do, operations.
+//! The gRPC services Gossip, ServerFeatures and Operations.
 
 use tonic::{Request, Response, Status};
 
@@ -11,7 +11,8 @@ use super::proto::server_features::{SupportedMethod, SupportedMethods, server_fe
 use super::terms::structured;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 
-/// What this server can do: service, method, features. Services that are only named answer UNIMPLEMENTED, so they are not here.
+/// The methods that ServerFeatures advertises, as (service, method, features). Services that the simulator does not
+/// implement at all are omitted.
 const METHODS: [(&str, &str, &[&str]); 24] = [
     ("event_store.client.streams.streams", "read", &["position", "events"]),
     ("event_store.client.streams.streams", "append", &[]),

@@ -1,5 +1,7 @@
-//! AtomPub: streams over plain HTTP, with which `curl` can append and read. Off unless it is asked for, as on a server. Of the server's
-//! formats only those in JSON are here; what is asked for in XML is refused with a sentence.
+//! The AtomPub API, which lets `curl` append to and read streams over plain HTTP.
+//!
+//! As on a real server, it is disabled by default. Only the JSON formats are implemented; a request for XML fails with
+//! an explanation.
 
 mod event;
 mod feed;
@@ -20,9 +22,9 @@ use super::headers::{answer, other_method};
 use super::node::{MAX_APPEND_SIZE, Node};
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled, ProposedEvent, Write, WriteOutcome};
 
-/// What `Uri.EscapeDataString` leaves as it is.
+/// The characters that `Uri.EscapeDataString` escapes.
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// Type of an event that holds a stream's metadata.
+/// The event type of stream metadata.
 const METADATA: &str = "$metadata";
 const TEXT: &str = "text/plain; charset=utf-8";
 const STREAM: &str = "POST, DELETE, GET, OPTIONS";
@@ -30,9 +32,9 @@ const PAGE: &str = "GET, OPTIONS";
 const ALL_PAGE: &str = "GET, GET, OPTIONS";
 const INCOMING: &str = "POST, OPTIONS";
 const OF_METADATA: &str = "POST, GET, OPTIONS";
-/// Not kept by caches.
+/// The `Cache-Control` value of responses that must not be cached.
 const FRESH: &str = "max-age=0, no-cache, must-revalidate";
-/// What can no longer change may be kept for a year.
+/// The `Cache-Control` value of immutable responses, which may be cached for a year.
 const FOREVER: &str = "max-age=31536000, private";
 
 /// The routes below `/streams`.
@@ -51,31 +53,31 @@ pub(super) fn router() -> Router<Node> {
         .route("/streams/:stream/:event/forward/:count", get(feed::forward).fallback(others(PAGE)))
 }
 
-/// Why a request is not answered as wished.
+/// An error or redirect response.
 enum Refusal {
-    /// 400 with a sentence.
+    /// 400 with a message.
     Bad(String),
     /// A status without a body.
     Plain(StatusCode),
-    /// Another node, or another address, is to be asked.
+    /// A redirect to another node or URL.
     Elsewhere(StatusCode, String),
-    /// The stream's last event has this number, −1 if there is none.
+    /// A failed expected-version check, with the stream's current version (−1 if it has no events).
     WrongVersion(i64),
-    /// What the simulated nodes do not do.
+    /// A feature that the simulator does not implement.
     NotHere(StatusCode, &'static str),
 }
 
-/// A request as the handlers know it.
+/// The request context that the handlers share.
 struct Asked {
     node: Node,
     headers: HeaderMap,
     uri: Uri,
-    /// What `Access-Control-Allow-Methods` says at this address.
+    /// The value of `Access-Control-Allow-Methods` for this route.
     methods: &'static str,
 }
 
 impl Asked {
-    /// A header by its name without `ES-`, which from 25.0 on may be `Kurrent-`.
+    /// Returns the header `ES-{name}`. From 25.0, `Kurrent-{name}` takes precedence.
     fn header(&self, name: &str) -> Option<&str> {
         let newer = self.node.version.at_least(25, 0).then(|| self.headers.get(format!("kurrent-{name}"))).flatten();
         let value = newer.or_else(|| self.headers.get(format!("es-{name}")))?;
@@ -90,7 +92,7 @@ impl Asked {
         Refusal::Bad(format!("{}-{name} header in wrong format.", self.prefix()))
     }
 
-    /// A header that says true or false.
+    /// Parses a boolean header.
     fn flag(&self, name: &str, default: bool) -> Result<bool, Refusal> {
         match self.header(&name.to_ascii_lowercase()) {
             None => Ok(default),
@@ -116,7 +118,7 @@ impl Asked {
         }
     }
 
-    /// `http://host:port`, as the client wrote it.
+    /// Returns the base URL, `http://host:port`, as the client specified it.
     fn base(&self) -> String {
         let scheme = if self.node.security.is_some() { "https" } else { "http" };
         let host = self.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
@@ -129,7 +131,7 @@ impl Asked {
         format!("{}/streams/{}", self.base(), utf8_percent_encode(stream, NAME))
     }
 
-    /// What a node says that does not handle a request.
+    /// Returns the response of a node that cannot handle the request.
     fn not_handled(&self, why: NotHandled) -> Refusal {
         match why {
             NotHandled::NotReady => Refusal::Plain(StatusCode::SERVICE_UNAVAILABLE),
@@ -166,7 +168,7 @@ impl Asked {
         }
     }
 
-    /// 200 with JSON. With a tag it is not kept, without one it never changes.
+    /// Returns 200 with a JSON body, or 304 if `tag` matches the client's ETag.
     fn found(&self, content_type: &'static str, tag: Option<String>, cache: &str, body: String) -> Response {
         let known = self.headers.get(IF_NONE_MATCH).and_then(|t| t.to_str().ok());
         if tag.is_some() && tag.as_deref() == known {
@@ -186,7 +188,7 @@ impl Asked {
     }
 }
 
-/// Sets a header to a value that comes from a request. One that no header can hold is left out.
+/// Sets a header to a value derived from the request. An invalid value is logged and omitted.
 fn put(response: &mut Response, name: HeaderName, value: &str) {
     match HeaderValue::from_str(value) {
         Ok(value) => {
@@ -196,7 +198,7 @@ fn put(response: &mut Response, name: HeaderName, value: &str) {
     }
 }
 
-/// Content type of an append or an answer, without its parameters.
+/// Returns the media type in a header, without its parameters.
 fn media_type(header: Option<&HeaderValue>) -> Option<String> {
     let text = header?.to_str().ok()?;
     Some(text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase())
@@ -268,7 +270,7 @@ async fn write(
                         "Must include an event type with the request either in body or as {header}-EventType header."
                     )));
                 }
-                // The client repeats the request at an address that makes it one that may be repeated.
+                // Without an event id, redirect to a URL that contains one, so that retries are idempotent.
                 (Some(_), None) => return Err(incoming(asked, stream)),
                 (Some(event_type), Some(id)) => {
                     let event_type = event_type.to_owned();
@@ -292,27 +294,27 @@ async fn write(
     }
     let count = events.len() as u64;
     let last = written(asked, stream, Write::Append(events)).await?;
-    // The first of the events; a repeated append tells the same.
+    // `Location` points to the first event, including for a repeated append.
     let first = last.map_or(0, |last| (last + 1).saturating_sub(count));
     let mut response = answer(&asked.node.version, StatusCode::CREATED, Some(asked.methods), Some(TEXT), Body::empty());
     put(&mut response, LOCATION, &format!("{}/{first}", asked.stream_url(stream)));
     Ok(response)
 }
 
-/// Where a request without an event id is repeated.
+/// Redirects a request that has no event id to a URL with a generated one.
 #[expect(clippy::disallowed_methods, reason = "the server draws the id of an event that has none")]
 fn incoming(asked: &Asked, stream: &str) -> Refusal {
     let at = format!("{}/incoming/{}", asked.stream_url(stream), Uuid::new_v4());
     Refusal::Elsewhere(StatusCode::TEMPORARY_REDIRECT, at)
 }
 
-/// Writes, and gives the number of the last event.
+/// Performs a write and returns the revision of the last event.
 async fn written(asked: &Asked, stream: &str, write: Write) -> Result<Option<u64>, Refusal> {
     let expected = asked.expected()?;
     let requires_leader = asked.requires_leader()?;
     let node = &asked.node;
     let replica = node.world.with(|w| node.n >= w.config().voters);
-    // A replica of a secure cluster forwards nothing: its users are no system user.
+    // A read-only replica forwards only the system user's writes, so it forwards none in a secure cluster.
     let forwards = node.security.is_none() || !replica;
     match node.world.write(node.n, requires_leader || !forwards, stream, expected, write).await {
         WriteOutcome::Done { last_revision, .. } => Ok(last_revision),
@@ -338,14 +340,14 @@ async fn remove(State(node): State<Node>, Path(stream): Path<String>, uri: Uri, 
     asked.respond(outcome)
 }
 
-/// The formats of an answer.
+/// The response formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
     /// `application/vnd.eventstore.atom+json`: feeds and entries.
     Atom,
-    /// `application/json`: feeds, and of an event its data alone.
+    /// `application/json`: a feed, or only the payload of a single event.
     Json,
-    /// No format, or any: what formats there are.
+    /// The description document, which lists the formats. It is used if the client accepts any format or names none.
     Description,
 }
 
@@ -373,9 +375,9 @@ impl Format {
         }
     }
 
-    /// The tag of what has this number or position, in this format.
+    /// Returns the ETag for a revision or position in this format.
     fn tag(self, position: impl std::fmt::Display) -> String {
-        // The server tags with a hash of the content type that differs from process to process.
+        // The real server uses a hash of the content type, which differs between processes.
         let kind = match self {
             Format::Atom => 1,
             Format::Json => 2,

@@ -1,4 +1,4 @@
-//! Batch append: many appends over one call, answered as they complete. The Node and .NET clients append this way.
+//! `BatchAppend`: many appends over one streaming call. The Node.js and .NET clients append this way.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -24,13 +24,13 @@ use super::terms::{position, proposed, stream_identifier, stream_name};
 use super::users::{Caller, Right};
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled, ProposedEvent, Write, WriteOutcome};
 
-/// The messages of one call.
+/// The response stream of one call.
 pub(super) type Responses = Pin<Box<dyn Stream<Item = Result<BatchAppendResp, Status>> + Send>>;
 
-/// The server's own limit of an append (`WriteTimeoutMs`).
+/// The server's timeout for an append (`WriteTimeoutMs`).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An append of which not all parts are in yet.
+/// An append whose final message has not arrived yet.
 struct Part {
     stream: String,
     expected: ExpectedRevision,
@@ -38,10 +38,11 @@ struct Part {
     events: Vec<ProposedEvent>,
 }
 
-/// An append that is on its way.
+/// An append that is in progress.
 type Pending = Pin<Box<dyn Future<Output = Result<BatchAppendResp, Status>> + Send>>;
 
-/// Answers a call until the client closes its half and all its appends are answered, or until one finds no leader.
+/// Serves a call until the client closes its side and every append has a response, or until an append fails because
+/// this node is not the leader.
 pub(super) fn batch_append(
     node: Node,
     caller: Caller,
@@ -50,7 +51,7 @@ pub(super) fn batch_append(
 ) -> Responses {
     let (answers, responses) = mpsc::channel(16);
     let call = Call { node, caller, requires_leader, parts: BTreeMap::new(), pending: FuturesOrdered::new(), answers };
-    // The call ends with its connection: the response stream carries the work.
+    // The response stream drives the work, so closing the connection cancels it.
     let work = call.run(requests).into_stream().filter_map(|()| std::future::ready(None));
     Box::pin(futures::stream::select(responses, work))
 }
@@ -60,7 +61,7 @@ struct Call {
     caller: Caller,
     requires_leader: bool,
     parts: BTreeMap<Vec<u8>, Part>,
-    /// Answered in the order of the log.
+    /// Appends in progress. Their responses are sent in log order.
     pending: FuturesOrdered<Pending>,
     answers: mpsc::Sender<Result<BatchAppendResp, Status>>,
 }
@@ -89,7 +90,7 @@ impl Call {
         }
     }
 
-    /// Takes one message; gives the answer if there is one at once.
+    /// Handles one message, and returns the response if it is available immediately.
     fn request(&mut self, request: BatchAppendReq) -> Option<Result<BatchAppendResp, Status>> {
         let Some(id) = request.correlation_id else {
             let answer = bad_request("Value cannot be null. (Parameter 'dto')");
@@ -106,7 +107,7 @@ impl Call {
                 Err(error) => return Some(Ok(response(id, stream, bad_request(error.message())))),
             }
         }
-        // Parts of an append that never had options are not answered, as the server does not.
+        // Like the real server, ignore messages for an append whose options never arrived.
         let part = self.parts.get_mut(&key)?;
         for m in request.proposed_messages {
             match proposed(m.id, m.metadata, m.custom_metadata, m.data) {
@@ -128,7 +129,7 @@ impl Call {
             return Some(Ok(response(id, Some(stream_identifier(&part.stream)), answer)));
         }
         let mut append = append(self.node.clone(), self.requires_leader, id, part).boxed();
-        // Begun now: appends reach the log in the order of their requests.
+        // Poll once now, so that appends reach the log in request order.
         if let Some(answer) = (&mut append).now_or_never() {
             return Some(answer);
         }
@@ -160,7 +161,7 @@ fn part(options: batch_append_req::Options) -> Result<Part, Status> {
     })
 }
 
-/// Time until a moment of the clients' calendar, which is this machine's.
+/// Returns the time left until a client's deadline. Clients use this machine's wall clock.
 #[expect(clippy::disallowed_methods, reason = "old clients give a deadline by the calendar")]
 fn until(at: &prost_types::Timestamp) -> Duration {
     let now = jiff::Timestamp::now();
@@ -199,7 +200,7 @@ async fn append(node: Node, requires_leader: bool, id: WireUuid, part: Part) -> 
             let what = detail("event_store.client.MaximumAppendSizeExceeded", &what);
             error(Code::InvalidArgument, "MaximumAppendSizeExceeded", what)
         }
-        // The server forgets the code here; clients see 0.
+        // The real server omits the status code here, so clients see 0.
         Some(WriteOutcome::NotHandled(NotHandled::NotReady)) => {
             error(Code::Ok, "Server Is Not Ready", detail("google.protobuf.Empty", &()))
         }
@@ -211,7 +212,7 @@ async fn append(node: Node, requires_leader: bool, id: WireUuid, part: Part) -> 
 }
 
 fn response(id: WireUuid, stream: Option<StreamIdentifier>, answer: Answer) -> BatchAppendResp {
-    // The expected position is not echoed: recorded servers do not.
+    // The recorded servers do not echo the expected position.
     BatchAppendResp {
         correlation_id: Some(id),
         result: Some(answer),

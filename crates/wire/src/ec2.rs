@@ -1,4 +1,4 @@
-//! EC2's Query API, version 2016-11-15: a form goes in, XML comes out. Nobody's signature is checked.
+//! The EC2 Query API, version 2016-11-15: form-encoded requests and XML responses. Signatures are not verified.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::{SimWorld, StateChange, World};
 
 const NAMESPACE: &str = "http://ec2.amazonaws.com/doc/2016-11-15/";
-/// The world begins with all instances up; EC2 wants a time for that.
+/// The launch time reported for every instance, since all are running when the simulation starts.
 const LAUNCHED: &str = "2026-01-01T00:00:00.000Z";
 
 /// Serves EC2 of this world.
@@ -55,7 +55,7 @@ fn request_id() -> Uuid {
     Uuid::new_v4()
 }
 
-/// The HTTP status that goes with a code.
+/// Returns the HTTP status for an EC2 error code.
 fn status_of(code: &str) -> StatusCode {
     match code {
         "RequestLimitExceeded" | "ServiceUnavailable" | "Unavailable" => StatusCode::SERVICE_UNAVAILABLE,
@@ -191,7 +191,7 @@ fn matches_all(instance: &Instance, filters: &[(String, Vec<String>)]) -> Result
     Ok(true)
 }
 
-/// Whether a text is as a filter's value says: `*` stands for any text, `?` for any character.
+/// Matches text against a filter value, in which `*` matches any text and `?` matches any character.
 fn like(pattern: &str, text: &str) -> bool {
     fn step(pattern: &[char], text: &[char]) -> bool {
         match (pattern.split_first(), text.split_first()) {

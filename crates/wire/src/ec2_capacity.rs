@@ -1,4 +1,4 @@
-//! EC2's answers about Capacity Reservations. Each is of one place, and open to every instance like it.
+//! The EC2 capacity reservation actions. Only `open` reservations for a single instance are supported.
 
 use super::ec2_query::{OWNER, Parameters, element, paged, text};
 use esdb_rollout_core::domain::capacity::Reservation;
@@ -6,7 +6,7 @@ use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::World;
 
-/// What all instances run.
+/// The platform of every simulated instance.
 pub(super) const PLATFORM: &str = "Linux/UNIX";
 
 fn required<'a>(parameters: &'a Parameters, name: &str) -> Result<&'a str, Ec2Fault> {

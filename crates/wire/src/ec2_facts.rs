@@ -1,4 +1,4 @@
-//! EC2's answers about attributes, events, volumes and what types can do.
+//! EC2 responses for instance attributes, scheduled events, volumes and instance type details.
 
 use std::net::IpAddr;
 
@@ -73,7 +73,7 @@ pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<Stri
     Ok(element("volumeSet", &set) + &next)
 }
 
-/// What `DescribeInstances` says beside what every caller asks for. The placement is told by [`placement`].
+/// Renders an instance's [`details`](Instance::details) for `DescribeInstances`, except for its [`placement`].
 pub(super) fn instance_details(i: &Instance) -> String {
     let d = &i.details;
     let started_with = d.boot_mode.as_ref().map(|m| if m == UEFI_PREFERRED { "uefi" } else { m });
@@ -102,7 +102,7 @@ pub(super) fn instance_details(i: &Instance) -> String {
     let mut interfaces = String::new();
     for n in 0..d.interfaces {
         let mut interface = String::new();
-        // The first has the addresses.
+        // All addresses belong to the first interface.
         if n == 0 {
             let (mut v4, mut v6) = (String::new(), String::new());
             for ip in i.addresses() {

@@ -1,4 +1,4 @@
-//! EC2's Query API: the form of a request, and the XML of an answer.
+//! Request parsing and XML rendering for the EC2 Query API.
 
 use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::instance::InstanceState;
@@ -7,7 +7,7 @@ use esdb_rollout_sim::model::{Ec2Fault, fault};
 
 pub(super) const OWNER: &str = "123456789012";
 
-/// Keys, each with its value if it was given one.
+/// Tag keys with optional values.
 pub(super) type Tags = Vec<(String, Option<String>)>;
 
 /// The fields of a form, in their order.
@@ -61,7 +61,7 @@ impl Parameters {
         (1..).map_while(|i| self.get(&format!("{name}.{i}"))).map(str::to_owned).collect()
     }
 
-    /// The resources of a request about tags, and its tags: instances are the only resources here.
+    /// Returns the resources and tags of a tagging request. Only instances can be tagged.
     pub(super) fn tagged(&self) -> Result<(Vec<InstanceId>, Tags), Ec2Fault> {
         let ids: Vec<InstanceId> = self.list("ResourceId").into_iter().map(InstanceId).collect();
         if ids.is_empty() {
@@ -79,7 +79,7 @@ impl Parameters {
         Ok((ids, tags))
     }
 
-    /// The instances of a request that must name some.
+    /// Returns the instance ids of a request, and fails if there are none.
     pub(super) fn instances(&self) -> Result<Vec<InstanceId>, Ec2Fault> {
         let ids: Vec<InstanceId> = self.list("InstanceId").into_iter().map(InstanceId).collect();
         if ids.is_empty() {
@@ -89,7 +89,7 @@ impl Parameters {
         }
     }
 
-    /// The filters: each a name and the values of which one must hold.
+    /// Returns each filter's name and values. A filter matches if any of its values does.
     pub(super) fn filters(&self) -> Vec<(String, Vec<String>)> {
         (1..)
             .map_while(|i| {
@@ -99,7 +99,7 @@ impl Parameters {
     }
 }
 
-/// A page of a list, and the element that names the next one.
+/// Returns the requested page of a list, and the `nextToken` element if more items follow.
 pub(super) fn paged<'a, T>(all: &'a [T], parameters: &Parameters) -> Result<(&'a [T], String), Ec2Fault> {
     let number = |name: &str| {
         parameters
@@ -126,13 +126,13 @@ pub(super) fn state(state: InstanceState) -> String {
     text("code", &code.to_string()) + &text("name", &state.to_string())
 }
 
-/// An element around what is XML already; `tag` may carry attributes.
+/// Wraps XML in an element. `tag` may include attributes.
 pub(super) fn element(tag: &str, inside: &str) -> String {
     let name = tag.split(' ').next().unwrap_or(tag);
     format!("<{tag}>{inside}</{name}>")
 }
 
-/// An element around a text.
+/// Escapes text and wraps it in an element.
 pub(super) fn text(tag: &str, inside: &str) -> String {
     let mut escaped = String::with_capacity(inside.len());
     for c in inside.chars() {
@@ -142,7 +142,7 @@ pub(super) fn text(tag: &str, inside: &str) -> String {
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&apos;"),
-            // XML 1.0 has no way to write these.
+            // XML 1.0 cannot represent these characters.
             c if c.is_control() && !matches!(c, '\t' | '\n' | '\r') => escaped.push('\u{fffd}'),
             c => escaped.push(c),
         }

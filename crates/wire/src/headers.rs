@@ -1,4 +1,4 @@
-//! HTTP answers with the headers that the server puts on all of them.
+//! Builders for HTTP responses with the server's standard headers.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::node::{Node, Version};
 
-/// What the server lets browsers send, and since 25.0 besides.
+/// The request headers that CORS allows before 25.0. The next constant applies from 25.0.
 const ALLOWED_HEADERS: &str = "Content-Type, X-Requested-With, X-Forwarded-Host, X-Forwarded-Prefix, X-PINGOTHER, Authorization, \
     ES-LongPoll, ES-ExpectedVersion, ES-EventId, ES-EventType, ES-RequireMaster, ES-RequireLeader, ES-HardDelete, ES-ResolveLinkTos";
 const NEWER_ALLOWED_HEADERS: &str = "Content-Type, X-Requested-With, X-Forwarded-Host, X-Forwarded-Prefix, X-PINGOTHER, \
@@ -15,7 +15,7 @@ const NEWER_ALLOWED_HEADERS: &str = "Content-Type, X-Requested-With, X-Forwarded
     Kurrent-HardDelete, Kurrent-ResolveLinkTos, ES-LongPoll, ES-ExpectedVersion, ES-EventId, ES-EventType, ES-RequireMaster, \
     ES-RequireLeader, ES-HardDelete, ES-ResolveLinkTos";
 
-/// An answer with the headers that the server puts on all of them.
+/// Builds a response with the headers that the server always sends.
 pub(super) fn answer(
     version: &Version,
     status: StatusCode,
@@ -54,7 +54,7 @@ pub(super) fn other_method(node: &Node, method: &Method, methods: &'static str) 
     answer(&node.version, status, Some(methods), None, Body::empty())
 }
 
-/// There is no such page.
+/// Builds the server's 404 response.
 pub(super) fn not_found(version: &Version) -> Response {
     if version.at_least(25, 0) {
         return StatusCode::NOT_FOUND.into_response();

@@ -1,4 +1,4 @@
-//! HTTP on the nodes' ports: gossip, health, information, and the operator's requests; streams, if AtomPub is on, are in `atom`.
+//! The nodes' HTTP API: gossip, health, information and admin requests. The optional streams API is in `atom`.
 
 use axum::Router;
 use axum::body::Body;
@@ -27,7 +27,7 @@ const FRESH: &str = "max-age=0, no-cache, must-revalidate";
 /// The client TCP port that nodes up to 23.10 announce.
 const CLIENT_TCP_PORT: u16 = 1113;
 
-/// The HTTP half of a node's port. What looks like a gRPC call to a service that is not here is answered as one.
+/// Builds a node's HTTP routes. A gRPC call to an unknown service gets a gRPC error rather than a 404.
 pub(super) fn router(node: Node) -> Router {
     let route_get = |methods: &'static str| {
         move |State(node): State<Node>, method: Method| async move { other_method(&node, &method, methods) }
@@ -57,7 +57,7 @@ pub(super) fn router(node: Node) -> Router {
         .layer(axum::middleware::map_response(server_name))
 }
 
-/// A user, as an admin sees it.
+/// Returns a user's details. Only admins can call this.
 async fn user(State(node): State<Node>, Path(login): Path<String>) -> Response {
     let users = node.security.iter().flat_map(|security| &security.users);
     match users.into_iter().find(|user| user.name == login) {
@@ -128,7 +128,7 @@ async fn live(State(node): State<Node>, Query(query): Query<LiveQuery>) -> Statu
     wanted.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::NO_CONTENT)
 }
 
-/// A view, as `/gossip` spells it. The order of the keys is the server's.
+/// The response of `/gossip`. The fields are in the same order as on the real server.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Gossip {
@@ -173,7 +173,7 @@ impl Member {
         let Address { host, port } = entry.address;
         let newer = node.version.at_least(24, 10);
         let client_port = if newer { 0 } else { CLIENT_TCP_PORT };
-        // A port is announced as the plain or as the secure one.
+        // Each port is advertised as either plain or secure, and the other field is 0.
         let either = |port: u16| if node.security.is_some() { (0, port) } else { (port, 0) };
         let (internal_tcp_port, internal_secure_tcp_port) = either(entry.replication.port);
         let (external_tcp_port, external_secure_tcp_port) = either(client_port);
@@ -204,7 +204,7 @@ impl Member {
         }
     }
 
-    /// Names and values, as XML has them.
+    /// Returns the names and values of the member's XML elements.
     fn elements(&self) -> Vec<(&'static str, String)> {
         let all = [
             ("InstanceId", Some(self.instance_id.to_string())),
@@ -235,7 +235,7 @@ impl Member {
     }
 }
 
-/// A view, as it is spelled for who accepts XML alone.
+/// Renders a gossip response for a client that accepts only XML.
 fn gossip_xml(gossip: &Gossip) -> String {
     let mut xml = "<?xml version=\"1.0\" encoding=\"utf-8\"?><ClientClusterInfo \
                    xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" \
@@ -370,7 +370,7 @@ async fn ping(State(node): State<Node>) -> Response {
     json(&node.version, GET, None, &Ping { text: "Ping request successfully handled", msg_type_id, label: "Http" })
 }
 
-/// Of the many numbers of a server's answer those that somebody reads.
+/// The subset of the server's `/stats` response that `esdb-rollout` reads.
 #[derive(Serialize)]
 struct Statistics {
     #[serde(rename = "proc")]
@@ -386,7 +386,7 @@ struct Process {
     mem: Option<u64>,
 }
 
-/// What a node says of itself.
+/// Returns the node's process and system statistics.
 async fn statistics(State(node): State<Node>) -> Response {
     let (started, disk, usage) =
         node.world.with(|w| (w.process_start(node.n), w.disk(node.n), w.usage(node.n).unwrap_or_default()));
@@ -466,7 +466,7 @@ async fn current_scavenge(State(node): State<Node>) -> Response {
     answer(&node.version, StatusCode::OK, Some(NAMED_SCAVENGE), Some("text/plain; charset=utf-8"), found)
 }
 
-/// Since 25.0 the last one is told; that is not played.
+/// From 25.0 the real server reports the last scavenge here. The simulator does not.
 async fn last_scavenge(State(node): State<Node>) -> Response {
     if !node.version.at_least(25, 0) {
         return other_method(&node, &Method::GET, SCAVENGE);

@@ -1,4 +1,5 @@
-//! The simulated cluster on loopback: each node on a port of its own with gRPC and HTTP, as the official clients know it, and EC2's Query API.
+//! Serves the simulated cluster and the EC2 Query API on loopback. Each node has its own port for gRPC and HTTP, and
+//! works with the official clients.
 
 mod admin;
 mod atom;
@@ -44,12 +45,12 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::SimWorld;
 
-/// Bytes that one message to the Streams service may have.
+/// The maximum size of a message to the Streams service, in bytes.
 const MAX_MESSAGE_SIZE: usize = 16 * 1024 * 1024;
-/// How long to wait before a port that was not free is tried again.
+/// The delay before retrying a port that was in use.
 const BIND_RETRY: Duration = Duration::from_millis(200);
 
-/// A simulated cluster and its EC2, served on loopback. Dropped, it is gone at once.
+/// A simulated cluster and its EC2, served on loopback. Dropping it stops all servers immediately.
 #[derive(Debug)]
 pub struct WireCluster {
     ec2: Option<SocketAddr>,
@@ -57,12 +58,12 @@ pub struct WireCluster {
     tasks: JoinSet<()>,
 }
 
-/// How the nodes are started.
+/// Server options for the nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// TLS and users; none: an insecure cluster.
+    /// TLS and users, or `None` for an insecure cluster.
     pub security: Option<Security>,
-    /// Streams over plain HTTP as well (`EnableAtomPubOverHttp`).
+    /// Whether streams are also served over plain HTTP (`EnableAtomPubOverHttp`).
     pub atom_pub: bool,
 }
 
@@ -72,32 +73,32 @@ impl From<Option<Security>> for Options {
     }
 }
 
-/// Where a node that advertises this address listens.
+/// Resolves a node's advertised address to the socket address that it listens on.
 ///
 /// # Errors
-/// A name that does not resolve.
+/// The host name does not resolve.
 pub async fn listens_at(address: &Address) -> io::Result<SocketAddr> {
     let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await.map_err(|error| {
         io::Error::new(error.kind(), format!("cannot resolve {address}: {error}; give an IP address"))
     })?;
     let found: Vec<SocketAddr> = found.collect();
-    // Names of this machine resolve to both kinds, and EC2's private addresses are of version 4.
+    // Prefer IPv4: local names resolve to both families, but EC2's private addresses are IPv4.
     let first = found.iter().find(|at| at.is_ipv4()).or(found.first()).copied();
     first.ok_or_else(|| io::Error::other(format!("{address} resolves to nothing; give an IP address")))
 }
 
 /// Serves each node of the world at its address, and EC2 at `ec2` (at a free port of 127.0.0.1 if `None`).
 ///
-/// Follows the world: a node whose process is gone refuses connections and has reset the old ones, a frozen one accepts
-/// and says nothing.
+/// The servers mirror the simulation. When a node's process exits, its connections are reset and new ones are refused.
+/// A frozen node accepts connections but does not respond.
 pub async fn serve(world: SimWorld, ec2: Option<SocketAddr>) -> io::Result<WireCluster> {
     serve_with(world, ec2, None).await
 }
 
-/// The same with nodes that are started with these options; EC2 stays as it is.
+/// Like [`serve`], with server options for the nodes. The options do not affect EC2.
 ///
 /// # Errors
-/// An address that is not free, a name that does not resolve, or a node without a certificate.
+/// An address is in use, a host name does not resolve, or a node has no certificate.
 pub async fn serve_with(
     world: SimWorld,
     ec2: Option<SocketAddr>,
@@ -116,10 +117,10 @@ pub async fn serve_with(
     Ok(cluster)
 }
 
-/// Serves each node of the world at its address, and no EC2: somebody else's says which instances run.
+/// Serves only the nodes, for use with an external EC2 implementation.
 ///
 /// # Errors
-/// An address that is not free, a name that does not resolve, or a node without a certificate.
+/// An address is in use, a host name does not resolve, or a node has no certificate.
 pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Result<WireCluster> {
     let Options { security, atom_pub } = options.into();
     let security = security.map(Arc::new);
@@ -148,7 +149,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
             #[cfg(feature = "projections")]
             projections: projections.clone(),
         };
-        // A certificate that is missing is told before anything is served.
+        // Report a missing certificate now, rather than in the background task.
         node.tls()?;
         tasks.spawn(follow(node, at, listener, stopped.clone()));
     }
@@ -156,7 +157,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
 }
 
 impl WireCluster {
-    /// Where EC2's Query API answers, if it is served; `http://` before it makes it an endpoint URL.
+    /// Returns the address of the EC2 Query API, if it is served. Prefix it with `http://` to get an endpoint URL.
     pub fn ec2_endpoint(&self) -> Option<SocketAddr> {
         self.ec2
     }
@@ -172,7 +173,7 @@ impl WireCluster {
     }
 }
 
-/// Serves one node for as long as it is asked to: through all lives of its process.
+/// Serves one node, across restarts of its process, until the cluster is shut down.
 async fn follow(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: watch::Receiver<bool>) {
     let mut spare = Some(listener);
     let mut life: Option<(u64, Life)> = None;
@@ -214,7 +215,7 @@ async fn follow(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: 
     }
 }
 
-/// Everything that one port serves.
+/// Builds all HTTP and gRPC routes of one node.
 fn router(node: Node) -> Router {
     use proto::gossip::gossip_server::GossipServer;
     use proto::operations::operations_server::OperationsServer;
@@ -239,7 +240,7 @@ fn router(node: Node) -> Router {
         .layer(axum::middleware::from_fn_with_state(node, while_it_lives))
 }
 
-/// Never answers for a process that has ended meanwhile: the connection's end is the answer.
+/// Withholds the response if the process exited during the request, so that the client sees only the connection reset.
 async fn while_it_lives(State(node): State<Node>, request: Request, next: Next) -> Response {
     let generation = node.generation();
     let response = next.run(request).await;

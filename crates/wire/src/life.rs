@@ -1,4 +1,4 @@
-//! One life of a node's process as the network sees it: a listener, its connections, and whether anything in them moves.
+//! The network side of one node process: a listener and its connections, which can be frozen or reset together.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,18 +17,18 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-/// What the process does with its sockets.
+/// The I/O state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Motion {
-    /// It reads and writes.
+    /// The process reads and writes normally.
     Moves,
-    /// It is frozen: the kernel still accepts connections and bytes, nothing comes back.
+    /// The kernel still accepts connections and data, but the process does not respond.
     Frozen,
-    /// It is gone.
+    /// The process has exited.
     Ended,
 }
 
-/// Shared by all connections of one life.
+/// The I/O state shared by all connections of one process.
 #[derive(Debug)]
 struct Gate {
     state: Mutex<(Motion, Vec<Waker>)>,
@@ -57,7 +57,7 @@ impl Gate {
         }
     }
 
-    /// Ready while the process moves.
+    /// Returns ready while the process runs, pending while it is frozen, and an error after it has exited.
     fn poll(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock();
         match state.0 {
@@ -73,7 +73,7 @@ impl Gate {
     }
 }
 
-/// A connection that moves as its process does.
+/// A connection whose I/O follows the state of its process.
 struct GatedStream {
     stream: TcpStream,
     gate: Arc<Gate>,
@@ -82,7 +82,7 @@ struct GatedStream {
 impl Drop for GatedStream {
     fn drop(&mut self) {
         if self.gate.lock().0 == Motion::Ended {
-            // A dead process's peer sees a reset, not a farewell.
+            // The peer of a dead process sees a reset (RST), not an orderly close (FIN).
             if let Err(error) = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)) {
                 tracing::debug!(%error, "the connection ends without a reset");
             }
@@ -127,7 +127,7 @@ impl AsyncWrite for GatedStream {
     }
 }
 
-/// A listener and its connections. Dropped, or ended, it takes them all with it.
+/// A listener and its connections. Ending or dropping it closes them all.
 #[derive(Debug)]
 pub(super) struct Life {
     gate: Arc<Gate>,
@@ -135,7 +135,7 @@ pub(super) struct Life {
 }
 
 impl Life {
-    /// Serves `router` on a bound socket: HTTP/1.1 and HTTP/2, told apart by the first bytes, over TLS if there is some.
+    /// Serves `router` on a bound socket, with optional TLS. HTTP/1.1 and HTTP/2 are detected from the first bytes.
     pub fn begin(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router) -> Life {
         let gate = Gate::new();
         let mut tasks = JoinSet::new();
@@ -143,20 +143,21 @@ impl Life {
         Life { gate, tasks }
     }
 
-    /// Freezes the process or lets it go on.
+    /// Freezes or resumes the process.
     pub fn freeze(&self, frozen: bool) {
         self.gate.set(if frozen { Motion::Frozen } else { Motion::Moves });
     }
 
-    /// Ends the process: nobody listens afterwards, connections are reset.
+    /// Closes the listener and resets all connections.
     pub async fn end(mut self) {
-        // Said without waking anyone: the listener goes first, so that who sees the reset finds the port closed.
+        // Do not wake the connections. The listener must close first, so that a client that sees the reset also finds
+        // the port closed.
         self.gate.lock().0 = Motion::Ended;
         self.tasks.shutdown().await;
     }
 }
 
-/// Binds an address. The error names it and says what to do.
+/// Binds an address. The error includes the address and a remedy.
 pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let bound = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
@@ -183,7 +184,7 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>, router: Router) {
     let mut connections = JoinSet::new();
-    // Declared last, dropped first.
+    // Rebind the listener after `connections`, so that it is dropped first.
     let listener = listener;
     loop {
         tokio::select! {
@@ -222,14 +223,14 @@ async fn connection(stream: GatedStream, tls: Option<TlsAcceptor>, router: Route
 async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, router: Router) {
     let service = TowerToHyperService::new(router);
     if let Err(error) = auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await {
-        // Clients come and go as they like.
+        // Clients may disconnect at any time, so this is not a warning.
         tracing::debug!(error, "a connection ended");
     }
 }
 
-/// Waits until the cluster is to end.
+/// Waits until shutdown is requested.
 pub(super) async fn stop_asked(stopped: &mut watch::Receiver<bool>) {
-    // An error means that the cluster was dropped, which ends it as well.
+    // An error means that the cluster was dropped, which also counts as a shutdown.
     if let Err(error) = stopped.wait_for(|stop| *stop).await {
         tracing::debug!(%error, "the cluster was dropped");
     }

@@ -1,4 +1,4 @@
-//! A node as its services know it.
+//! The per-node state that the HTTP and gRPC handlers share.
 
 use std::io;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use esdb_rollout_sim::model::NodeIx;
 use esdb_rollout_sim::projections::Catalog;
 use esdb_rollout_sim::world::SimWorld;
 
-/// Bytes that one append may have (`MaxAppendSize`).
+/// The maximum size of an append, in bytes (`MaxAppendSize`).
 pub(super) const MAX_APPEND_SIZE: u32 = 1024 * 1024;
 
-/// A node as its services know it.
+/// A handle to one simulated node, with its server options.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) world: SimWorld,
@@ -30,7 +30,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Its TLS, with the certificate that a process which starts now has.
+    /// Returns the TLS acceptor for a process that starts now, using the node's latest certificate.
     pub(super) fn tls(&self) -> io::Result<Option<TlsAcceptor>> {
         self.security.as_ref().map(|s| s.certificates.acceptor(self.n)).transpose()
     }
@@ -47,7 +47,7 @@ pub(super) struct Shared {
     pub(super) catalog: Arc<Mutex<Catalog>>,
 }
 
-/// The server version, as far as answers depend on it.
+/// The server version. Some responses depend on it.
 #[derive(Clone, Debug)]
 pub(super) struct Version {
     pub(super) text: String,
@@ -67,7 +67,7 @@ impl Version {
     }
 }
 
-/// Whether the client asks for the leader.
+/// Returns whether the request has the `requires-leader` header set.
 pub(super) fn requires_leader(metadata: &MetadataMap) -> bool {
     metadata.get("requires-leader").is_some_and(|v| v.as_bytes().eq_ignore_ascii_case(b"true"))
 }

@@ -1,6 +1,7 @@
-//! The Projections service of the leader, and the one HTTP route that tells a projection's text.
+//! The leader's Projections service, and the HTTP route that returns a projection's source.
 //!
-//! One catalog for the whole cluster stands for the checkpoints in its log: a new leader goes on where the old one was.
+//! All nodes share one catalog. This replaces the checkpoints in a real cluster's log: a new leader continues where the
+//! previous one stopped.
 
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
@@ -32,7 +33,7 @@ use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutco
 use esdb_rollout_sim::projections::{Catalog, CatalogError, Emission, Statistics};
 use esdb_rollout_sim::world::SimWorld;
 
-/// Rest before an event that the leader did not take is written again.
+/// The delay before retrying a write that the leader did not accept.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 impl Shared {
@@ -40,7 +41,7 @@ impl Shared {
         self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The catalog, brought up to the end of the log.
+    /// Advances the catalog to the end of the log and returns it.
     fn current(&self, world: &SimWorld) -> MutexGuard<'_, Catalog> {
         let mut catalog = self.lock();
         let (from, records) = world.with(|w| {
@@ -51,7 +52,7 @@ impl Shared {
         catalog
     }
 
-    /// Runs the projections while the cluster is served, as far as there is a leader.
+    /// Runs the projections whenever there is a leader, until the cluster is shut down.
     pub(super) async fn drive(self, world: SimWorld, mut stopped: watch::Receiver<bool>) {
         let work = async {
             loop {
@@ -72,7 +73,7 @@ impl Shared {
     }
 }
 
-/// Writes until it stands; with the same id, so once.
+/// Writes an emitted event, retrying transient failures. The fixed event id makes retries idempotent.
 async fn write(world: &SimWorld, Emission { id, event }: Emission) {
     let proposed = ProposedEvent {
         id,
@@ -117,7 +118,7 @@ async fn query(State(node): State<Node>, Path(name): Path<String>) -> HttpRespon
     ([(CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body:#}")).into_response()
 }
 
-/// An answer of the manager that the handler did not expect, as the server words it.
+/// Converts a projection manager error to the status that the real server returns.
 fn unexpected(node: &Node, name: &str, expected: &str, error: &CatalogError) -> Status {
     let received = match error {
         CatalogError::NotFound if node.version.at_least(24, 6) => {
@@ -132,7 +133,7 @@ fn unexpected(node: &Node, name: &str, expected: &str, error: &CatalogError) -> 
 }
 
 impl Node {
-    /// Returns on the leader. Elsewhere the manager is not started, and never answers.
+    /// Returns only on the leader. Other nodes do not run the projection manager, so their requests hang.
     async fn leads(&self) {
         if self.world.with(|w| w.leader()) != Some(self.n) {
             std::future::pending::<()>().await;
@@ -175,7 +176,7 @@ fn details(s: Statistics) -> StatisticsResp {
     }
 }
 
-/// A state as the service gives it: nothing is an empty structure.
+/// Converts a state to protobuf. A missing state becomes an empty struct.
 fn value(found: Option<serde_json::Value>) -> prost_types::Value {
     converted(found.unwrap_or_else(|| json!({})))
 }

@@ -1,4 +1,4 @@
-//! Reading: pages of a stream or of `$all`, and subscriptions to them. One request serves both.
+//! The `Read` method, which serves both paged reads and subscriptions, for a stream or `$all`.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -25,17 +25,17 @@ use esdb_rollout_sim::model::{
 };
 use esdb_rollout_sim::world::CompiledFilter;
 
-/// The messages of one call.
+/// The response stream of one call.
 pub(super) type Responses = Pin<Box<dyn Stream<Item = Result<ReadResp, Status>> + Send>>;
 
-/// Events of a page, as the server reads them.
+/// The server's page size.
 const PAGE: u64 = 32;
-/// Records that one look at `$all` goes over while it filters.
+/// The maximum number of records scanned for one page of a filtered read of `$all`.
 const SEARCH: usize = 2048;
-/// Type of a link: its data is `number@stream`.
+/// The event type of a link. Its data is `number@stream`.
 pub(super) const LINK: &str = "$>";
 
-/// Answers a read. Errors of the first page are the answer; later ones come in the stream.
+/// Serves a read. An error on the first page fails the call; later errors are sent in the response stream.
 pub(super) fn read(
     node: &Node,
     caller: &Caller,
@@ -124,7 +124,7 @@ pub(super) fn read(
     }
 }
 
-/// How events are written into responses.
+/// Options for encoding events in responses.
 #[derive(Clone, Copy, Debug)]
 struct Form {
     structured: bool,
@@ -162,7 +162,7 @@ impl Form {
         }
     }
 
-    /// The response with this event. A link is followed if the client wants it; one that leads nowhere comes alone.
+    /// Builds the response for an event, resolving links if requested. A dangling link is returned without a target.
     fn event(self, node: &Node, record: &Record) -> ReadResp {
         let (event, link) = if self.resolve_links && record.event_type == LINK {
             (target(node, record).map(|r| self.recorded(&r)), Some(self.recorded(record)))
@@ -173,13 +173,13 @@ impl Form {
     }
 }
 
-/// Number and stream of the event that a link leads to.
+/// Parses the event number and stream that a link points to.
 pub(super) fn linked(link: &Record) -> Option<(u64, &str)> {
     let (number, stream) = std::str::from_utf8(&link.data).ok()?.split_once('@')?;
     Some((number.parse().ok()?, stream))
 }
 
-/// The event that a link leads to.
+/// Reads the event that a link points to.
 pub(super) fn target(node: &Node, link: &Record) -> Option<Record> {
     let (number, stream) = linked(link)?;
     let read = node
@@ -217,8 +217,8 @@ fn all_start(options: &AllOptions) -> Result<AllStart, Status> {
     })
 }
 
-/// A filter as a client sends it. Clients that exclude send a regular expression that is one negative look-ahead, which the
-/// world's expressions do not have: here it is the expression inside, and a no.
+/// A client's filter. To exclude events, clients send a regular expression that is a single negative look-ahead.
+/// [`CompiledFilter`] does not support look-ahead, so the inner expression is compiled and its result is inverted.
 struct Matcher {
     filter: CompiledFilter,
     excludes: bool,
@@ -247,13 +247,13 @@ impl Matcher {
         self.filter.matches(&record.stream, &record.event_type) != self.excludes
     }
 
-    /// The part of the work that the world can do while it reads.
+    /// Returns the filter if the world can apply it during the read. Inverted filters are applied afterwards.
     fn in_world(&self) -> Option<&CompiledFilter> {
         (!self.excludes).then_some(&self.filter)
     }
 }
 
-/// What `^(?!…)` and nothing else excludes, as an expression of its own.
+/// If `regex` consists only of `^(?!…)`, returns an expression that matches the excluded text.
 fn excluded(regex: &str) -> Option<String> {
     let inside = regex.strip_prefix("^(?!")?.strip_suffix(')')?;
     let (mut depth, mut escaped) = (0_i32, false);
@@ -272,7 +272,7 @@ fn excluded(regex: &str) -> Option<String> {
     (depth == 0 && !escaped).then(|| format!("^(?:{inside})"))
 }
 
-/// The filter and the number of records after which a subscription is due a checkpoint.
+/// Compiles a filter, and returns it with the number of records between a subscription's checkpoints.
 fn compiled(option: FilterOption) -> Result<Option<(Matcher, u64)>, Status> {
     let FilterOption::Filter(options) = option else { return Ok(None) };
     let FilterOptions { filter, window, checkpoint_interval_multiplier } = options;
@@ -302,7 +302,7 @@ fn end_of_log(node: &Node) -> Result<u64, Status> {
     }
 }
 
-/// A read that gives its answer in pages.
+/// A read that produces its response in pages.
 trait Pages: Sized + Send + 'static {
     /// The next page and whether it was the last.
     fn page(&mut self) -> Result<(Vec<ReadResp>, bool), Status>;
@@ -327,7 +327,7 @@ fn items(first: Vec<ReadResp>, rest: impl Stream<Item = Result<Vec<ReadResp>, St
     )
 }
 
-/// The sentence for a count of zero.
+/// Returns the server's error for a count of zero.
 fn no_count(node: &Node, result: &str) -> Status {
     let more =
         if node.version.at_least(25, 0) { " >> maxCount should be positive. (Parameter 'maxCount')" } else { "" };
@@ -375,7 +375,7 @@ impl Pages for StreamPages {
 
         let mut responses = Vec::new();
         if self.first && self.compatibility >= 1 && self.direction == Direction::Forwards {
-            // The server's first page covers the numbers asked for, whether they still exist or not.
+            // The server's first page covers the requested revisions, even if they have been truncated.
             let start = match self.from {
                 StreamStart::Start => 0,
                 StreamStart::Revision(n) => n,
@@ -439,50 +439,50 @@ impl Pages for AllPages {
     }
 }
 
-/// What a subscription follows.
+/// The source of a subscription and the position in it.
 enum Source {
     Stream {
         name: String,
-        /// Number of the next event.
+        /// The revision of the next event.
         next: u64,
     },
     All {
-        /// Position from which to look on.
+        /// The position of the next read.
         next: u64,
-        /// Position of the event after which the client wants to begin.
+        /// The client's starting position (exclusive).
         after: Option<u64>,
         filter: Option<Window>,
     },
 }
 
-/// A filter, and when it is due a checkpoint.
+/// A filter with its checkpoint interval.
 struct Window {
     filter: Matcher,
     interval: u64,
     considered: u64,
 }
 
-/// A catch-up subscription. It ends with an error or with its connection, never well.
+/// A catch-up subscription. It ends only with an error or a closed connection.
 struct Subscription {
     node: Node,
     form: Form,
-    /// Asked of the node until the subscription is live; afterwards its role no longer matters.
+    /// Applies only until the subscription is live. After that, the node's role does not matter.
     requires_leader: bool,
     source: Source,
     live: bool,
-    /// Life of the process that serves it.
+    /// The generation of the process that serves the subscription.
     generation: u64,
-    /// Version of the world when it last looked.
+    /// The world's version at the last read.
     seen: u64,
     /// The process was frozen since the last event.
     was_frozen: bool,
 }
 
-/// What a look at the log found.
+/// The result of reading one page.
 enum Look {
     /// Messages to send; there may be more.
     More(Vec<ReadResp>),
-    /// The last messages there are now; `exists` tells whether there is a stream at all.
+    /// The messages up to the current end of the log. `exists` is false if there is no such stream.
     End { messages: Vec<ReadResp>, exists: bool },
 }
 
@@ -510,7 +510,7 @@ impl Subscription {
         let mut first = vec![confirmation];
         match subscription.advance() {
             Ok(messages) => first.extend(messages),
-            // Up to 23.10 the confirmation waits for the first page, later it does not.
+            // Up to 23.10, the server confirms only after the first page. Later versions confirm first.
             Err(error) if subscription.node.version.at_least(24, 10) => {
                 return Ok(Box::pin(stream::iter([Ok(first.remove(0)), Err(error)])));
             }
@@ -529,7 +529,7 @@ impl Subscription {
             let (reachability, generation) =
                 self.node.world.with(|w| (w.reachability(self.node.n), w.process_generation(self.node.n)));
             if generation != self.generation || reachability == Reachability::Refused {
-                // The process is gone, and the connection goes with it.
+                // The process has exited, so the connection is about to be reset.
                 return std::future::pending().await;
             }
             if reachability == Reachability::Silent {
@@ -551,7 +551,7 @@ impl Subscription {
         }
     }
 
-    /// Looks until there is something to send or nothing more to see.
+    /// Reads until there are messages to send or the end of the log is reached.
     fn advance(&mut self) -> Result<Vec<ReadResp>, Status> {
         loop {
             match self.read_page()? {
@@ -571,12 +571,12 @@ impl Subscription {
         }
     }
 
-    /// A node that does not serve reads now: an answer to who catches up, a pause to who is live.
+    /// Handles a node that cannot serve reads: a live subscription waits, and one that is catching up fails.
     fn paused(&self, why: &NotHandled) -> Result<Look, Status> {
         if self.live { Ok(Look::End { messages: Vec::new(), exists: false }) } else { Err(status::not_handled(why)) }
     }
 
-    /// One page. Notes the version of the world it saw.
+    /// Reads one page and records the world's version.
     fn read_page(&mut self) -> Result<Look, Status> {
         let (n, requires_leader, limit) = (self.node.n, self.requires_leader, PAGE as usize);
         match &mut self.source {
@@ -649,8 +649,8 @@ impl Subscription {
 }
 
 impl Window {
-    /// The events that match and the checkpoints that are due. While it catches up, the server looks at whole pages and
-    /// names the page's last match, or its beginning if there is none; while it is live, the record it is at.
+    /// Returns the matching events and any checkpoints that are due. During catch-up, the server works in whole pages,
+    /// and a checkpoint is the page's last match, or its start if nothing matched. Once live, it is the current record.
     fn messages(
         &mut self,
         records: &[&Record],
@@ -683,7 +683,7 @@ fn checkpoint(position: u64) -> ReadResp {
     response(Content::Checkpoint(Checkpoint { commit_position: position, prepare_position: position }))
 }
 
-/// An id for the confirmation. Nothing refers to it later.
+/// Generates the id for a subscription confirmation. The id is never used again.
 #[expect(clippy::disallowed_methods, reason = "an id that only the connection sees; nothing is appended under it")]
 fn subscription_id() -> Uuid {
     Uuid::new_v4()

@@ -1,16 +1,16 @@
-//! What makes a cluster secure: certificates, users, and what the nodes keep to themselves.
+//! The configuration of a secure cluster: certificates, users and hardening options.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::tls::Certificates;
 
-/// Members may do everything.
+/// The group whose members have all permissions.
 pub const ADMINS: &str = "$admins";
-/// Members may operate nodes, and see of streams what anybody may.
+/// The group whose members can administer nodes. They have no additional access to streams.
 pub const OPS: &str = "$ops";
 
-/// A user.
+/// A user account on the simulated cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
     /// Login name.
@@ -47,7 +47,7 @@ impl User {
     }
 }
 
-/// What makes a cluster secure.
+/// The security configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Security {
     pub(super) certificates: Certificates,
@@ -55,25 +55,25 @@ pub struct Security {
     pub(super) hardening: Hardening,
 }
 
-/// What the nodes keep to themselves beside what a secure server does by its defaults.
+/// Restrictions beyond the defaults of a secure server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hardening {
-    /// Members are named to users alone (`OverrideAnonymousEndpointAccessForGossip` is false).
+    /// Gossip requires authentication (`OverrideAnonymousEndpointAccessForGossip` is false).
     pub gossip_for_users_alone: bool,
-    /// There is no admin page, and no `/admin/…` with it (`DisableAdminUi`).
+    /// The admin UI is disabled, which also disables the `/admin/…` routes (`DisableAdminUi`).
     pub no_admin_page: bool,
-    /// There is no `/gossip`; gRPC's stays (`DisableGossipOnHttp`).
+    /// `/gossip` is disabled, but gossip over gRPC still works (`DisableGossipOnHttp`).
     pub no_gossip_on_http: bool,
 }
 
 impl Security {
-    /// A secure cluster: a certificate a node, and these users.
+    /// Creates a configuration with one certificate per node and these users.
     pub fn new(certificates: Certificates, users: Vec<User>) -> Security {
         let users = users.into_iter().map(Arc::new).collect();
         Security { certificates, users, hardening: Hardening::default() }
     }
 
-    /// The same cluster, hardened so.
+    /// Sets the hardening options.
     pub fn hardened(self, hardening: Hardening) -> Security {
         Security { hardening, ..self }
     }

@@ -1,4 +1,4 @@
-//! Errors as a node words them: code, sentence and trailers.
+//! gRPC errors with the real server's codes, messages and trailers.
 
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Status};
@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 use super::node::MAX_APPEND_SIZE;
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled};
 
-/// Trailers from their names and values. What is not ASCII in a value becomes `?`.
+/// Builds trailers from names and values. Non-ASCII characters in a value become `?`.
 fn trailers(pairs: &[(&'static str, &str)]) -> MetadataMap {
     let mut map = MetadataMap::new();
     for (name, value) in pairs {
@@ -20,7 +20,7 @@ fn with_trailers(code: Code, message: impl Into<String>, pairs: &[(&'static str,
     Status::with_metadata(code, message, trailers(pairs))
 }
 
-/// The node does not handle the request now.
+/// The node cannot handle the request at the moment.
 pub(super) fn not_handled(why: &NotHandled) -> Status {
     match why {
         NotHandled::NotReady => Status::unavailable("Server Is Not Ready"),
@@ -37,7 +37,7 @@ pub(super) fn not_handled(why: &NotHandled) -> Status {
     }
 }
 
-/// The user may not, or there is none.
+/// The caller is anonymous or lacks permission.
 pub(super) fn access_denied() -> Status {
     with_trailers(Code::PermissionDenied, "Access Denied", &[("exception", "access-denied")])
 }
@@ -66,7 +66,7 @@ pub(super) fn append_too_large() -> Status {
     )
 }
 
-/// A proposed event lacks a property that it must have.
+/// A proposed event lacks a required property.
 pub(super) fn missing_metadata(property: &str) -> Status {
     with_trailers(
         Code::InvalidArgument,
@@ -75,7 +75,7 @@ pub(super) fn missing_metadata(property: &str) -> Status {
     )
 }
 
-/// A delete or tombstone met another revision. (An append says so in its response.)
+/// A delete or tombstone found an unexpected revision. (An append reports this in its response instead.)
 pub(super) fn wrong_expected_version(
     operation: &str,
     stream: &str,
@@ -103,12 +103,12 @@ pub(super) fn wrong_expected_version(
     )
 }
 
-/// What a node answers when it did not foresee the request.
+/// The server's generic error for an unhandled exception.
 pub(super) fn handler_threw() -> Status {
     Status::unknown("Exception was thrown by handler.")
 }
 
-/// A field has a value, or lacks one, that the request cannot do without.
+/// A required field is missing or invalid.
 pub(super) fn not_valid(value: &str, what: &str) -> Status {
     Status::invalid_argument(format!("'{value}' is not a valid {what}"))
 }

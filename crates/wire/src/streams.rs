@@ -13,10 +13,10 @@ use super::users::{Caller, Right};
 use super::{batch, read, status};
 use esdb_rollout_sim::model::{ExpectedRevision, Write, WriteOutcome};
 
-/// Old clients know "no stream" as this number.
+/// The revision that old clients use for "no stream".
 const NO_STREAM: u64 = u64::MAX;
 
-/// An expected revision, from each of the requests' own types for it.
+/// Converts an expected revision. This is a macro because each request has its own generated type for it.
 macro_rules! expected {
     ($oneof:path, $given:expr) => {{
         use $oneof as Given;
@@ -116,7 +116,7 @@ impl streams_server::Streams for Node {
 }
 
 impl Node {
-    /// Deletes or tombstones a stream; gives the position of the record that says so.
+    /// Deletes or tombstones a stream, and returns the position of the resulting record.
     async fn remove(
         &self,
         caller: &Caller,
@@ -155,7 +155,7 @@ fn success(last_revision: Option<u64>, position: u64) -> append_resp::Success {
     }
 }
 
-/// Both generations of fields: clients read one or the other, and some fail if theirs is missing.
+/// Fills in both the 20.6.0 fields and the current ones. Clients read one set or the other, and some fail without it.
 fn wrong_expected_version(expected: ExpectedRevision, current: Option<u64>) -> append_resp::WrongExpectedVersion {
     use append_resp::wrong_expected_version::{
         CurrentRevisionOption as Current, CurrentRevisionOption2060 as OldCurrent, ExpectedRevisionOption as Expected,

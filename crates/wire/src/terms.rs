@@ -1,4 +1,4 @@
-//! Names, ids, events and positions as the messages have them.
+//! Conversions of stream names, ids, events and positions to and from protobuf.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use super::proto::event_store::client::{AllStreamPosition, StreamIdentifier, Uui
 use super::status;
 use esdb_rollout_sim::model::ProposedEvent;
 
-/// The name of a stream in a request; an empty one is more than the server can bear.
+/// Decodes a stream name. An empty name makes the real server throw an exception.
 pub(super) fn stream_name(id: Option<StreamIdentifier>) -> Result<String, Status> {
     let name = id.map(|id| String::from_utf8_lossy(&id.stream_name).into_owned()).unwrap_or_default();
     if name.is_empty() { Err(status::handler_threw()) } else { Ok(name) }
 }
 
-/// A stream's name as the wire has it.
+/// Encodes a stream name.
 pub(super) fn stream_identifier(name: &str) -> StreamIdentifier {
     StreamIdentifier { stream_name: name.as_bytes().to_vec() }
 }
 
-/// An id in a request, in either form.
+/// Decodes an id in string or structured form.
 pub(super) fn uuid(id: Option<WireUuid>) -> Option<Uuid> {
     match id?.value? {
         wire_uuid::Value::String(text) => Uuid::parse_str(&text).ok(),
@@ -31,7 +31,7 @@ pub(super) fn uuid(id: Option<WireUuid>) -> Option<Uuid> {
     }
 }
 
-/// An id as two halves.
+/// Encodes an id as two 64-bit halves.
 pub(super) fn structured(id: Uuid) -> WireUuid {
     let (most, least) = id.as_u64_pair();
     WireUuid {
@@ -42,12 +42,12 @@ pub(super) fn structured(id: Uuid) -> WireUuid {
     }
 }
 
-/// An id as text.
+/// Encodes an id as a string.
 pub(super) fn text(id: Uuid) -> WireUuid {
     WireUuid { value: Some(wire_uuid::Value::String(id.to_string())) }
 }
 
-/// An event of an append.
+/// Decodes and validates an event of an append.
 pub(super) fn proposed(
     id: Option<WireUuid>,
     mut metadata: BTreeMap<String, String>,
@@ -63,7 +63,7 @@ pub(super) fn proposed(
     Ok(ProposedEvent { id, event_type, is_json: content_type == "application/json", data, metadata: custom_metadata })
 }
 
-/// A position as shared messages have it.
+/// Encodes a log position.
 pub(super) fn position(at: u64) -> AllStreamPosition {
     AllStreamPosition { commit_position: at, prepare_position: at }
 }

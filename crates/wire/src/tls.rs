@@ -1,4 +1,5 @@
-//! A secure cluster's certificates: a private CA and a certificate a node, made at start and never kept. The keys stay in memory.
+//! The certificates of a secure cluster: a private CA and one certificate per node. They are generated at startup, and
+//! the keys are never written to disk.
 
 use std::io;
 use std::net::IpAddr;
@@ -12,9 +13,10 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-/// Common name of every node's certificate: the server wants one name for the whole cluster (`CertificateReservedNodeCommonName`).
+/// The common name of every node certificate. The server requires a single name for the whole cluster
+/// (`CertificateReservedNodeCommonName`).
 const NODE_COMMON_NAME: &str = "eventstoredb-node";
-/// What a node speaks on its port, dearest first.
+/// The ALPN protocols, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The certificates of a cluster.
@@ -22,7 +24,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 pub struct Certificates {
     ca_pem: String,
     acceptors: Vec<TlsAcceptor>,
-    /// Those that nodes have from their next start on.
+    /// Renewed certificates, which each node uses from its next start.
     renewed: Arc<Mutex<Vec<TlsAcceptor>>>,
 }
 
@@ -33,10 +35,10 @@ impl std::fmt::Debug for Certificates {
 }
 
 impl Certificates {
-    /// Makes a CA, and for each node a certificate for these names (IP addresses or DNS names).
+    /// Generates a CA, and one certificate per node for that node's IP addresses and DNS names.
     ///
     /// # Errors
-    /// A name that no certificate can hold.
+    /// A name is not valid in a certificate.
     pub fn make(names: &[Vec<String>]) -> io::Result<Certificates> {
         let failed = |what: &'static str| move |error: rcgen::Error| io::Error::other(format!("{what}: {error}"));
         let ca_key = KeyPair::generate().map_err(failed("a key of the simulated CA"))?;
@@ -52,13 +54,13 @@ impl Certificates {
             let mut params = CertificateParams::new(names.clone()).map_err(failed("a node's names"))?;
             params.distinguished_name.push(DnType::CommonName, NODE_COMMON_NAME);
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
-            // The nodes of a real cluster are each other's clients as well.
+            // The nodes of a real cluster also connect to each other as clients.
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
             params.use_authority_key_identifier_extension = true;
             let certificate = params.signed_by(&key, &issuer).map_err(failed("a node's certificate"))?;
             let chain = vec![CertificateDer::from(certificate)];
             let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-            // A provider of its own: the process-wide one belongs to the client library.
+            // Use a separate crypto provider, because the client library installs the process-wide one.
             let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
                 .with_safe_default_protocol_versions()
                 .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
@@ -70,12 +72,12 @@ impl Certificates {
         Ok(Certificates { ca_pem: ca.pem(), acceptors, renewed: Arc::default() })
     }
 
-    /// Gives each node its certificate of these, from the next start of its process on.
+    /// Replaces the node certificates with those of `with`. Each node switches when its process next starts.
     pub fn renew(&self, with: &Certificates) {
         self.renewed.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&with.acceptors);
     }
 
-    /// The names by which a node that advertises `host` and listens at `ip` may be called.
+    /// Returns the certificate names for a node that advertises `host` and listens on `ip`.
     pub fn names(host: &str, ip: IpAddr) -> Vec<String> {
         let mut names = vec![host.to_owned()];
         if host != ip.to_string() {
@@ -89,7 +91,7 @@ impl Certificates {
         &self.ca_pem
     }
 
-    /// TLS of node `n`.
+    /// Returns the TLS acceptor of node `n`.
     pub(super) fn acceptor(&self, n: usize) -> io::Result<TlsAcceptor> {
         let missing =
             || io::Error::other(format!("expected a certificate for node {n}, found {}", self.acceptors.len()));

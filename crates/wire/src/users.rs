@@ -1,5 +1,5 @@
-//! Users of a secure cluster, and what each may do: as recorded of 23.10.5, and for the rest as its policy has it
-//! (`LegacyAuthorizationProviderFactory`, `LegacyStreamPermissionAssertion`).
+//! Authentication and authorization in a secure cluster. The behaviour follows recordings of 23.10.5 and, where there
+//! are none, the server's policy (`LegacyAuthorizationProviderFactory`, `LegacyStreamPermissionAssertion`).
 
 use std::sync::Arc;
 
@@ -20,24 +20,24 @@ use super::security::{Hardening, User};
 use super::status;
 use esdb_rollout_sim::model::{Direction, ReadOutcome, StreamStart};
 
-/// In a list of roles: every user. Anonymous callers are none (`AllowAnonymousStreamAccess` is off).
+/// The role that includes every user. It excludes anonymous callers, because `AllowAnonymousStreamAccess` is off.
 const EVERYBODY: &str = "$all";
-/// The whole log, as a stream.
+/// The name of the stream that contains the whole log.
 pub(super) const ALL: &str = "$all";
 
-/// Who sent a request.
+/// The identity of a request's sender.
 #[derive(Clone, Debug)]
 pub(super) enum Caller {
-    /// The cluster is insecure: whoever it is may do everything.
+    /// Any caller in an insecure cluster. It has all permissions.
     System,
     /// No credentials.
     Anonymous,
-    /// A user.
+    /// An authenticated user.
     User(Arc<User>),
 }
 
 impl Caller {
-    /// The caller as [`guard`] noted it. A call that did not pass there is nobody's.
+    /// Returns the caller that [`guard`] recorded. A request that bypassed it is anonymous.
     pub fn of(extensions: &tonic::Extensions) -> Caller {
         extensions.get::<Caller>().cloned().unwrap_or(Caller::Anonymous)
     }
@@ -66,7 +66,7 @@ impl Caller {
     }
 }
 
-/// What one does with a stream.
+/// A permission on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Right {
     Read,
@@ -74,32 +74,32 @@ pub(super) enum Right {
     Delete,
 }
 
-/// What a request needs.
+/// The access level that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Need {
-    /// Nothing, not even that credentials are right.
+    /// None. Credentials are not even checked.
     Nothing,
-    /// That credentials are right, if there are any.
+    /// Credentials are optional, but must be valid if present.
     Anyone,
-    /// A user.
+    /// Any authenticated user.
     Known,
     /// A member of `$ops` or `$admins`.
     Operator,
     /// A member of `$admins`.
     Admin,
-    /// A right to a stream.
+    /// A permission on a stream.
     Stream(Right, String),
-    /// The same as [`Need::Operator`], told by the projections' manager, which words it so.
+    /// Like [`Self::Operator`], but enforced by the projection manager, which returns a different error.
     ProjectionOwner,
 }
 
 impl Node {
-    /// Fails unless the caller may do that with the stream.
+    /// Fails unless the caller has this permission on the stream.
     pub(super) fn authorize(&self, caller: &Caller, right: Right, stream: &str) -> Result<(), Status> {
         if self.may(caller, right, stream) { Ok(()) } else { Err(status::access_denied()) }
     }
 
-    /// Whether the caller may do that with the stream.
+    /// Returns whether the caller has this permission on the stream.
     pub(super) fn may(&self, caller: &Caller, right: Right, stream: &str) -> bool {
         let user = match caller {
             Caller::System => return true,
@@ -109,7 +109,7 @@ impl Node {
         if user.is_admin() {
             return true;
         }
-        // What is done to a metadata stream needs the right to the metadata of the stream that it is about.
+        // Access to a metadata stream is governed by the metadata permissions of the stream that it describes.
         let (subject, key) = match (stream.strip_prefix("$$"), right) {
             (Some(subject), Right::Read) => (subject, "$mr"),
             (Some(subject), Right::Write | Right::Delete) => (subject, "$mw"),
@@ -123,14 +123,14 @@ impl Node {
         }
     }
 
-    /// Who has a right by the stream's own metadata, as this node has it.
+    /// Returns the roles that have a permission according to this node's copy of the stream's ACL.
     fn roles(&self, stream: &str, key: &str) -> Option<Vec<String>> {
         let metadata = format!("$${stream}");
         let read =
             self.world.with(|w| w.read_stream(self.n, false, &metadata, StreamStart::End, Direction::Backwards, 1));
         let record = match read {
             ReadOutcome::Found(page) => page.records.into_iter().next()?,
-            // A node that cannot look it up falls back to the default, so that it may deny what it will allow later.
+            // A node that cannot read the ACL uses the default, so it may deny a request that it allows later.
             ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => return None,
         };
         let metadata: Value = serde_json::from_slice(&record.data).ok()?;
@@ -141,14 +141,15 @@ impl Node {
         }
     }
 
-    /// A replica of a secure cluster forwards nothing: its users are no system user.
+    /// Returns whether only the leader may handle a request. A read-only replica forwards only the system user's
+    /// writes, so it forwards none in a secure cluster.
     pub(super) fn requires_leader(&self, metadata: &tonic::metadata::MetadataMap) -> bool {
         let replica = || self.world.with(|w| self.n >= w.config().voters);
         node::requires_leader(metadata) || (self.security.is_some() && replica())
     }
 }
 
-/// Lets pass who may, and notes who it is.
+/// Middleware that authenticates and authorizes a request, and records the caller in its extensions.
 pub(super) async fn guard(State(node): State<Node>, mut request: Request, next: Next) -> Response {
     let Some(security) = node.security.as_deref() else {
         request.extensions_mut().insert(Caller::System);
@@ -191,12 +192,12 @@ pub(super) async fn guard(State(node): State<Node>, mut request: Request, next: 
     next.run(request).await
 }
 
-/// Whether there is no such page on nodes hardened like that, whoever asks for it.
+/// Returns whether the hardening options disable this path for all callers.
 fn is_off(hardening: Hardening, path: &str) -> bool {
     (hardening.no_admin_page && path.starts_with("/admin/")) || (hardening.no_gossip_on_http && path == "/gossip")
 }
 
-/// The caller; none if there are credentials that do not hold.
+/// Returns the caller, or `None` if the credentials are invalid.
 fn authenticate(users: &[Arc<User>], headers: &HeaderMap) -> Option<Caller> {
     let Some(given) = headers.get(AUTHORIZATION) else { return Some(Caller::Anonymous) };
     let (scheme, encoded) = given.to_str().ok()?.split_once(' ')?;
@@ -208,7 +209,7 @@ fn authenticate(users: &[Arc<User>], headers: &HeaderMap) -> Option<Caller> {
     users.iter().find(|u| u.name == name && u.password == password).cloned().map(Caller::User)
 }
 
-/// What an HTTP request needs.
+/// Returns the access level that an HTTP request requires.
 fn need_of(version: &Version, method: &Method, path: &str) -> Need {
     let mut parts = path.split('/').skip(1);
     match (parts.next().unwrap_or_default(), parts.next()) {
@@ -232,7 +233,7 @@ fn need_of(version: &Version, method: &Method, path: &str) -> Need {
     }
 }
 
-/// What a gRPC call needs; the Streams service looks at the stream itself.
+/// Returns the access level that a gRPC call requires. The Streams service checks stream permissions itself.
 fn need_of_call(path: &str) -> Need {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     match (service.strip_prefix("event_store.client.").unwrap_or(service), method) {
@@ -255,7 +256,7 @@ fn call_refused(status: Status) -> Response {
     status.into_http().map(Body::new)
 }
 
-/// 401: with a challenge for who gave wrong credentials, and without for who gave none, or has no right.
+/// Builds a 401 response. It has a challenge only for wrong credentials, not for missing credentials or permissions.
 fn unauthorized(wrong: bool) -> Response {
     let mut response = (StatusCode::UNAUTHORIZED, Body::empty()).into_response();
     let headers = response.headers_mut();

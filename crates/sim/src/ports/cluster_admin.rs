@@ -1,4 +1,4 @@
-//! The nodes of the world, as `ClusterAdmin`.
+//! The `ClusterAdmin` port, implemented on the simulated nodes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -90,7 +90,8 @@ impl ClusterAdmin for SimPorts {
 
     async fn process_start(&self, node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         let n = self.index(node, "GET /stats")?;
-        // It is asked beside all else, whose latencies are not to hang on it.
+        // Skip the simulated latency. This call runs concurrently with others, and drawing a random number here would
+        // change their latencies.
         self.answers(n, NODE_TIMEOUT).await.map_err(|why| unanswered(node, &why))?;
         Ok(Some(self.world.with(|w| w.process_start(n))))
     }

@@ -1,4 +1,4 @@
-//! The store of events on the cluster of the world, as `EventLog`: like a client, it looks for the leader and tries again.
+//! The `EventLog` port, implemented on the simulated cluster. Like a real client, it discovers the leader and retries.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,25 +23,25 @@ use esdb_rollout_core::ports::{
     StoredEvent,
 };
 
-/// How long a node has to say who leads, while others can be asked.
+/// The gossip timeout during leader discovery, which tries one node after another.
 const GOSSIP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long each node has to say who leads, where all of them are asked.
+/// The timeout when all nodes are queried concurrently.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long a call to the store goes on trying.
+/// The total timeout of an event store call, including retries.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two tries.
+/// The delay between attempts.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
-/// What the next try of a call to the store is to do.
+/// The target of the next attempt.
 enum Next {
-    /// Ask this node.
+    /// Send the request to this node.
     Ask(NodeIx),
-    /// Find the leader.
+    /// Discover the leader first.
     Find,
 }
 
 impl SimPorts {
-    /// The leader, as the first node that answers and knows one says.
+    /// Returns the leader reported by the first node that responds and knows one.
     pub(super) async fn find_leader(&self) -> Option<NodeIx> {
         let count = self.world.with(|w| w.node_count());
         for n in 0..count {
@@ -54,7 +54,8 @@ impl SimPorts {
         None
     }
 
-    /// The nodes that answer, all asked at once. A machine that is off swallows what is sent to it: whoever asks waits in vain.
+    /// Queries all nodes concurrently and returns those that respond. A stopped instance drops packets, so the call
+    /// then waits for the full timeout.
     async fn answering(&self) -> Vec<NodeIx> {
         self.travel().await;
         let answers = || {
@@ -77,7 +78,7 @@ impl SimPorts {
         answers().0.into_iter().chain(first).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// What to do after a node did not handle a request; waits as long as is meet.
+    /// Backs off after a node declined a request, and returns the target of the next attempt.
     async fn after(&self, why: &NotHandled) -> Next {
         match why {
             NotHandled::NotLeader(leader) => {
@@ -92,7 +93,7 @@ impl SimPorts {
         }
     }
 
-    /// Asks the leader until it answers or time is over; then says what was found last.
+    /// Retries a read on the leader until it responds. On timeout, the error describes the last failure.
     async fn read_leader<T>(
         &self,
         what: &str,
@@ -142,7 +143,7 @@ impl SimPorts {
         }
     }
 
-    /// Appends, and repeats itself with the same ids while time is left.
+    /// Appends events, retrying with the same event ids until the timeout.
     async fn append_events(
         &self,
         stream: &StreamName,
@@ -151,7 +152,7 @@ impl SimPorts {
     ) -> Result<Appended, AppendError> {
         let until = Instant::now() + STORE_TIMEOUT;
         let mut found = "no node answers".to_owned();
-        // Whether a try was sent whose outcome is not known.
+        // Set once an attempt with an unknown outcome has been sent.
         let mut sent = false;
         let tries = async {
             let mut next = Next::Find;
@@ -175,7 +176,7 @@ impl SimPorts {
                 let before = sent;
                 sent = true;
                 let outcome = self.world.write(n, true, stream.as_str(), expected, Write::Append(events.clone())).await;
-                // The answer travels back; whoever stops listening meanwhile does not know it.
+                // Latency of the response. A caller that times out now never learns the outcome.
                 self.travel().await;
                 match outcome {
                     WriteOutcome::Done { last_revision: Some(last), .. } => {
@@ -240,7 +241,7 @@ impl SimPorts {
         Ok(page.map_or_else(Vec::new, |p| p.records))
     }
 
-    /// Changes a stream's metadata; `change` says whether there is anything to write. Says whether it wrote.
+    /// Updates a stream's metadata. `change` returns whether a write is needed, and this function returns the same.
     async fn change_metadata(
         &self,
         stream: &StreamName,
@@ -278,7 +279,7 @@ fn unreached_text(why: &Unreached) -> &'static str {
     }
 }
 
-/// The living leader that a view names; its own entry first.
+/// Returns the live leader in a gossip view, preferring the reporting node's own entry.
 fn leader_in(world: &World, view: &View) -> Option<NodeIx> {
     let leads = |state| state == NodeState::Leader;
     let own = view.own().filter(|e| leads(e.state));
@@ -286,7 +287,7 @@ fn leader_in(world: &World, view: &View) -> Option<NodeIx> {
     (0..world.node_count()).find(|&n| *world.address(n) == named.address)
 }
 
-/// A record as the port gives it.
+/// Converts a record to the port's event type.
 pub(super) fn stored(record: &Record) -> StoredEvent {
     let data = record.is_json.then(|| serde_json::from_slice(&record.data).ok()).flatten();
     let is_json = data.is_some();

@@ -1,4 +1,4 @@
-//! The instances of the world, as `Fleet`.
+//! The `Fleet` port, implemented on the simulated EC2.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ impl SimPorts {
 impl Fleet for SimPorts {
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         let describe = |w: &mut World| {
-            // One that is not known is missing, and the others are described.
+            // Unknown instances are omitted from the result instead of failing the call.
             let known = (0..w.node_count()).filter(|n| !w.is_abroad(*n)).map(|n| w.instance_of(n));
             let known: Vec<InstanceId> = known.filter(|id| ids.contains(id)).cloned().collect();
             let found = w.describe_instances(&known);

@@ -1,4 +1,4 @@
-//! The port face: the worker's ports over a simulated world, in process and in the time of tokio's clock.
+//! In-process implementations of the worker's ports on a simulated world, driven by tokio's clock.
 
 mod cluster_admin;
 mod event_log;
@@ -16,47 +16,47 @@ use super::model::{NodeIx, Reachability};
 use super::world::{Random, SimWorld};
 use esdb_rollout_core::ports::{ClusterAdmin, EventLog, Fleet};
 
-/// How long a node has for an answer.
+/// The timeout of a request to a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Events of a subscription under way.
+/// The number of events that a subscription buffers.
 const WINDOW: usize = 64;
 
-/// Makes the ports. They share one world, and one generator for their latencies.
+/// A factory for ports that share one world and one random generator for latencies.
 #[derive(Clone, Debug)]
 pub struct SimPorts {
     world: SimWorld,
     random: Arc<Mutex<Random>>,
 }
 
-/// Why a node gave no answer.
+/// The reason why a node did not respond.
 enum Unreached {
     Refused,
     Silent,
 }
 
 impl SimPorts {
-    /// Ports over this world; `seed` is of their latencies only.
+    /// Creates ports for `world`. `seed` affects only the ports' latencies and request ids, not the world.
     pub fn new(world: SimWorld, seed: u64) -> SimPorts {
         SimPorts { world, random: Arc::new(Mutex::new(Random::named(seed, "ports"))) }
     }
 
-    /// The world.
+    /// Returns the world behind the ports.
     pub fn world(&self) -> &SimWorld {
         &self.world
     }
 
-    /// The store of events, on the cluster of this world.
+    /// Returns an event store hosted on the simulated cluster.
     pub fn event_log(&self) -> Arc<dyn EventLog> {
         Arc::new(self.clone())
     }
 
-    /// The nodes of this world.
+    /// Returns the admin API of the simulated nodes.
     pub fn cluster_admin(&self) -> Arc<dyn ClusterAdmin> {
         Arc::new(self.clone())
     }
 
-    /// The instances of this world.
+    /// Returns the API of the simulated EC2.
     pub fn fleet(&self) -> Arc<dyn Fleet> {
         Arc::new(self.clone())
     }
@@ -70,13 +70,13 @@ impl SimPorts {
         sleep(latency).await;
     }
 
-    /// Waits for a node to answer, or to refuse, or until `within` is over.
+    /// Waits until a node responds or refuses the connection, for at most `within`.
     async fn reach(&self, n: NodeIx, within: Duration) -> Result<(), Unreached> {
         self.travel().await;
         self.answers(n, within).await
     }
 
-    /// The same without a way of its own.
+    /// Like [`Self::reach`], but without simulated latency.
     async fn answers(&self, n: NodeIx, within: Duration) -> Result<(), Unreached> {
         let answer = self.world.until(|w| match w.reachability(n) {
             Reachability::Answers => Some(Ok(())),

@@ -1,4 +1,4 @@
-//! A subscription to the log of the world: fed by one node for as long as that lives, and then by another.
+//! Subscriptions to the simulated log. A subscription reads from one node until that node fails, then reconnects.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use crate::model::{AllStart, Direction, NodeIx, Reachability, ReadOutcome};
 use crate::world::CompiledFilter;
 use esdb_rollout_core::ports::{Feed, Position, StartFrom};
 
-/// After so long without a sign of life a subscription is given up (HTTP/2 keepalive: 10 s and 10 s, seen after 16 s).
+/// How long a subscription waits for an unresponsive node. With an HTTP/2 keepalive interval and timeout of 10 s each,
+/// the real client was observed to disconnect after 16 s.
 const KEEPALIVE: Duration = Duration::from_secs(16);
-/// Records after which a subscription is told how far it was looked.
+/// The number of scanned records between checkpoints.
 const LOOKED_EVERY: usize = 500;
 
 impl SimPorts {
-    /// Feeds a subscription until nobody listens.
+    /// Runs a subscription until its receiver is dropped.
     pub(super) async fn feed(self, from: StartFrom, filter: CompiledFilter, to: mpsc::Sender<Feed>) {
         let mut next = match from {
             StartFrom::Beginning => 0,
@@ -50,7 +51,8 @@ impl SimPorts {
         }
     }
 
-    /// Feeds from one node, whatever its role becomes, until its process ends or falls silent; says why it stopped.
+    /// Reads from one node, regardless of role changes, until its process exits or stops responding. Returns the reason
+    /// for the disconnect.
     async fn feed_from(
         &self,
         n: NodeIx,
@@ -75,7 +77,7 @@ impl SimPorts {
                 (Reachability::Refused, _) => return Ok("the connection was refused".to_owned()),
                 (Reachability::Silent, _) if heard.elapsed() >= KEEPALIVE => return Ok("no sign of life".to_owned()),
                 (Reachability::Silent, _) => {
-                    // Wakes up for the keepalive's sake as well as for the world's.
+                    // Wake up periodically to check the keepalive, even if nothing changes.
                     let _woken = timeout(Duration::from_secs(1), news).await;
                 }
                 (Reachability::Answers, ReadOutcome::Found(page)) => {

@@ -1,3 +1,5 @@
+//! Tests of the in-process ports.
+
 use std::time::Duration;
 
 use serde_json::json;
@@ -67,7 +69,7 @@ async fn a_writer_and_a_subscriber_live_through_a_resignation_and_a_kill() {
                 next += 1;
             }
             Feed::CaughtUp => caught_up = true,
-            // Whether it has to depends on which node it was on; nothing is lost either way.
+            // Whether the subscription reconnects depends on the node it used. No event is lost in either case.
             Feed::Looked(_) | Feed::Reconnecting(_) => {}
         }
     }
@@ -84,7 +86,7 @@ async fn a_writer_and_a_subscriber_live_through_a_resignation_and_a_kill() {
     assert_eq!(log.probe().await, StoreProbe { voters: 3, answered: 3, leader_reported: true });
 }
 
-/// Polls every node, appends now and then, resigns once; everything seen, with its time.
+/// Polls every node, appends periodically and resigns the leader once. Returns a timestamped trace of all responses.
 async fn run(seed: u64, polls: u32) -> String {
     let ports = ports(WorldConfig { load_bytes_per_second: 8_000_000, ..config(seed) });
     let (log, admin) = (ports.event_log(), ports.cluster_admin());

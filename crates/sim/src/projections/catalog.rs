@@ -1,4 +1,4 @@
-//! The projections of a cluster by name, and what their manager does to them.
+//! The projection manager: a cluster's projections by name, and the operations on them.
 
 use std::collections::BTreeMap;
 
@@ -10,56 +10,57 @@ use super::run::{Emitted, Run};
 use super::script::Script;
 use crate::model::Record;
 
-/// The system projections. Of them only `$by_category` has an effect here: projections over a category stand still while it does.
+/// The system projections. Only `$by_category` has an effect here: while it is stopped, projections over a category
+/// make no progress.
 const SYSTEM: [&str; 5] = ["$by_category", "$by_correlation_id", "$by_event_type", "$stream_by_category", "$streams"];
 const BY_CATEGORY: &str = "$by_category";
 
-/// Why the manager did not do as asked.
+/// An error from the projection manager.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CatalogError {
     /// There is no projection of that name.
     #[error("NotFound")]
     NotFound,
-    /// There is one already.
+    /// A projection of that name already exists.
     #[error("Conflict")]
     Conflict,
-    /// Not in the state that it is in.
+    /// The operation is not allowed in the projection's current state.
     #[error("OperationFailed: {0}")]
     OperationFailed(&'static str),
-    /// Its text could not be loaded, so there is nothing to ask: the server's handler throws.
+    /// The projection's source cannot be loaded. The real server's handler throws an exception in this case.
     #[error("its text cannot be loaded: {0}")]
     NotLoaded(String),
 }
 
-/// What a projection is about, as the server counts it.
+/// The statistics that the server reports for a projection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Statistics {
-    /// Its name.
+    /// The projection name.
     pub name: String,
-    /// `Running`, `Stopped`, `Aborted` or `Faulted`, the last with ` (Enabled)` behind it where it was not disabled since.
+    /// `Running`, `Stopped`, `Aborted/Stopped`, `Faulted`, or `Faulted (Enabled)` if it faulted and is still enabled.
     pub status: String,
-    /// Why it is faulted.
+    /// The reason why the projection faulted.
     pub reason: String,
-    /// How often it was changed or reset.
+    /// The number of updates and resets.
     pub version: i64,
-    /// Where it is.
+    /// The current position.
     pub position: String,
     /// The position when it was last stopped.
     pub checkpoint: String,
-    /// Percent; −1 before its first event.
+    /// The progress in percent, or −1 before the first event.
     pub progress: f32,
-    /// Partitions that have a state; at least the root's.
+    /// The number of partitions that have a state. It is at least 1, for the root partition.
     pub partitions: usize,
-    /// Events since it was last started.
+    /// The number of events processed since the last start.
     pub processed: u64,
 }
 
 /// An event that a projection writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Emission {
-    /// Its id: the same however often it is written.
+    /// The event id. It is deterministic, so that repeated writes are idempotent.
     pub id: Uuid,
-    /// What is written, and where.
+    /// The event and its target stream.
     pub event: Emitted,
 }
 
@@ -73,7 +74,7 @@ enum Status {
 
 #[derive(Debug)]
 struct Entry {
-    /// The how manieth it is that was created.
+    /// The sequence number, in order of creation.
     number: u64,
     query: String,
     emit: bool,
@@ -82,9 +83,9 @@ struct Entry {
     status: Status,
     reason: String,
     version: i64,
-    /// What runs; the text's fault where it cannot be loaded.
+    /// The loaded projection, or the error from loading its source.
     run: Result<Run, Fault>,
-    /// Records of the log that it has passed.
+    /// The number of log records consumed.
     passed: usize,
     checkpoint: String,
     started_at: u64,
@@ -94,7 +95,7 @@ struct Entry {
 #[derive(Debug)]
 pub struct Catalog {
     entries: BTreeMap<String, Entry>,
-    /// Records of the log that `$by_category` has linked.
+    /// The number of log records that `$by_category` has linked.
     categorised: usize,
     log: usize,
     emissions: Vec<Emission>,
@@ -108,7 +109,7 @@ impl Default for Catalog {
 }
 
 impl Catalog {
-    /// The system projections alone, running.
+    /// Creates a catalog that contains only the system projections, all running.
     pub fn new() -> Catalog {
         let mut catalog =
             Catalog { entries: BTreeMap::new(), categorised: 0, log: 0, emissions: Vec::new(), created: 0 };
@@ -120,7 +121,7 @@ impl Catalog {
         catalog
     }
 
-    /// Creates a continuous projection; it starts at once.
+    /// Creates a continuous projection and starts it.
     ///
     /// # Errors
     /// The name is taken.
@@ -134,10 +135,11 @@ impl Catalog {
         Ok(())
     }
 
-    /// Gives a projection another text, and perhaps the right to emit. One that is faulted stays so until it is enabled.
+    /// Replaces a projection's source and, optionally, its emit setting. A faulted projection stays faulted until it is
+    /// enabled.
     ///
     /// # Errors
-    /// There is no such projection, or it is the server's own.
+    /// There is no such projection, or it is a system projection.
     pub fn update(&mut self, name: &str, query: &str, emit: Option<bool>) -> Result<(), CatalogError> {
         let entry = self.entry(name)?;
         if entry.system {
@@ -146,7 +148,7 @@ impl Catalog {
         entry.emit = emit.unwrap_or(entry.emit);
         entry.version += 1;
         if entry.query != query {
-            // The states were made by another text; only a reset forgets them.
+            // Keep the states that the previous source computed. Only a reset discards them.
             let mut run = Script::load(query).map(|script| Run::new(name, script, false));
             if let (Ok(run), Ok(old)) = (&mut run, &mut entry.run) {
                 run.take_over(old);
@@ -159,7 +161,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Starts a projection where it stopped.
+    /// Resumes a projection from where it stopped.
     ///
     /// # Errors
     /// There is no such projection.
@@ -172,7 +174,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Stops a projection, with a checkpoint or without.
+    /// Stops a projection, optionally writing a checkpoint.
     ///
     /// # Errors
     /// There is no such projection.
@@ -187,10 +189,10 @@ impl Catalog {
         Ok(())
     }
 
-    /// Begins a projection anew; what it has written stays.
+    /// Restarts a projection from the beginning. Events that it has already emitted remain.
     ///
     /// # Errors
-    /// There is no such projection.
+    /// There is no such projection, or it is a system projection.
     pub fn reset(&mut self, name: &str) -> Result<(), CatalogError> {
         let entry = self.entry(name)?;
         if entry.system {
@@ -215,7 +217,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// The text of a projection, and whether it may emit.
+    /// Returns a projection's source and whether it may emit.
     pub fn query(&self, name: &str) -> Option<(&str, bool)> {
         self.entries.get(name).map(|e| (e.query.as_str(), e.emit))
     }
@@ -225,26 +227,26 @@ impl Catalog {
         self.entries.keys().cloned().collect()
     }
 
-    /// The state of a partition; nothing where it has none.
+    /// Returns the state of a partition, if it has one.
     ///
     /// # Errors
-    /// There is no such projection, or its text cannot be loaded.
+    /// There is no such projection, or its source cannot be loaded.
     pub fn state(&mut self, name: &str, partition: &str) -> Result<Option<Value>, CatalogError> {
         Ok(self.loaded(name)?.state(partition))
     }
 
-    /// The result of a partition; nothing where it has none.
+    /// Returns the result of a partition, if it has one.
     ///
     /// # Errors
-    /// There is no such projection, or its text cannot be loaded or threw.
+    /// There is no such projection, or its source cannot be loaded or threw an exception.
     pub fn result(&mut self, name: &str, partition: &str) -> Result<Option<Value>, CatalogError> {
         self.loaded(name)?.result(partition).map_err(|Fault(why)| CatalogError::NotLoaded(why))
     }
 
-    /// What a projection is about.
+    /// Returns a projection's statistics.
     ///
     /// # Errors
-    /// There is no such projection, or its text cannot be loaded.
+    /// There is no such projection, or its source cannot be loaded.
     pub fn statistics(&mut self, name: &str) -> Result<Statistics, CatalogError> {
         let (log, entry) = (self.log, self.entry(name)?);
         let run = match &entry.run {
@@ -278,7 +280,7 @@ impl Catalog {
         })
     }
 
-    /// From which record of the log on [`Catalog::advance`] needs them; none if no projection waits for any.
+    /// Returns the index of the first record that [`Catalog::advance`] needs, or `None` if no projection can advance.
     pub fn passed(&self) -> Option<usize> {
         let categories = self.categories_run();
         let running = self.entries.values().filter(|e| !e.system && e.status == Status::Running);
@@ -289,7 +291,7 @@ impl Catalog {
         self.entries.get(BY_CATEGORY).is_some_and(|e| e.status == Status::Running)
     }
 
-    /// Takes the records of the log from number `from` on.
+    /// Processes `records`, which start at index `from` of the log.
     pub fn advance(&mut self, from: usize, records: &[Record]) {
         self.log = self.log.max(from + records.len());
         if self.categories_run() {
@@ -304,7 +306,7 @@ impl Catalog {
         }
     }
 
-    /// What was emitted since, in order.
+    /// Removes and returns the events emitted since the previous call, in order.
     pub fn emissions(&mut self) -> Vec<Emission> {
         std::mem::take(&mut self.emissions)
     }

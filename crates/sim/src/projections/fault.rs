@@ -1,9 +1,9 @@
-//! Why projections stand still.
+//! Errors that stop a projection.
 
-/// Why a projection stands still.
+/// The reason why a projection faulted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Fault(pub String);
 
-/// What a projection that may not emit is faulted with when it does.
+/// The server's fault reason when a projection emits although emitting is disabled.
 pub const EMIT_REFUSED: &str = "'emit' is not allowed by the projection/configuration/mode";

@@ -1,7 +1,8 @@
-//! The server's projections: their JavaScript, what is refused of it, and their life.
+//! Simulated server-side projections: JavaScript execution, validation and lifecycle.
 //!
-//! Written from the server's `JintProjectionStateHandler`, `ReaderStrategy` and `ProjectionManager`, and from recordings of 23.10.5.
-//! QuickJS takes newer syntax than the server's engine; the files in `projections/` keep to ES5.
+//! The behaviour follows the server's `JintProjectionStateHandler`, `ReaderStrategy` and `ProjectionManager`, and
+//! recordings of 23.10.5. QuickJS accepts newer syntax than the server's engine, so the files in `projections/` use
+//! only ES5.
 
 mod catalog;
 mod fault;

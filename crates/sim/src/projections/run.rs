@@ -1,4 +1,4 @@
-//! A projection over a log: from the events it reads to its states and to what it emits.
+//! Runs one projection over a log, producing partition states and emitted events.
 
 use std::collections::BTreeMap;
 
@@ -10,54 +10,54 @@ use super::fault::{EMIT_REFUSED, Fault};
 use super::script::{Definition, Script};
 use crate::model::Record;
 
-/// Stored type of a link.
+/// The event type of a link event.
 const LINK: &str = "$>";
 
-/// The category of a stream: what stands before its first dash. System streams have none.
+/// Returns the category of a stream, which is the text before its first dash. System streams have no category.
 pub fn category_of(stream: &str) -> Option<&str> {
     let (category, _) = stream.split_once('-')?;
     (!category.is_empty() && !stream.starts_with('$')).then_some(category)
 }
 
-/// Something that a projection writes.
+/// An event that a projection emits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Emitted {
-    /// Where to.
+    /// The target stream.
     pub stream: String,
-    /// Its type.
+    /// The event type.
     pub event_type: String,
-    /// Whether it is JSON.
+    /// Whether the payload is JSON.
     pub is_json: bool,
-    /// Its data.
+    /// The event payload.
     pub data: String,
-    /// Metadata given by the projection, and the position it was written at.
+    /// The metadata from the projection, plus the projection's position when it emitted the event.
     pub metadata: Value,
-    /// The event that caused it.
+    /// The id of the event that was being processed.
     pub caused_by: Uuid,
 }
 
-/// What came of one event.
+/// The result of processing one event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Processed {
-    /// What is to be written, in order.
+    /// The events to write, in order.
     pub emitted: Vec<Emitted>,
 }
 
-/// A loaded projection, and how far it has come.
+/// A loaded projection with its states and position.
 #[derive(Debug)]
 pub struct Run {
     name: String,
     script: Script,
     emit: bool,
     states: BTreeMap<String, Option<String>>,
-    /// Number of the last event of each source: a stream, or a category's.
+    /// The number of the last processed event of each source (a stream or a category stream).
     numbers: BTreeMap<String, i64>,
     position: (u64, u64),
     processed: u64,
 }
 
 impl Run {
-    /// Begins at the beginning.
+    /// Creates a projection positioned at the start of the log.
     pub fn new(name: &str, script: Script, emit: bool) -> Run {
         let definition = script.definition();
         let sources: Vec<String> = match &definition.category {
@@ -75,7 +75,7 @@ impl Run {
         }
     }
 
-    /// Goes on where another text of the same projection stopped, if it reads the same.
+    /// Takes over the states of the projection's previous version, and its position in each source that both read.
     pub(super) fn take_over(&mut self, old: &mut Run) {
         self.states = std::mem::take(&mut old.states);
         self.processed = old.processed;
@@ -85,12 +85,12 @@ impl Run {
         }
     }
 
-    /// Gives or takes the right to emit.
+    /// Enables or disables emitting.
     pub(super) fn allow_emit(&mut self, emit: bool) {
         self.emit = emit;
     }
 
-    /// The position, as the server words it.
+    /// Returns the position in the server's format.
     pub fn position(&self) -> String {
         if self.script.definition().all {
             let (commit, prepare) = self.position;
@@ -100,7 +100,7 @@ impl Run {
         each.join("; ")
     }
 
-    /// Events processed.
+    /// Returns the number of events processed.
     pub fn processed(&self) -> u64 {
         self.processed
     }
@@ -110,27 +110,27 @@ impl Run {
         self.states.keys().map(String::as_str)
     }
 
-    /// What it reads, and how.
+    /// Returns the projection's sources and options.
     pub fn definition(&self) -> &Definition {
         self.script.definition()
     }
 
-    /// The state of a partition (the empty name: of the whole), as JSON.
+    /// Returns the state of a partition as JSON. The empty name selects the root partition.
     pub fn state(&self, partition: &str) -> Option<Value> {
         let text = self.states.get(partition)?.as_ref()?;
-        // A handler may return a string, which is then the state as it stands.
+        // A handler may return a plain string, which then becomes the state unchanged.
         Some(serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.clone())))
     }
 
-    /// Puts a partition into a state, as a restart from a checkpoint does.
+    /// Sets the state of a partition, as a restart from a checkpoint does.
     pub fn load(&mut self, partition: &str, state: &Value) {
         self.states.insert(partition.to_owned(), Some(state.to_string()));
     }
 
-    /// The result of a partition, if the projection makes results.
+    /// Returns the result of a partition, if the projection produces results.
     ///
     /// # Errors
-    /// What its `transformBy` or `filterBy` threw.
+    /// The projection's `transformBy` or `filterBy` threw an exception.
     pub fn result(&self, partition: &str) -> Result<Option<Value>, Fault> {
         let (true, Some(Some(state))) = (self.script.definition().outputs, self.states.get(partition)) else {
             return Ok(None);
@@ -139,10 +139,10 @@ impl Run {
         Ok(text.map(|text| serde_json::from_str(&text).unwrap_or(Value::String(text))))
     }
 
-    /// Takes the next record of the log; none that it does not read moves it.
+    /// Processes the next log record. Records from other sources do not change the position.
     ///
     /// # Errors
-    /// Why it is faulted. It stays where it was.
+    /// The projection faulted. Its position is unchanged.
     pub fn process(&mut self, record: &Record) -> Result<Processed, Fault> {
         let Some(tag) = self.source(record) else { return Ok(Processed::default()) };
         let d = self.script.definition();
@@ -167,7 +167,7 @@ impl Run {
         Ok(done)
     }
 
-    /// Which source of this projection the record belongs to, and its number there.
+    /// Returns the source that the record belongs to and its number in that source, if the projection reads it.
     fn source(&self, record: &Record) -> Option<Tag> {
         let d = self.script.definition();
         if let Some(category) = &d.category {
@@ -188,7 +188,7 @@ impl Run {
         Some(Tag { source, number: Some(number) })
     }
 
-    /// What is written, with whether it is a result; and the partition's new state.
+    /// Runs the handler. Returns the events to write, each with a flag that marks results, and the new partition state.
     fn fold(&self, record: &Record, tag: &Tag) -> Result<Folded, Fault> {
         let d = self.script.definition();
         let mut event = envelope(record);
@@ -261,7 +261,7 @@ impl Run {
         }
     }
 
-    /// As the server words what a handler threw.
+    /// Formats a handler's exception as the server does.
     fn failed(&self, tag: &Tag, Fault(message): Fault) -> Fault {
         let at = match tag.number {
             Some(number) => format!("{}: {number}", tag.source),
@@ -278,7 +278,7 @@ impl Run {
 
 type Folded = (Vec<(bool, Emitted)>, Option<(String, Option<String>)>);
 
-/// Where an event stands among those that a projection reads.
+/// The position of an event within one of a projection's sources.
 #[derive(Clone, Debug)]
 struct Tag {
     source: String,
@@ -309,7 +309,7 @@ fn user_metadata(stream: &str) -> bool {
     stream.strip_prefix("$$").is_some_and(|subject| !subject.starts_with('$'))
 }
 
-/// The event's properties, in the order in which the server gives them.
+/// Returns the event's properties, in the same order as the server.
 fn envelope(record: &Record) -> Map<String, Value> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let pairs = [

@@ -1,4 +1,4 @@
-//! One projection's text in a JavaScript engine.
+//! Loads a projection's source into a JavaScript engine and calls its handlers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use serde::Deserialize;
 
 use super::fault::Fault;
 
-/// The server's side of the conversation.
+/// The JavaScript API that the server provides to projections.
 const RUNTIME: &str = include_str!("runtime.js");
-/// Looks of the engine at its time limit, each after some ten thousand steps. The server allows 250 ms an event; counted in steps, the
-/// limit does not depend on how busy this machine is.
+/// The execution limit, in interrupt checks. The engine makes one check about every 10,000 steps. The server allows
+/// 250 ms per event; counting steps instead makes the limit independent of machine load.
 const STEPS_MAX: u32 = 2_000;
-/// Bytes that one projection's engine may hold.
+/// The memory limit of one projection's engine, in bytes.
 const MEMORY_MAX: usize = 64 * 1024 * 1024;
 
-/// Where a projection's events come from, and what becomes of them.
+/// The sources and options that a projection declares.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Definition {
@@ -42,9 +42,9 @@ pub struct Definition {
     pub lag: i64,
     /// `$includeLinks`.
     pub links: bool,
-    /// Where results go.
+    /// The stream that results are written to.
     pub result_stream: Option<String>,
-    /// Where a partition's results go.
+    /// The name pattern of the result stream of each partition.
     pub partition_result_pattern: Option<String>,
     /// Whether results are written.
     pub outputs: bool,
@@ -56,7 +56,7 @@ pub struct Definition {
     pub folds: bool,
 }
 
-/// A text that was loaded.
+/// A loaded projection source.
 pub struct Script {
     context: Context,
     steps: Arc<AtomicU32>,
@@ -70,10 +70,10 @@ impl fmt::Debug for Script {
 }
 
 impl Script {
-    /// Loads a text.
+    /// Evaluates and validates a projection's source.
     ///
     /// # Errors
-    /// What the engine, or the server's reader, says against it.
+    /// The engine rejects the source, or the server would reject its definition.
     pub fn load(text: &str) -> Result<Script, Fault> {
         let engine = |error: rquickjs::Error| Fault(format!("the JavaScript engine cannot be set up: {error}"));
         let runtime = Runtime::new().map_err(engine)?;
@@ -94,7 +94,7 @@ impl Script {
         Ok(script)
     }
 
-    /// What it reads, and how.
+    /// Returns the projection's sources and options.
     pub fn definition(&self) -> &Definition {
         &self.definition
     }
@@ -104,22 +104,22 @@ impl Script {
         self.call("initial", ())
     }
 
-    /// The partition of an event; none drops it.
+    /// Returns the partition of an event. `None` means that the event is skipped.
     pub(super) fn partition(&self, event: &str) -> Result<Option<String>, Fault> {
         self.call("partition", (event,))
     }
 
-    /// What `$created` emits.
+    /// Runs the `$created` handler and returns the events that it emits.
     pub(super) fn created(&self, state: Option<&str>, event: &str) -> Result<String, Fault> {
         self.call("created", (state, event))
     }
 
-    /// The state after an event and what was emitted, as JSON.
+    /// Runs the event handler and returns the new state and the emitted events, as JSON.
     pub(super) fn handle(&self, state: Option<&str>, event: &str) -> Result<String, Fault> {
         self.call("handle", (state, event))
     }
 
-    /// What the state is turned into for results.
+    /// Transforms a state into a result.
     pub(super) fn result(&self, state: Option<&str>) -> Result<Option<String>, Fault> {
         self.call("result", (state,))
     }
@@ -141,7 +141,7 @@ impl Script {
     }
 }
 
-/// The message alone, as the server quotes it.
+/// Extracts the message of an exception, which is the only part that the server reports.
 fn said(error: &CaughtError<'_>) -> Fault {
     Fault(match error {
         CaughtError::Exception(exception) => match exception.message() {
@@ -156,7 +156,7 @@ fn said(error: &CaughtError<'_>) -> Fault {
     })
 }
 
-/// What `ReaderStrategy.Create` refuses.
+/// Rejects the definitions that the server's `ReaderStrategy.Create` rejects.
 fn accept(d: &Definition) -> Result<(), Fault> {
     let sources = usize::from(d.all) + usize::from(d.category.is_some()) + usize::from(!d.streams.is_empty());
     let refusals = [

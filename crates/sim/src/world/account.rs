@@ -1,4 +1,4 @@
-//! What EC2 lets be done, and what it says of instances beside their states.
+//! Simulated IAM permissions, and the EC2 calls that describe instance attributes, scheduled events and volumes.
 
 use super::facts::Facts;
 use super::state::World;
@@ -7,17 +7,17 @@ use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::inspection::{ScheduledEvent, Volume};
 
 impl World {
-    /// What is said of everything.
+    /// Returns the attributes and permissions that EC2 and the nodes report.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
 
-    /// The same, to be spoilt.
+    /// Returns the attributes and permissions for modification, so that a test can introduce a problem.
     pub fn facts_mut(&mut self) -> &mut Facts {
         &mut self.facts
     }
 
-    /// Whether IAM lets this action pass.
+    /// Checks that IAM allows an action.
     pub fn authorize(&self, action: &str) -> Result<(), Ec2Fault> {
         if self.facts.denied.contains(action) {
             return Err(fault("UnauthorizedOperation", "You are not authorized to perform this operation."));
@@ -25,7 +25,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether IAM lets this action change these instances.
+    /// Checks that IAM allows an action on these instances.
     pub fn authorize_on(&self, action: &str, ids: &[InstanceId]) -> Result<(), Ec2Fault> {
         self.authorize(action)?;
         match ids.iter().find(|id| self.facts.denied_instances.contains(id)) {
@@ -37,7 +37,7 @@ impl World {
         }
     }
 
-    /// Whether IAM lets an instance be given this type.
+    /// Checks that IAM allows changing an instance to this type.
     pub fn authorize_type(&self, to: &InstanceType) -> Result<(), Ec2Fault> {
         if self.facts.denied_types.contains(to.as_str()) {
             let message = format!("You are not authorized to perform this operation with InstanceType {to}.");
@@ -46,7 +46,8 @@ impl World {
         Ok(())
     }
 
-    /// An action with `DryRun`, which gives these instances these types: an error in any case, and which one is the answer.
+    /// Calls an action with `DryRun`. As on EC2, the result is always an error: `DryRunOperation` means that the action is
+    /// allowed for these instances and types.
     pub fn dry_run(&mut self, action: &str, ids: &[InstanceId], types: &[&InstanceType]) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize_on(action, ids)?;
@@ -70,7 +71,7 @@ impl World {
         }
     }
 
-    /// `DescribeInstanceStatus`: what AWS will do to these instances.
+    /// `DescribeInstanceStatus`: the scheduled events of these instances.
     pub fn scheduled_events(&mut self, ids: &[InstanceId]) -> Result<Vec<(InstanceId, Vec<ScheduledEvent>)>, Ec2Fault> {
         self.throttle()?;
         self.authorize("DescribeInstanceStatus")?;

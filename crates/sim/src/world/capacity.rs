@@ -1,4 +1,5 @@
-//! Capacity Reservations: places for instances of one type in one zone. Whatever runs there takes one by itself, as with AWS's `open` ones.
+//! Simulated capacity reservations. As with AWS's `open` reservations, a running instance automatically uses a
+//! reservation that matches its type and zone.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::InstanceState;
 
-/// A reservation of one place. One that has ended is kept for its token.
+/// A reservation for one instance. It is kept after it ends, so that its client token stays idempotent.
 #[derive(Debug)]
 struct Reserved {
     id: String,
@@ -21,16 +22,16 @@ struct Reserved {
     is_cancelled: bool,
 }
 
-/// What EC2 has room for.
+/// The capacity available in the simulated EC2.
 #[derive(Debug, Default)]
 pub(super) struct Capacity {
     reserved: Vec<Reserved>,
-    /// Types of which everything is taken, but for what is reserved.
+    /// Instance types that have no capacity outside reservations.
     pub sold_out: BTreeSet<String>,
 }
 
 impl World {
-    /// From now on others take whatever place of this type becomes free and is not reserved; or they do not any more.
+    /// Sets whether an instance type is sold out. If it is, other customers immediately take any unreserved capacity.
     pub fn sell_out(&mut self, instance_type: &str, is_sold_out: bool) {
         if is_sold_out {
             self.capacity.sold_out.insert(instance_type.to_owned());
@@ -44,7 +45,7 @@ impl World {
         self.capacity.reserved.iter().filter(move |r| !r.is_cancelled && now < r.until)
     }
 
-    /// How many instances take places of this kind.
+    /// Counts the pending and running instances of this type in this zone.
     fn taking(&self, instance_type: &str, zone: &str) -> usize {
         let takes = |m: &&Machine| {
             let runs = matches!(m.state, InstanceState::Pending | InstanceState::Running);
@@ -53,13 +54,13 @@ impl World {
         self.nodes.iter().map(|n| &n.machine).filter(takes).count()
     }
 
-    /// How many reserved places of this kind no instance has taken.
+    /// Counts the unused reservations for this type in this zone.
     pub fn free_places(&self, instance_type: &str, zone: &str) -> usize {
         let reserved = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
         reserved.saturating_sub(self.taking(instance_type, zone))
     }
 
-    /// Whether others have taken all that is left of a type.
+    /// Returns whether a type has no unreserved capacity.
     pub(super) fn is_sold_out(&self, instance_type: &str) -> bool {
         self.capacity.sold_out.contains(instance_type)
     }
@@ -69,7 +70,8 @@ impl World {
         self.machine(id).map(|n| self.nodes[n].machine.zone.clone())
     }
 
-    /// `CreateCapacityReservation` of one place. A repeated token gets the reservation that was made with it, whatever has become of that.
+    /// `CreateCapacityReservation` for one instance. A repeated token returns the original reservation, even if that
+    /// has ended.
     pub fn reserve(
         &mut self,
         instance_type: &InstanceType,
@@ -91,7 +93,7 @@ impl World {
         if !self.config.offered_types.iter().any(|(name, _)| name == instance_type) {
             return Err(fault("InvalidParameterValue", format!("Invalid value '{instance_type}' for InstanceType.")));
         }
-        // A place that an instance takes at once needs no other room.
+        // A reservation that a running instance uses immediately needs no additional capacity.
         let places = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
         if places >= self.taking(instance_type, zone) {
             self.has_room(instance_type, zone)?;
@@ -110,12 +112,12 @@ impl World {
         Ok(id)
     }
 
-    /// The reservations that are there, as the world knows them.
+    /// Returns the active reservations, bypassing permissions and injected faults.
     pub fn reservations(&self) -> Vec<Reservation> {
         let mut found: Vec<Reservation> = Vec::new();
         for r in self.active() {
             let alike = |f: &&Reservation| f.instance_type.0 == r.instance_type && f.zone.as_ref() == Some(&r.zone);
-            // The first are taken first.
+            // Instances use the oldest reservations first.
             let is_free = found.iter().filter(alike).count() >= self.taking(&r.instance_type, &r.zone);
             let instance_type = r.instance_type.as_str().into();
             found.push(Reservation::new(r.id.clone(), instance_type, Some(r.zone.clone()), is_free, r.tag.clone()));
@@ -123,7 +125,7 @@ impl World {
         found
     }
 
-    /// `DescribeCapacityReservations` of those that are there.
+    /// `DescribeCapacityReservations`: the active reservations.
     pub fn describe_reservations(&mut self) -> Result<Vec<Reservation>, Ec2Fault> {
         self.throttle()?;
         self.authorize("DescribeCapacityReservations")?;
@@ -131,7 +133,7 @@ impl World {
         Ok(self.reservations())
     }
 
-    /// `CancelCapacityReservation`. What runs in it runs on.
+    /// `CancelCapacityReservation`. An instance that uses the reservation keeps running.
     pub fn cancel_reservation(&mut self, id: &str) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize("CancelCapacityReservation")?;

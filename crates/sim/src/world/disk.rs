@@ -1,4 +1,4 @@
-//! The disk on which a node's database lies: a volume of its own, or where that is not mounted the machine's root disk.
+//! The disk that holds a node's database: a dedicated volume, or the root disk if that volume is not mounted.
 
 use super::node::Life;
 use super::parts::Volume;
@@ -8,7 +8,7 @@ use esdb_rollout_core::domain::disk::Disk;
 
 const GB: u64 = 1 << 30;
 
-/// The root disk, and what the system takes of it.
+/// The size of the root disk and the space that the operating system uses.
 const ROOT: (u64, u64) = (8 * GB, 2 * GB);
 
 impl Default for Volume {
@@ -18,7 +18,7 @@ impl Default for Volume {
 }
 
 impl World {
-    /// The disk on which a node's database lies, as its `/stats` tell it; `None` where they do not.
+    /// Returns the database disk as `/stats` reports it, or `None` if the node does not report it.
     pub fn disk(&self, n: NodeIx) -> Option<Disk> {
         let node = &self.nodes[n];
         let (mount, (total, others)) =
@@ -27,18 +27,18 @@ impl World {
         Disk::new(mount, total, available).filter(|_| node.volume.told)
     }
 
-    /// Somebody gives a node's volume another size, of which others than the database take a part. In bytes.
+    /// Sets the size of a node's volume and the space that other files use, both in bytes.
     pub fn resize_volume(&mut self, n: NodeIx, total: u64, others: u64) {
         self.nodes[n].volume.size = (total, others);
     }
 
-    /// A node tells no more of its disk.
+    /// Removes the disk from a node's `/stats`.
     pub fn hide_disk(&mut self, n: NodeIx) {
         self.nodes[n].volume.told = false;
     }
 
-    /// The volume of a node is not mounted when its next process starts: that finds an empty directory on the root disk. Without effect while a
-    /// process runs, and where acknowledged data would be lost with it, as with [`World::lose_data`].
+    /// Unmounts a node's volume, so that its next process finds an empty directory on the root disk. Like
+    /// [`World::lose_data`], this has no effect while a process runs or if acknowledged data would be lost.
     pub fn unmount(&mut self, n: NodeIx) {
         if self.nodes[n].life == Life::Off && self.nodes[n].volume.unmounted.is_none() && self.may_lose_data(n) {
             let node = &mut self.nodes[n];
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// It is mounted again, with what was on it. Without effect in the same cases.
+    /// Mounts the volume again with its previous contents. The conditions of [`World::unmount`] apply.
     pub fn mount(&mut self, n: NodeIx) {
         if self.nodes[n].life == Life::Off && self.may_lose_data(n) {
             let node = &mut self.nodes[n];

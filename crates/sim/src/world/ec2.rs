@@ -1,4 +1,4 @@
-//! EC2: one instance a node, its states, and the answers of the API.
+//! Simulated EC2: one instance per node, its state transitions, and the API responses.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use esdb_rollout_core::domain::ec2::lacks_capacity;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::{Instance, InstanceDetails, InstanceState};
 
-/// Availability zones, which the instances get in turn and which offer every type.
+/// The Availability Zones. Instances are assigned to them round-robin, and each zone offers every type.
 const ZONES: [&str; 3] = ["eu-west-1a", "eu-west-1b", "eu-west-1c"];
 
 impl Machine {
@@ -57,7 +57,7 @@ impl Machine {
     }
 }
 
-/// The private address of a node's instance. Names are not resolved here; what `localhost` is need not be asked.
+/// Returns the private IP address for a host. The only name that resolves is `localhost`.
 fn address(host: &str) -> Option<IpAddr> {
     if host == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { host.parse().ok() }
 }
@@ -67,7 +67,7 @@ fn architecture<'a>(config: &'a WorldConfig, instance_type: &str) -> Option<&'a 
     config.offered_types.iter().find(|(name, _)| name == instance_type).map(|(_, architecture)| architecture.as_str())
 }
 
-/// What EC2 says with a code that a start can fail with.
+/// Returns EC2's message for an error code of `StartInstances`.
 fn start_message(code: &str, instance_type: &str, zone: &str) -> String {
     match code {
         "InsufficientInstanceCapacity" => format!(
@@ -106,17 +106,18 @@ impl World {
         &self.nodes[n].machine.id
     }
 
-    /// The true state of a node's instance.
+    /// Returns the actual state of a node's instance, bypassing the API.
     pub fn instance_state(&self, n: NodeIx) -> InstanceState {
         self.nodes[n].machine.state
     }
 
-    /// The true type of a node's instance.
+    /// Returns the actual type of a node's instance, bypassing the API.
     pub fn instance_type(&self, n: NodeIx) -> &str {
         &self.nodes[n].machine.instance_type
     }
 
-    /// `DescribeInstances`; no ids mean all. `InvalidInstanceID.NotFound` if one is unknown, `….Malformed` if one is no id.
+    /// `DescribeInstances`. An empty list selects all instances. Fails with `InvalidInstanceID.NotFound` for an unknown
+    /// id and `InvalidInstanceID.Malformed` for an invalid one.
     pub fn describe_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<Instance>, Ec2Fault> {
         self.throttle()?;
         self.refuse("DescribeInstances")?;
@@ -128,17 +129,17 @@ impl World {
         Ok(nodes.into_iter().map(|n| self.described(n)).collect())
     }
 
-    /// The node runs on a machine of another region: EC2 does not know its instance here.
+    /// Moves a node to another region, so that EC2 in this region no longer knows its instance.
     pub fn move_abroad(&mut self, n: NodeIx) {
         self.abroad.insert(n);
     }
 
-    /// Whether it does.
+    /// Returns whether a node is in another region.
     pub fn is_abroad(&self, n: NodeIx) -> bool {
         self.abroad.contains(&n)
     }
 
-    /// From now on EC2 fails to describe whatever is in that zone, alone or among others, as while a zone is impaired; until it is mended.
+    /// Sets whether a zone is impaired. While it is, any `DescribeInstances` call that includes an instance in it fails.
     pub fn impair_zone(&mut self, zone: &str, impaired: bool) {
         if impaired {
             self.impaired.insert(zone.to_owned());
@@ -157,7 +158,7 @@ impl World {
         described
     }
 
-    /// `StopInstances`, without force. An instance that is stopped or stopping stays so, without error.
+    /// `StopInstances`, without force. The call succeeds with no effect on an instance that is stopped or stopping.
     pub fn stop_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<StateChange>, Ec2Fault> {
         self.throttle()?;
         self.authorize_on("StopInstances", ids)?;
@@ -180,7 +181,7 @@ impl World {
         Ok(nodes.into_iter().map(|n| self.stop_machine(n)).collect())
     }
 
-    /// `StartInstances`. An instance that is running or pending stays so, without error.
+    /// `StartInstances`. The call succeeds with no effect on an instance that is running or pending.
     pub fn start_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<StateChange>, Ec2Fault> {
         self.throttle()?;
         self.authorize_on("StartInstances", ids)?;
@@ -224,14 +225,14 @@ impl World {
             return Err(fault("InvalidParameterValue", message));
         }
         m.instance_type.clone_from(&to.0);
-        // The CPU options become those of the new type.
+        // Changing the type resets the CPU options to the new type's defaults.
         let details = &mut self.facts.instances[n].details;
         (details.cores, details.threads_per_core) = (None, None);
         self.touch();
         Ok(())
     }
 
-    /// `RebootInstances`: the instance stays `running`, its process starts anew.
+    /// `RebootInstances`. The instance stays `running` and the server process restarts.
     pub fn reboot_instance(&mut self, id: &InstanceId) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.refuse("RebootInstances")?;
@@ -249,7 +250,7 @@ impl World {
         Ok(())
     }
 
-    /// `CreateTags`: what a key said before is lost, and nothing is compared.
+    /// `CreateTags`. Existing values are overwritten unconditionally.
     pub fn create_tags(&mut self, ids: &[InstanceId], tags: &[(String, String)]) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize_on("CreateTags", ids)?;
@@ -261,7 +262,7 @@ impl World {
         Ok(())
     }
 
-    /// `DeleteTags`: a tag given with a value is removed if it has that value. One that is not there is no error.
+    /// `DeleteTags`. If a value is given, the tag is removed only if it has that value. A missing tag is not an error.
     pub fn delete_tags(&mut self, ids: &[InstanceId], tags: &[(String, Option<String>)]) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize_on("DeleteTags", ids)?;
@@ -278,10 +279,10 @@ impl World {
         Ok(())
     }
 
-    /// Takes over what somebody else's EC2 says of a node's instance, and lets the node's process follow it.
+    /// Mirrors an instance observed in an external EC2 implementation, and starts or stops the node's process to match.
     ///
-    /// A type that changed between two looks at a running instance means that it was stopped and started meanwhile. Nothing of the world's
-    /// own EC2 (its times, its faults) plays a part any more.
+    /// If the type of a running instance changed between two observations, it was stopped and started in between.
+    /// The timing and faults of the simulated EC2 do not apply.
     pub fn follow_instance(&mut self, n: NodeIx, seen: &Instance) {
         let boot = self.config.boot;
         let m = &mut self.nodes[n].machine;
@@ -295,7 +296,7 @@ impl World {
         m.reason.clone_from(&seen.state_reason);
         m.transition_reason.clone_from(&seen.transition_reason);
         m.transition += 1;
-        // A state that is not known tells nothing.
+        // Keep the previous state if the new one is unrecognized.
         if seen.state != InstanceState::Unrecognized {
             m.state = seen.state;
         }
@@ -328,7 +329,7 @@ impl World {
         Ok(())
     }
 
-    /// Plays the faults that strike a call by its name, and credentials that have expired.
+    /// Injects [`Fault::CredentialsExpire`] and [`Fault::CallFails`] into a call.
     pub(super) fn refuse(&mut self, action: &str) -> Result<(), Ec2Fault> {
         for (at, known) in self.config.faults.iter().enumerate() {
             if let Fault::CredentialsExpire { for_ } = known
@@ -347,7 +348,7 @@ impl World {
         Ok(())
     }
 
-    /// When the first fault of a kind that lasts for a time began: now, if it has not.
+    /// Records the start time of the first matching fault, unless it has already started.
     fn begin(&mut self, which: impl Fn(&Fault) -> bool) {
         let now = self.now;
         if let Some(at) = self.config.faults.iter().position(which) {
@@ -374,17 +375,17 @@ impl World {
         self.begin(|f| matches!(f, Fault::EveryStartFails { .. }));
         let m = &self.nodes[n].machine;
         let (wanted, zone) = (m.instance_type.clone(), m.zone.clone());
-        // What is reserved for it is there, whoever has taken the rest.
+        // An unused reservation guarantees capacity, even if the type is otherwise sold out.
         let is_held = self.free_places(&wanted, &zone) > 0;
         self.fails_to_start(&wanted, &zone, |code| !(is_held && lacks_capacity(code)))
     }
 
-    /// Whether there is capacity for one more instance, for which none is reserved.
+    /// Checks that there is unreserved capacity for one more instance.
     pub(super) fn has_room(&mut self, wanted: &str, zone: &str) -> Result<(), Ec2Fault> {
         self.fails_to_start(wanted, zone, lacks_capacity)
     }
 
-    /// The fault with which a type does not start in a zone now, of those that count.
+    /// Injects the start failure that currently applies to a type and zone. `counts` selects the error codes to consider.
     fn fails_to_start(&mut self, wanted: &str, zone: &str, counts: impl Fn(&str) -> bool) -> Result<(), Ec2Fault> {
         let none_left = "InsufficientInstanceCapacity";
         if self.is_sold_out(wanted) && counts(none_left) {
@@ -454,8 +455,8 @@ impl World {
         (m.id.clone(), previous, m.state)
     }
 
-    /// Plays [`Fault::OthersFreeze`], [`Fault::OthersVolumesHang`] and [`Fault::OthersVolumesCrawl`] as a voter's instance is stopped: the leader
-    /// goes on, alone with too few.
+    /// Injects [`Fault::OthersFreeze`], [`Fault::OthersVolumesHang`] and [`Fault::OthersVolumesCrawl`] when a voter's
+    /// instance is stopped. The leader is not affected, but it is left without a quorum.
     fn disable_others(&mut self, n: NodeIx) {
         let voters = self.config.voters;
         if n >= voters {
@@ -487,7 +488,7 @@ impl World {
         }
     }
 
-    /// Plays [`Fault::SomebodyStops`].
+    /// Injects [`Fault::SomebodyStops`].
     pub(super) fn somebody_stops(&mut self, n: NodeIx, transition: u64) {
         let m = &self.nodes[n].machine;
         if m.transition != transition || m.state != InstanceState::Running {
@@ -545,7 +546,7 @@ impl World {
             return;
         }
         self.nodes[n].machine.state = InstanceState::Running;
-        // It runs on another host by now.
+        // The instance has moved to another host, which clears its scheduled events.
         self.facts.instances[n].events.clear();
         let stops = self.config.faults.iter().find_map(|f| {
             let Fault::SomebodyStops { node, after, .. } = f else { return None };
@@ -558,7 +559,7 @@ impl World {
         let played = &self.played;
         let silence = self.config.faults.iter().enumerate().find_map(|(at, f)| {
             let Fault::StaysSilent { node, for_ } = f else { return None };
-            // For a time: after the first start only. For ever: after every start.
+            // A temporary fault affects only the first start. A permanent one affects every start.
             (*node == n && (for_.is_none() || played[at] == 0)).then_some((at, *for_))
         });
         match silence {
@@ -570,14 +571,14 @@ impl World {
         }
     }
 
-    /// Plays a fault of the configuration that has not been played `times` times yet.
+    /// Counts and returns the first matching fault that has been injected fewer than `times` times.
     pub(super) fn play(&mut self, which: impl Fn(&Fault) -> bool, times: u32) -> Option<Fault> {
         let at = self.config.faults.iter().enumerate().position(|(at, f)| which(f) && self.played[at] < times)?;
         self.played[at] += 1;
         Some(self.config.faults[at].clone())
     }
 
-    /// Time a process takes from its start to its first answer while its machine is running already.
+    /// Returns the time from process start to first response, on an instance that is already running.
     pub(super) fn process_boot(&mut self) -> Duration {
         self.random.lifecycle.millis(1200, 2600).min(self.config.boot)
     }

@@ -1,4 +1,4 @@
-//! Elections, resignation, inauguration, and what a leader checks by the clock.
+//! Leader elections, resignation, inauguration, and the leader's periodic checks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,13 +13,13 @@ use crate::model::{Fault, NodeIx, Reachability, Record};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
 
-/// `LeaderElectionTimeoutMs`: what a failed round costs.
+/// `LeaderElectionTimeoutMs`: the time lost to a failed round.
 const ROUND: Duration = Duration::from_secs(1);
 /// How often a leader counts its followers.
 const QUORUM_CHECK: Duration = Duration::from_millis(500);
-/// `NoQuorumTimeout`: a leader with too few followers for so long retires.
+/// `NoQuorumTimeout`: a leader steps down after this long without a quorum.
 const NO_QUORUM: Duration = Duration::from_secs(3);
-/// Role assignment, request manager.
+/// The interval of role assignment and of the request manager.
 const TICK: Duration = Duration::from_secs(1);
 
 impl World {
@@ -27,7 +27,7 @@ impl World {
         self.config.voters / 2 + 1
     }
 
-    /// Voters that take part in elections now.
+    /// Returns the voters that can currently take part in an election.
     fn electors(&self) -> Vec<NodeIx> {
         (0..self.config.voters)
             .filter(|&n| self.reachability(n) == Reachability::Answers)
@@ -47,7 +47,7 @@ impl World {
             .collect()
     }
 
-    /// A node wants an election, after a delay.
+    /// Requests an election on behalf of a node, after a delay.
     pub(super) fn call_election(&mut self, n: NodeIx, delay: Duration) {
         self.election.callers.insert(n);
         if !self.election.due {
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// One round: without a majority it fails; else the first majority of answers decides.
+    /// Runs one round. It fails without a majority; otherwise the first majority to respond decides it.
     pub(super) fn election_round(&mut self, number: u64) {
         if number != self.election.round {
             return;
@@ -104,7 +104,7 @@ impl World {
             return;
         }
         let electors = self.electors();
-        // Who won a moment ago is left in peace until it leads, or has had its time.
+        // Give a recent winner up to two rounds to become leader before replacing it.
         let begun = self.election.elected.is_some_and(|(id, at)| {
             self.now.saturating_sub(at) < 2 * ROUND && electors.iter().any(|&n| self.process_id(n) == id)
         });
@@ -112,7 +112,7 @@ impl World {
             self.plan_round(ROUND);
             return;
         }
-        // A member that hangs may be the round's coordinator: then the round is lost.
+        // The round fails if its coordinator happens to be an unresponsive member.
         let hangs = (0..self.config.voters).any(|n| self.reachability(n) == Reachability::Silent);
         if electors.len() < self.majority() || (hangs && self.random.election.percent(50)) {
             self.plan_round(ROUND);
@@ -126,10 +126,10 @@ impl World {
         self.elect(winner, &electors);
     }
 
-    /// The winner among the first majority of answers, or the leader before if it lives and does not resign. `None` if that one is
-    /// believed alive and does not answer.
+    /// Picks the previous leader if it is up and not resigning, and otherwise the best candidate among the first majority
+    /// to respond. Returns `None` if the previous leader does not respond but gossip still lists it as alive.
     fn winner(&mut self, electors: &[NodeIx]) -> Option<NodeIx> {
-        // Whoever called first is near the coordinator more often than not: its answer is among the first.
+        // The node that requested the election is usually close to the coordinator, so it tends to respond early.
         let first = self.election.first_caller;
         let mut answers: Vec<(u64, NodeIx)> = electors
             .iter()
@@ -171,12 +171,12 @@ impl World {
         (!believed).then_some(best)
     }
 
-    /// All electors have promised: from now on none of them acknowledges anything to another leader.
+    /// Completes an election. From now on, no elector acknowledges writes from another leader.
     fn elect(&mut self, winner: NodeIx, electors: &[NodeIx]) {
         let leader = (winner, self.process_id(winner));
         self.resigning.clear();
         self.election.elected = Some((leader.1, self.now));
-        // One change of leader may raise the epoch by several (recorded: from 1 to 3, from 0 to 7).
+        // One leader change can raise the epoch by more than one. Recordings show 1 to 3 and 0 to 7.
         let skipped = if self.random.election.percent(30) { self.random.election.below(7) } else { 0 };
         self.election.decided += 1 + skipped;
         let number = self.election.decided;
@@ -207,7 +207,7 @@ impl World {
         }
     }
 
-    /// A voter learns who won.
+    /// Delivers the election result to a voter.
     pub(super) fn elections_done(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
         let state = self.own_state(n);
         let takes_part = !matches!(
@@ -215,7 +215,7 @@ impl World {
             NodeState::Initializing | NodeState::DiscoverLeader | NodeState::ShuttingDown | NodeState::Shutdown
         );
         let Some(p) = self.nodes[n].process.as_mut().filter(|_| takes_part) else { return };
-        // The entries keep their time: whatever somebody knows from later on replaces these guesses.
+        // Keep the timestamps, so that any newer gossip replaces these assumed states.
         for (m, entry) in &mut p.view {
             if *m != n {
                 entry.state = if *m == leader.0 { NodeState::Leader } else { NodeState::Unknown };
@@ -242,7 +242,7 @@ impl World {
         self.touch();
     }
 
-    /// A winner begins its inauguration.
+    /// Moves the winner to `PreLeader` and schedules its inauguration.
     fn ascend(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
         self.leave_leadership(n);
         self.disconnect_replica(n);
@@ -279,7 +279,7 @@ impl World {
         self.advance_commit(n);
     }
 
-    /// The epoch record is committed: the winner leads, a moment later.
+    /// Schedules the winner's transition to `Leader`, once its epoch record is committed.
     pub(super) fn await_inauguration(&mut self, n: NodeIx) {
         let generation = self.nodes[n].generation;
         let Some(reign) = self.nodes[n].process.as_ref().map(|p| p.reign) else { return };
@@ -307,7 +307,7 @@ impl World {
         let record_id = self.random.ids.uuid();
         let log = &self.nodes[n].log;
         let position = log.end();
-        // The number of the election: no two leaders begin an epoch of the same number.
+        // Using the election number ensures that no two leaders start an epoch with the same number.
         let won = self.nodes[n].process.as_ref().map_or(0, |p| p.won);
         let number = i32::try_from(won).unwrap_or(i32::MAX);
         let revision = log.last_revision(EPOCH_STREAM).map_or(0, |r| r + 1);
@@ -332,7 +332,7 @@ impl World {
         self.append(n, Arc::new(Stored { record, epoch: Some(epoch) }));
     }
 
-    /// Starts what a leader does by the clock.
+    /// Starts the leader's periodic checks.
     pub(super) fn start_ticks(&mut self, n: NodeIx) {
         let generation = self.nodes[n].generation;
         let Some(reign) = self.nodes[n].process.as_ref().map(|p| p.reign) else { return };
@@ -343,7 +343,7 @@ impl World {
         self.schedule(request, Event::RequestTick { n, generation, reign });
     }
 
-    /// A leader with too few voters subscribed for three seconds retires.
+    /// Makes a leader step down after three seconds without a quorum of subscribed voters.
     pub(super) fn quorum_tick(&mut self, n: NodeIx, reign: u64) {
         let Some(state) = self.reigns(n, reign) else { return };
         let followers = self.connections.values().filter(|c| c.leader == n && self.nodes[c.replica].voter).count();
@@ -362,7 +362,7 @@ impl World {
         }
     }
 
-    /// From leading to knowing no leader, and calling an election.
+    /// Moves a leader to `Unknown` and requests an election.
     fn abdicate(&mut self, n: NodeIx) {
         self.leave_leadership(n);
         if let Some(p) = &mut self.nodes[n].process {
@@ -372,7 +372,7 @@ impl World {
         self.call_election(n, Duration::ZERO);
     }
 
-    /// Stops leading: subscriptions end, ticks are void, writes are cancelled.
+    /// Ends a node's leadership: drops its subscriptions, invalidates its timers and cancels its pending writes.
     pub(super) fn leave_leadership(&mut self, n: NodeIx) {
         let Some(p) = &mut self.nodes[n].process else { return };
         p.reign += 1;
@@ -388,7 +388,7 @@ impl World {
         }
     }
 
-    /// The leader gives its clones the follower's role.
+    /// Promotes the leader's clones to followers.
     pub(super) fn role_tick(&mut self, n: NodeIx, reign: u64) {
         if self.reigns(n, reign).is_none() {
             return;
@@ -407,7 +407,7 @@ impl World {
         self.schedule(TICK, Event::RoleTick { n, generation, reign });
     }
 
-    /// The request manager's tick: writes that waited too long end, and a resigning leader with none left retires.
+    /// Runs the request manager's tick, which expires overdue writes and makes a resigning leader step down.
     pub(super) fn request_tick(&mut self, n: NodeIx, reign: u64) {
         let Some(state) = self.reigns(n, reign) else { return };
         self.expire_writes(n);
@@ -419,7 +419,7 @@ impl World {
         }
     }
 
-    /// Asks a node to resign. Nothing happens unless it leads and a majority of voters answers.
+    /// Requests that a node resign. This has no effect unless it is the leader and a majority of voters responds.
     pub fn resign(&mut self, n: NodeIx) {
         if self.own_state(n) != NodeState::Leader {
             return;

@@ -1,4 +1,5 @@
-//! What EC2 and the nodes say of themselves beside their states. All of it is sound at first; a test spoils what it wants to.
+//! Attributes and permissions that EC2 and the nodes report. The defaults are healthy; tests modify them to introduce
+//! problems.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,45 +9,45 @@ use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::inspection::{ScheduledEvent, Volume};
 use esdb_rollout_core::domain::instance::{InstanceDetails, TypeDetails, UEFI_PREFERRED};
 
-/// What is said of one instance.
+/// The attributes of one instance.
 #[derive(Clone, Debug)]
 pub struct InstanceFacts {
     /// `ebs` or `instance-store`.
     pub root_device: String,
-    /// `spot`, or nothing.
+    /// `spot`, or `None` for an on-demand instance.
     pub lifecycle: Option<String>,
     /// The Auto Scaling group it belongs to.
     pub auto_scaling_group: Option<String>,
     /// Whether hibernation is configured.
     pub hibernation: bool,
-    /// What else `DescribeInstances` says.
+    /// The remaining fields of `DescribeInstances`.
     pub details: InstanceDetails,
     /// `disableApiStop`.
     pub stop_protected: bool,
     /// `instanceInitiatedShutdownBehavior`.
     pub shutdown_behavior: String,
-    /// What AWS will do to it.
+    /// The scheduled events.
     pub events: Vec<ScheduledEvent>,
-    /// Its volumes.
+    /// The attached volumes.
     pub volumes: Vec<Volume>,
 }
 
-/// What is said of everything.
+/// The attributes and permissions of the whole simulated account.
 #[derive(Clone, Debug)]
 pub struct Facts {
-    /// Of each node's instance.
+    /// The attributes of each instance, by node index.
     pub instances: Vec<InstanceFacts>,
-    /// Of types, where it is not what their names promise.
+    /// Overrides for instance type details, which are otherwise derived from the type's name.
     pub types: BTreeMap<String, TypeDetails>,
-    /// Types and zones that do not offer them.
+    /// Pairs of an instance type and a zone that does not offer it.
     pub not_offered: BTreeSet<(String, String)>,
     /// Actions that are not authorized.
     pub denied: BTreeSet<String>,
-    /// Instances that IAM lets nobody change in any way.
+    /// Instances for which IAM denies every modification.
     pub denied_instances: BTreeSet<InstanceId>,
-    /// Types that IAM lets nobody give an instance.
+    /// Instance types that IAM denies as the target of a resize.
     pub denied_types: BTreeSet<String>,
-    /// Scavenges that run, by node.
+    /// The id of the running scavenge, by node.
     pub scavenges: BTreeMap<NodeIx, String>,
 }
 
@@ -87,13 +88,13 @@ impl Facts {
         }
     }
 
-    /// What `DescribeInstanceTypes` says of an offered type.
+    /// Returns the `DescribeInstanceTypes` details of an offered type.
     pub fn type_details(&self, instance_type: &str, architecture: &str) -> TypeDetails {
         self.types.get(instance_type).cloned().unwrap_or_else(|| by_name(instance_type, architecture))
     }
 }
 
-/// What a type's name promises, roughly as AWS names them.
+/// Derives the details of a type from its name, approximating AWS's naming scheme.
 fn by_name(instance_type: &str, architecture: &str) -> TypeDetails {
     let (family, size) = instance_type.split_once('.').unwrap_or((instance_type, "large"));
     let vcpus = match size.strip_suffix("xlarge") {

@@ -1,41 +1,44 @@
-//! Faults by name, for the command line.
+//! Named faults for the command line.
+//!
+//! The fixed durations in this module are measured against the worker's timeouts, so the simulation speed does not
+//! shorten them.
 
 use std::time::Duration;
 
 use crate::model::{Fault, WorldConfig};
 
-/// For so long EC2 has no capacity at all: longer than all that is tried before a person is called. A world's speed does not shorten it.
+/// How long EC2 has no capacity at all. This outlasts all retries before the worker sends an alert.
 const NO_CAPACITY: Duration = Duration::from_secs(5 * 60);
 
-/// For so long credentials are not accepted: longer than it takes until a person is called. A world's speed does not shorten it.
+/// How long EC2 rejects credentials. This outlasts the delay before the worker sends an alert.
 const NO_CREDENTIALS: Duration = Duration::from_secs(3 * 60);
 
-/// For so long other voters are frozen, or their volumes hang: the store is given up after 10 s without a leader, or a minute without an append.
-/// A world's speed does not shorten it.
+/// How long other voters freeze or their volumes hang. The worker considers the event store lost after 10 s without a
+/// leader or a minute without an append.
 const FROZEN: Duration = Duration::from_secs(2 * 60);
 
-/// For so long a volume hangs while the store is not given up yet, and those who write notice. A world's speed does not shorten it.
+/// How long a volume stalls: long enough for writers to notice, but not for the event store to be considered lost.
 const STALLED: Duration = Duration::from_secs(20);
 
-/// From one write of a crawling volume to the next: an append that waits for it is acknowledged later than its call may be made.
-/// A world's speed does not shorten it.
+/// The interval between flushes of a slow volume. An append is then acknowledged after the deadline for the call that
+/// it announces.
 const CRAWLING: Duration = Duration::from_secs(12);
 
-/// For so long it crawls: longer than a stop, and the minute of such appends after which the store is given up. A world's speed does not shorten
-/// it.
+/// How long a volume stays slow. This outlasts a stop plus the minute of late appends after which the event store is
+/// considered lost.
 const CRAWLS: Duration = Duration::from_secs(4 * 60);
 
-/// From `running` until the next node is in hand, at any speed: our own gates.
+/// The time from `running` until the worker selects the next node. The worker's own checks determine it.
 const DONE_WITH: Duration = Duration::from_secs(8);
 
-/// A hanging stop, in ordinary stops (45 s at speed 1): 20 minutes.
+/// The length of a hanging stop, as a multiple of a normal stop (45 s at speed 1): 20 minutes.
 const HANGING_STOPS: u32 = 27;
 
-/// A process that is late, in ordinary boots (10 s at speed 1): two minutes.
+/// The length of a slow boot, as a multiple of a normal boot (10 s at speed 1): two minutes.
 const LATE_BOOTS: u32 = 12;
 
 impl Fault {
-    /// Names that [`Fault::by_name`] knows, and what each fault does.
+    /// The names that [`Fault::by_name`] accepts, each with a description.
     pub const NAMES: &[(&str, &str)] = &[
         ("capacity", "EC2 never has capacity for the target type"),
         ("start-capacity", "EC2 has no capacity for the target type, the first two times"),
@@ -75,19 +78,19 @@ impl Fault {
         ("scheduled-stop", "AWS stops the last node's instance for a scheduled event, while the next node is in hand"),
     ];
 
-    /// Names that were given up, and the one that says the same.
+    /// Former names, each with its replacement.
     pub const FORMER_NAMES: &[(&str, &str)] = &[
         ("start-capacity-forever", "capacity"),
         ("resigned-wins-again", "leader-reelected"),
         ("comes-back-empty", "data-lost"),
     ];
 
-    /// The name that says the same as one that was given up.
+    /// Returns the replacement for a former name.
     pub fn renamed(name: &str) -> Option<&'static str> {
         Self::FORMER_NAMES.iter().find(|(former, _)| *former == name).map(|(_, now)| *now)
     }
 
-    /// How an update ends with the fault of this name, or for what it waits in the end, where the request asks for nothing but another type.
+    /// Returns the expected final status, and its reason, of a resize with default options under the named fault.
     pub fn ends(name: &str) -> &'static str {
         match name {
             "capacity" | "capacity-both-ways" => "failed InsufficientInstanceCapacity",
@@ -103,7 +106,7 @@ impl Fault {
         }
     }
 
-    /// The fault of this name, for a world of this configuration and an update to this type. `None` if there is no such name.
+    /// Builds the named fault for a configuration and a resize to `target_type`. Returns `None` for an unknown name.
     pub fn by_name(name: &str, config: &WorldConfig, target_type: &str) -> Option<Fault> {
         let node = 0;
         let start = |code: &str, times| Fault::StartFails {
@@ -113,7 +116,7 @@ impl Fault {
         };
         let falls_back =
             |node, reason: &str, times| Fault::FallsBackToStopped { node, reason: reason.to_owned(), times };
-        // A type that the instance may have, and that is neither the old one nor the wanted one.
+        // A compatible type that is neither the original nor the target.
         let third = || {
             let architecture = |t: &str| config.offered_types.iter().find(|(name, _)| name == t).map(|(_, a)| a);
             let fits = |t: &&(String, String)| {

@@ -1,10 +1,10 @@
-//! Filters of `$all`: prefixes, and regular expressions of the kind that clients send.
+//! Server-side filters for `$all`, by prefix or regular expression.
 
 use regex_lite::Regex;
 
 use crate::model::Filter;
 
-/// A filter that is ready for use.
+/// A validated filter that can be matched against events.
 #[derive(Clone, Debug)]
 pub struct CompiledFilter {
     on: On,
@@ -24,7 +24,7 @@ enum Test {
 }
 
 impl CompiledFilter {
-    /// Makes a filter ready, or says what is wrong with its regular expression.
+    /// Compiles a filter. Returns an error message if its regular expression is invalid.
     pub fn compile(filter: &Filter) -> Result<CompiledFilter, String> {
         Ok(match filter {
             Filter::StreamPrefix(p) => CompiledFilter { on: On::Stream, test: Test::Prefixes(p.clone()) },
@@ -34,12 +34,12 @@ impl CompiledFilter {
         })
     }
 
-    /// A filter that lets streams with one of these prefixes pass.
+    /// Creates a filter that matches streams with one of these prefixes.
     pub fn stream_prefixes(prefixes: &[&str]) -> CompiledFilter {
         CompiledFilter { on: On::Stream, test: Test::Prefixes(prefixes.iter().map(|p| (*p).to_owned()).collect()) }
     }
 
-    /// Whether an event of this stream and type passes.
+    /// Returns whether an event with this stream and type matches.
     pub fn matches(&self, stream: &str, event_type: &str) -> bool {
         let text = match self.on {
             On::Stream => stream,

@@ -1,4 +1,4 @@
-//! Gossip: what each process believes of the others, and how it comes to.
+//! Gossip: each process's view of the cluster members, and how views are exchanged.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::model::{NodeIx, Reachability};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
 
-/// Rounds of a new process that come quickly (`GossipServiceBase`).
+/// The number of fast gossip rounds after a process starts (`GossipServiceBase`).
 pub(super) const STARTUP_ROUNDS: u32 = 20;
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
 /// `GossipIntervalMs`.
@@ -25,13 +25,13 @@ fn signed(position: u64) -> i64 {
     i64::try_from(position).unwrap_or(i64::MAX)
 }
 
-/// Whether what a third party says of a member replaces what is known.
+/// Returns whether a third party's entry for a member is newer than ours.
 fn more_up_to_date(theirs: &Entry, ours: &Entry) -> bool {
     (theirs.epoch, theirs.writer, theirs.at) > (ours.epoch, ours.writer, ours.at)
 }
 
 impl World {
-    /// What a process says of itself now.
+    /// Builds a process's current gossip entry for itself.
     pub(super) fn own_entry(&self, n: NodeIx) -> Option<Entry> {
         let node = &self.nodes[n];
         let p = node.process.as_ref()?;
@@ -54,14 +54,14 @@ impl World {
         })
     }
 
-    /// Renews a process's entry of itself: at its own gossip rounds, when gossip arrives, and when its state changes.
+    /// Refreshes a process's own entry. This happens in its gossip rounds, when gossip arrives and when its state changes.
     pub(super) fn refresh(&mut self, n: NodeIx) {
         if let (Some(entry), Some(p)) = (self.own_entry(n), &mut self.nodes[n].process) {
             p.view.insert(n, entry);
         }
     }
 
-    /// A round: exchange with one random other member, dead ones and seeds included.
+    /// Runs a gossip round with one random member, which may be a dead member or a seed.
     pub(super) fn gossip(&mut self, n: NodeIx, generation: u64) {
         let Some(p) = &mut self.nodes[n].process else { return };
         p.gossip_rounds = p.gossip_rounds.saturating_add(1);
@@ -90,8 +90,9 @@ impl World {
         self.gossip_updated(from);
     }
 
-    /// Merges into `n`'s view what `peer` says: oneself one knows best, of itself the peer knows best, of a third party the
-    /// higher epoch, then the longer log, then the later time counts; but life and state of one's leader one sees for oneself.
+    /// Merges `peer`'s view into `n`'s. Each of the two is authoritative for its own entry. For other members, the higher
+    /// epoch wins, then the longer log, then the later timestamp. `n` keeps its own record of its leader's liveness and
+    /// state.
     fn merge(&mut self, n: NodeIx, peer: NodeIx) {
         let Some(theirs) = self.nodes[peer].process.as_ref().map(|p| p.view.clone()) else { return };
         let now = self.now;
@@ -126,7 +127,7 @@ impl World {
         self.touch();
     }
 
-    /// A member did not answer gossip. Of the leader the replication connection decides.
+    /// Handles a failed gossip request. The leader is exempt, because the replication connection determines its liveness.
     pub(super) fn gossip_failed(&mut self, n: NodeIx, peer: NodeIx, asked: Duration) {
         let Some(p) = &mut self.nodes[n].process else { return };
         let leads = p.leader.is_some_and(|(leader, _)| leader == peer);
@@ -136,7 +137,7 @@ impl World {
         }
     }
 
-    /// The replication connection to a member is gone, and it was asked directly: its view if it answers, else it is dead.
+    /// Completes [`Self::check_peer`]: merges the member's view if it responds, and otherwise marks it dead.
     pub(super) fn peer_lost(&mut self, n: NodeIx, peer: NodeIx, process: ProcessId) {
         if self.reachability(peer) == Reachability::Answers {
             self.merge(n, peer);
@@ -146,7 +147,7 @@ impl World {
         }
     }
 
-    /// Marks a member dead, in this view. Its last state and numbers stay.
+    /// Marks a member dead in `n`'s view. Its last state and positions are kept.
     fn bury(&mut self, n: NodeIx, peer: NodeIx) {
         let now = self.now;
         if let Some(entry) = self.nodes[n].process.as_mut().and_then(|p| p.view.get_mut(&peer))
@@ -159,7 +160,7 @@ impl World {
         }
     }
 
-    /// Asks a member directly after its replication connection was lost.
+    /// Schedules a direct gossip request to a member whose replication connection was lost.
     pub(super) fn check_peer(&mut self, n: NodeIx, peer: NodeIx, process: ProcessId) {
         let generation = self.nodes[n].generation;
         let delay = match self.reachability(peer) {
@@ -170,7 +171,7 @@ impl World {
         self.schedule(delay, Event::PeerLost { n, generation, peer, process });
     }
 
-    /// The one living leader in a view; `None` if there is none or more than one.
+    /// Returns the live leader in a view, or `None` unless there is exactly one.
     pub(super) fn sole_leader(&self, n: NodeIx) -> Option<(NodeIx, ProcessId)> {
         let p = self.nodes[n].process.as_ref()?;
         let mut leaders = p.view.iter().filter(|(_, e)| e.alive && e.state == NodeState::Leader);
@@ -180,10 +181,10 @@ impl World {
         }
     }
 
-    /// What a process makes of a view that may have changed.
+    /// Reacts to a possible change in a process's view.
     pub(super) fn gossip_updated(&mut self, n: NodeIx) {
         let Some(p) = &self.nodes[n].process else { return };
-        // What the view says of the leader this process believes in; nothing if it is another process by now.
+        // The state of this process's leader, or `None` if that leader is dead or has restarted.
         let leader = p
             .leader
             .and_then(|(leader, process)| p.view.get(&leader).filter(|e| e.process == process && e.alive))
@@ -219,7 +220,7 @@ impl World {
                     self.call_election(n, delay);
                 }
             }
-            // Whoever missed the last election has it made up for.
+            // A node that missed the last election requests a new one.
             NodeState::Unknown => self.call_election(n, Duration::ZERO),
             NodeState::Initializing
             | NodeState::PreLeader

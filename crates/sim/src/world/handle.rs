@@ -1,4 +1,5 @@
-//! The one way both faces reach the world: shared, and driven by tokio's clock (so a paused runtime makes it virtual).
+//! A shared handle to a world, used by both the in-process ports and the network servers. Tokio's clock drives it, so a
+//! paused runtime gives virtual time.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,7 @@ use super::parts::WriteStart;
 use super::state::{Readable, World};
 use crate::model::{ExpectedRevision, NodeIx, Write, WriteOutcome};
 
-/// A world that lives in the time of tokio's clock. Clones share it.
+/// A world driven by tokio's clock. Clones share the same world.
 #[derive(Clone, Debug)]
 pub struct SimWorld {
     shared: Arc<Shared>,
@@ -21,22 +22,22 @@ pub struct SimWorld {
 struct Shared {
     inner: Mutex<Inner>,
     version: watch::Sender<u64>,
-    /// Of each node. The world changes many times a second, and this seldom.
+    /// The readable state of each node. It changes much less often than `version`, so readers wake up less often.
     readable: Vec<watch::Sender<Readable>>,
-    /// Held by the one who lets the world go on.
+    /// Held by the one waiter that drives the simulation.
     turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
 struct Inner {
     world: World,
-    /// Tokio's time at which the world's time is zero.
+    /// The tokio instant that corresponds to simulation time zero.
     zero: Instant,
     stopped: bool,
 }
 
 impl SimWorld {
-    /// Lets the world live from now on: its present is now.
+    /// Starts the simulation, aligning the world's current time with tokio's.
     pub fn new(world: World) -> SimWorld {
         let now = Instant::now();
         let zero = now.checked_sub(world.now()).unwrap_or(now);
@@ -46,7 +47,7 @@ impl SimWorld {
         SimWorld { shared: Arc::new(Shared { inner, version, readable, turn: Default::default() }) }
     }
 
-    /// Brings the world up to now, does `f` to it, and wakes who waits for a change if there was one.
+    /// Advances the world to the current time, applies `f`, and wakes the waiters if anything changed.
     pub fn with<T>(&self, f: impl FnOnce(&mut World) -> T) -> T {
         self.with_inner(|inner| f(&mut inner.world))
     }
@@ -58,7 +59,7 @@ impl SimWorld {
         answer
     }
 
-    // What does not depend on `f` is compiled once.
+    // Separate from the generic `with_inner`, so that it is compiled only once.
     fn up_to_now(&self) -> MutexGuard<'_, Inner> {
         let mut inner = self.lock();
         if !inner.stopped {
@@ -68,7 +69,7 @@ impl SimWorld {
         inner
     }
 
-    /// Wakes who waits for a change, if there was one.
+    /// Wakes the waiters if the world has changed.
     fn tell(&self, inner: &Inner) {
         let version = inner.world.version();
         let grew = self.shared.version.send_if_modified(|known| {
@@ -84,14 +85,14 @@ impl SimWorld {
         }
     }
 
-    /// Waits until the version of the world is above `since`, and returns it. Makes the world go on by itself.
-    /// Waits for ever once the world is stopped.
+    /// Waits until the world's version exceeds `since`, and returns it. Drives the simulation while it waits, and waits
+    /// forever if the world is stopped.
     pub async fn changed(&self, since: u64) -> u64 {
         self.until(|w| Some(w.version()).filter(|version| *version > since)).await
     }
 
-    /// Waits until `f` finds something, and returns that; it looks again whenever the version of the world has grown. Makes the world go on by
-    /// itself. Waits for ever once the world is stopped.
+    /// Waits until `f` returns a value, calling it again after each change. Drives the simulation while it waits, and
+    /// waits forever if the world is stopped.
     pub async fn until<T>(&self, mut f: impl FnMut(&mut World) -> Option<T>) -> T {
         let mut going_on = pin!(self.go_on());
         loop {
@@ -100,18 +101,18 @@ impl SimWorld {
                 return found;
             }
             let mut versions = self.shared.version.subscribe();
-            // In this order: by chance, it would be chance as well whether this one or another is woken first by what happens.
+            // `biased` keeps the order in which waiters wake up deterministic.
             tokio::select! {
                 biased;
                 () = &mut going_on => {}
-                // The sender lives as long as `self`: this cannot fail while we are here.
+                // This cannot fail, because the sender lives as long as `self`.
                 Ok(_) = versions.wait_for(|v| *v > version) => {}
             }
         }
     }
 
-    /// Waits until a node has something else for its readers than `since`. Makes the world go on by itself. Waits for ever once the world is
-    /// stopped.
+    /// Waits until a node's readable state differs from `since`. Drives the simulation while it waits, and waits forever
+    /// if the world is stopped.
     pub async fn news(&self, n: NodeIx, since: Readable) {
         let mut readable = self.shared.readable[n].subscribe();
         tokio::select! {
@@ -121,27 +122,27 @@ impl SimWorld {
         }
     }
 
-    /// Lets what is due happen when it is, for ever. One of those who wait does it for all.
+    /// Processes events as they become due, and never returns. One waiter does this on behalf of all.
     async fn go_on(&self) {
         let _turn = self.shared.turn.lock().await;
         let mut versions = self.shared.version.subscribe();
         while let Some(due) = self.due(&mut versions) {
-            // A little later than due: tokio's timer counts milliseconds, and one wake-up serves what falls due together.
+            // Wake up slightly late: tokio's timer has millisecond resolution, and one wake-up can handle several events.
             let _changed = tokio::time::timeout_at(due + Duration::from_micros(500), versions.changed()).await;
         }
         std::future::pending().await
     }
 
-    /// When something happens next; nothing, if the world is stopped. What happened until now counts as seen.
+    /// Returns when the next event is due, or `None` if the world is stopped. Marks all changes so far as seen.
     fn due(&self, versions: &mut watch::Receiver<u64>) -> Option<Instant> {
         self.with(|_| ());
         versions.mark_unchanged();
         self.with_inner(|inner| (!inner.stopped).then(|| inner.zero + inner.world.next_due()))
     }
 
-    /// Writes as one client request to node `n`, and awaits the outcome: as long as the node makes its client wait, so for
-    /// ever if it is frozen for ever. A process that ends takes the connection with it: its pending writes end in
-    /// [`WriteOutcome::TimedOut`], and [`World::process_generation`] tells why.
+    /// Sends one write request to node `n` and waits for the outcome. There is no timeout, so the call waits as long as
+    /// the node is frozen. If the process exits, its pending writes end in [`WriteOutcome::TimedOut`]; use
+    /// [`World::process_generation`] to tell this from a real timeout.
     pub async fn write(
         &self,
         n: NodeIx,
@@ -156,14 +157,14 @@ impl SimWorld {
         }
     }
 
-    /// Stops the world's time for good.
+    /// Stops simulation time permanently.
     pub fn stop(&self) {
         self.with(|_| ());
         self.lock().stopped = true;
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // A panic in a caller's closure leaves the world as consistent as that closure did.
+        // Ignore poisoning: after a panic in a caller's closure, the world stays as that closure left it.
         self.shared.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

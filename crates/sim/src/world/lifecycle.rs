@@ -1,4 +1,4 @@
-//! Processes: start, end, supervision, freezing, and the change of their state.
+//! The lifecycle of server processes: start, exit, supervision, freezing and state changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
 use esdb_rollout_core::domain::instance::InstanceState;
 
-/// `DiscoverLeader` lasts so long at most (`ClusterVNodeController`).
+/// The maximum duration of `DiscoverLeader` (`ClusterVNodeController`).
 const DISCOVERY: Duration = Duration::from_secs(3);
 
 impl World {
-    /// A process as it is when it begins.
+    /// Creates a process in its initial state.
     pub(super) fn new_process(&mut self, n: NodeIx) -> Process {
         let seeds = (0..self.config.voters).filter(|m| *m != n).map(|m| (m, Entry::seed(self.now)));
         let view: BTreeMap<NodeIx, Entry> = seeds.collect();
@@ -42,7 +42,7 @@ impl World {
         }
     }
 
-    /// Starts a process that answers after `boot`.
+    /// Starts a process that responds after `boot`.
     pub(super) fn start_process(&mut self, n: NodeIx, boot: Duration) {
         let node = &mut self.nodes[n];
         (node.life, node.started) = (Life::Starting, Some(self.now));
@@ -52,7 +52,7 @@ impl World {
         self.touch();
     }
 
-    /// Starts a process that accepts connections and answers none of them, for a time or for ever.
+    /// Starts a process that accepts connections but does not respond, for a period or indefinitely.
     pub(super) fn mute_process(&mut self, n: NodeIx, for_: Option<Duration>) {
         let node = &mut self.nodes[n];
         (node.life, node.started) = (Life::Mute, Some(self.now));
@@ -64,14 +64,14 @@ impl World {
         self.touch();
     }
 
-    /// A mute process comes to its senses.
+    /// Makes an unresponsive process start normally.
     pub(super) fn process_speaks(&mut self, n: NodeIx, generation: u64) {
         if self.nodes[n].generation == generation && self.nodes[n].life == Life::Mute {
             self.process_begins(n);
         }
     }
 
-    /// The process listens. One that has to cut its log does so before; from 24.6 on it exits after that.
+    /// Makes a starting process listen, after truncating its log if necessary. From 24.6, it exits after a truncation.
     pub(super) fn process_answers(&mut self, n: NodeIx, generation: u64) {
         let node = &mut self.nodes[n];
         if node.generation != generation || node.life != Life::Starting {
@@ -92,7 +92,7 @@ impl World {
     fn process_begins(&mut self, n: NodeIx) {
         let mut process = self.new_process(n);
         process.exits_once = self.play(|f| *f == Fault::ExitsOnceAfterRejoining { node: n }, 1).is_some();
-        // Recorded: 0.2 to 0.6 s, from less than half of the log on.
+        // Recordings show that indexing takes 0.2 to 0.6 s and can start before the middle of the log.
         let ready = self.random.lifecycle.millis(100, 600);
         let from = self.random.lifecycle.below(self.nodes[n].committed as u64 + 1);
         let from = usize::try_from(from).unwrap_or(usize::MAX);
@@ -108,7 +108,7 @@ impl World {
         self.touch();
     }
 
-    /// Storage services are up.
+    /// Handles the end of storage initialization.
     pub(super) fn process_ready(&mut self, n: NodeIx) {
         let generation = self.nodes[n].generation;
         let voter = self.nodes[n].voter;
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Asks a process to end (SIGTERM): it leaves without resigning, after 0.3 to 0.6 s.
+    /// Sends SIGTERM. The process exits after 0.3 to 0.6 s, without resigning.
     pub(super) fn terminate_process(&mut self, n: NodeIx, restart: bool) {
         let generation = self.nodes[n].generation;
         match self.nodes[n].life {
@@ -147,7 +147,7 @@ impl World {
                 }
             }
             Life::Up => {
-                // A frozen process obeys no signal but SIGKILL until it wakes; the end of its instance ends it all the same.
+                // A frozen process handles SIGTERM only when it resumes. Stopping its instance still kills it.
                 if self.own_state(n) != NodeState::ShuttingDown && !self.nodes[n].frozen {
                     self.enter(n, NodeState::ShuttingDown);
                 }
@@ -169,7 +169,7 @@ impl World {
         }
     }
 
-    /// The process is gone, at once, and its connections with it.
+    /// Ends a process immediately and closes its connections.
     pub(super) fn end_process(&mut self, n: NodeIx) {
         if self.nodes[n].life == Life::Off {
             return;
@@ -201,7 +201,7 @@ impl World {
         }
     }
 
-    /// Ends the process of a node as `/admin/shutdown` or SIGTERM does: exit code 0, and its supervisor leaves it at that.
+    /// Shuts down a node's process as `/admin/shutdown` or SIGTERM does. It exits with code 0 and is not restarted.
     pub fn shutdown(&mut self, n: NodeIx) {
         self.terminate_process(n, false);
     }
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    /// Restarts a node from inside its machine, as `shutdown -r` does: the instance stays `running`, and the next process answers after `outage`.
+    /// Reboots a node as `shutdown -r` does. The instance stays `running`, and the new process responds after `outage`.
     pub fn restart_from_inside(&mut self, n: NodeIx, outage: Duration) {
         if self.nodes[n].machine.state == InstanceState::Running {
             self.end_process(n);
@@ -222,12 +222,12 @@ impl World {
         }
     }
 
-    /// Somebody installs another version of the server on a node: its next process tells that one in gossip. All else is as before.
+    /// Installs another server version on a node. Its next process reports that version in gossip, but behaves the same.
     pub fn install(&mut self, n: NodeIx, version: &str) {
         self.nodes[n].installed = version.to_owned();
     }
 
-    /// Freezes the process of a node (SIGSTOP): it answers nothing, its connections stay open.
+    /// Freezes a node's process (SIGSTOP). It stops responding, but its connections stay open.
     pub fn freeze(&mut self, n: NodeIx) {
         let node = &mut self.nodes[n];
         if node.life == Life::Up && !node.frozen {
@@ -237,21 +237,21 @@ impl World {
         }
     }
 
-    /// The volume of a node hangs: nothing is written there, so that a replica acknowledges nothing and a leader takes no write, while its sockets
-    /// live and it goes on gossiping. It outlasts the process; the end of the machine ends it.
+    /// Makes a node's volume hang. A replica stops acknowledging and a leader stops accepting writes, but both keep
+    /// responding and gossiping. The hang survives a process restart and ends when the instance stops.
     pub fn hang_volume(&mut self, n: NodeIx) {
         if self.nodes[n].machine.state == InstanceState::Running {
             self.nodes[n].volume_hangs = true;
         }
     }
 
-    /// The volume of a node crawls: it hangs, but for one moment out of every so many, in which all that awaits it is written.
+    /// Makes a node's volume slow: it hangs, but flushes all pending writes once per `every`.
     pub fn crawl_volume(&mut self, n: NodeIx, every: Duration) {
         self.hang_volume(n);
         self.schedule(every, Event::VolumeWrites { n, every });
     }
 
-    /// Lets a volume that hangs go on, with all that awaited it at once.
+    /// Ends a volume hang and flushes all pending writes.
     pub fn free_volume(&mut self, n: NodeIx) {
         self.nodes[n].volume_hangs = false;
         for event in std::mem::take(&mut self.nodes[n].unwritten) {
@@ -259,7 +259,7 @@ impl World {
         }
     }
 
-    /// A volume that hangs writes what has awaited it, and hangs on until the next time.
+    /// Flushes the pending writes of a slow volume and schedules the next flush.
     pub(super) fn volume_writes(&mut self, n: NodeIx, every: Duration) {
         if !self.nodes[n].volume_hangs {
             return;
@@ -272,7 +272,7 @@ impl World {
         self.schedule(every, Event::VolumeWrites { n, every });
     }
 
-    /// Lets a frozen process go on (SIGCONT), with all that it missed before it at once.
+    /// Resumes a frozen process (SIGCONT), which immediately handles all deferred events.
     pub fn unfreeze(&mut self, n: NodeIx) {
         let node = &mut self.nodes[n];
         if node.frozen {
@@ -287,14 +287,14 @@ impl World {
         }
     }
 
-    /// Whether the machine runs and no process of its will answer without somebody's help: none is there and none is being started, or the
-    /// one that is there is mute. (One that ended a moment ago and is about to be started again counts as well.)
+    /// Returns whether the instance is running but its process is absent or unresponsive, and so needs intervention.
+    /// This is also true briefly between an exit and a restart by the supervisor.
     pub fn is_stuck(&self, n: NodeIx) -> bool {
         let node = &self.nodes[n];
         node.machine.state == InstanceState::Running && matches!(node.life, Life::Off | Life::Mute)
     }
 
-    /// Sets the priority that a process holds in memory. A read-only replica ignores it.
+    /// Sets a process's in-memory election priority. A read-only replica ignores it.
     pub fn set_priority(&mut self, n: NodeIx, priority: i32) {
         let voter = self.nodes[n].voter;
         if let Some(p) = self.nodes[n].process.as_mut().filter(|_| voter) {
@@ -303,7 +303,7 @@ impl World {
         }
     }
 
-    /// Changes the state of a process, its entry of itself, and what hangs on the state.
+    /// Changes a process's state, and updates its liveness, pending writes and gossip entry to match.
     pub(super) fn enter(&mut self, n: NodeIx, state: NodeState) {
         let Some(p) = &mut self.nodes[n].process else { return };
         if p.state == state {

@@ -1,4 +1,4 @@
-//! The log of one node: records shared between nodes, an index by stream, and what a read makes of them.
+//! A node's log: records shared between nodes, a stream index, and reads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::filter::CompiledFilter;
 use crate::model::{AllStart, Direction, ReadOutcome, Record, StreamPage, StreamStart};
 use esdb_rollout_core::domain::ids::ProcessId;
 
-/// Number of a tombstone in its stream, and the `$tb` of a softly deleted stream (`long.MaxValue`).
+/// The revision of a tombstone, and the `$tb` of a soft-deleted stream (`long.MaxValue`).
 pub const DELETED: u64 = u64::MAX >> 1;
 /// Stream of the epoch records: hidden from reads of `$all`.
 pub const EPOCH_STREAM: &str = "$epoch-information";
@@ -21,17 +21,17 @@ pub const EPOCH_STREAM: &str = "$epoch-information";
 pub struct AllPage {
     /// The records that match.
     pub records: Vec<Record>,
-    /// Where the next page starts: forwards the position after the last record looked at, backwards that record's own.
+    /// The start of the next page: after the last scanned record for forward reads, at that record for backward reads.
     pub next: u64,
-    /// How many records were looked at.
+    /// The number of records scanned.
     pub looked: usize,
-    /// Position of the last record looked at.
+    /// The position of the last record scanned.
     pub last: Option<u64>,
     /// Whether the end (backwards: the beginning) was reached.
     pub end: bool,
 }
 
-/// An epoch: one reign, begun by a record in the log.
+/// An epoch: one leader's term, which starts with an epoch record in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Epoch {
     pub number: i32,
@@ -47,7 +47,7 @@ pub(super) struct Stored {
     pub epoch: Option<Epoch>,
 }
 
-/// What the stream's metadata says.
+/// The retention settings in a stream's metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StreamRules {
     pub max_count: Option<u64>,
@@ -67,7 +67,7 @@ impl Log {
         self.records.len()
     }
 
-    /// Bytes: the position at which the next record goes.
+    /// Returns the size in bytes, which is also the position of the next record.
     pub fn end(&self) -> u64 {
         self.end_of(self.records.len())
     }
@@ -103,7 +103,7 @@ impl Log {
         self.records.push(stored);
     }
 
-    /// Forgets all but the first `len` records.
+    /// Removes all but the first `len` records.
     pub fn truncate(&mut self, len: usize) {
         while self.records.len() > len {
             let Some(gone) = self.records.pop() else { break };
@@ -119,7 +119,7 @@ impl Log {
         }
     }
 
-    /// Number of records that this log and another have in common from the beginning. Logs that part never meet again.
+    /// Returns the length of the common prefix of two logs. Binary search works because diverged logs never converge.
     pub fn common(&self, other: &Log) -> usize {
         let (mut same, mut parted) = (0, self.len().min(other.len()) + 1);
         // Invariant: the first `same` records are common, the first `parted` are not (or do not exist).
@@ -134,12 +134,12 @@ impl Log {
         same
     }
 
-    /// Number of the last event of a stream, uncommitted ones included.
+    /// Returns the revision of a stream's last event, including uncommitted events.
     pub fn last_revision(&self, stream: &str) -> Option<u64> {
         self.streams.get(stream).and_then(|list| list.last()).map(|&at| self.records[at].record.revision)
     }
 
-    /// The event with this number and its index in the log.
+    /// Returns the log index and the record of the event with this revision.
     pub fn event(&self, stream: &str, revision: u64) -> Option<(usize, &Record)> {
         let list = self.streams.get(stream)?;
         let at = *list.get(usize::try_from(revision).ok()?)?;
@@ -147,7 +147,7 @@ impl Log {
         (record.revision == revision).then_some((at, record))
     }
 
-    /// What the metadata of a stream says, as of the first `visible` records.
+    /// Returns a stream's retention settings, considering only the first `visible` records.
     pub fn rules(&self, stream: &str, visible: usize) -> StreamRules {
         if stream.starts_with("$$") {
             return StreamRules { max_count: Some(1), ..StreamRules::default() };
@@ -166,12 +166,12 @@ impl Log {
         }
     }
 
-    /// Whether the stream is softly deleted, uncommitted records included.
+    /// Returns whether a stream is soft-deleted, including by an uncommitted record.
     pub fn is_soft_deleted(&self, stream: &str) -> bool {
         self.rules(stream, usize::MAX).truncate_before == Some(DELETED)
     }
 
-    /// Reads a stream among the first `visible` records; `now_ticks` is the calendar, for `$maxAge`.
+    /// Reads a stream from the first `visible` records. `now_ticks` is the wall-clock time, for `$maxAge`.
     pub fn read_stream(
         &self,
         visible: usize,
@@ -201,7 +201,7 @@ impl Log {
             first = first.max(list.partition_point(|&at| self.records[at].record.created_ticks < oldest) as u64);
         }
         let first = first.min(last + 1);
-        // Numbers are indices: nothing is ever scavenged here.
+        // Revisions can serve as indices because the simulator never removes scavenged records.
         let range = |low: u64, high: u64| {
             (low..high).filter_map(|n| usize::try_from(n).ok()).map(|n| self.records[list[n]].record.clone())
         };
@@ -227,7 +227,7 @@ impl Log {
         ReadOutcome::Found(StreamPage { records, first, last })
     }
 
-    /// Reads the log among its first `visible` records; looks at `max_search` records at most.
+    /// Reads `$all` from the first `visible` records, scanning at most `max_search` of them.
     pub fn read_all(
         &self,
         visible: usize,

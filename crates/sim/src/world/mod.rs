@@ -1,5 +1,7 @@
-//! The world: a cluster and its instances as a deterministic discrete-event model. No clock, no threads, no I/O: whoever
-//! holds it says what time it is. The same seed and the same calls at the same times give the same bytes.
+//! The world: a deterministic discrete-event model of a cluster and its instances.
+//!
+//! The model has no clock, threads or I/O; its owner advances the time. The same seed and the same calls at the same
+//! times produce identical results.
 //!
 //! Behaviour follows the source of EventStoreDB 23.10 and, where they differ, recordings of real clusters.
 
@@ -49,17 +51,17 @@ use node::{Entry, Life, Node, Process};
 use parts::{Election, Event, Machine, Volume};
 use state::Randoms;
 
-/// Seconds from 1970 to the beginning of a world, unless it is said otherwise: 2026-01-01T00:00:00Z.
+/// The default start time of a simulation, in Unix seconds: 2026-01-01T00:00:00Z.
 pub const EPOCH_SECONDS: i64 = 1_767_225_600;
 /// Port of the replication endpoints.
 pub const REPLICATION_PORT: u16 = 1112;
 
 impl World {
-    /// A settled cluster at time 0: all nodes run, one voter leads, the others follow, the replicas are subscribed, and gossip
-    /// agrees.
+    /// Creates a stable cluster at time 0. All nodes are running, one voter is the leader, the other nodes replicate
+    /// from it, and all gossip views agree.
     ///
     /// # Panics
-    /// If the configuration has no voter, or not an address and a name for each node.
+    /// If the configuration has no voter, or lacks an address or a name for a node.
     pub fn new(config: WorldConfig) -> World {
         let count = config.voters + config.replicas;
         assert!(config.voters > 0, "a world needs a voting node");
@@ -133,7 +135,7 @@ impl World {
         world
     }
 
-    /// Makes the state that a cluster is in after it has run for a while.
+    /// Sets up the steady state of a cluster that has been running for a while.
     fn settle(&mut self) {
         let count = self.nodes.len();
         let leader = usize::try_from(self.random.election.below(self.config.voters as u64)).unwrap_or(0);
@@ -185,7 +187,7 @@ impl World {
         }
     }
 
-    /// How the world began.
+    /// Returns the configuration that the world was created with.
     pub fn config(&self) -> &WorldConfig {
         &self.config
     }
@@ -195,27 +197,27 @@ impl World {
         self.now
     }
 
-    /// Has the world begun at this many seconds since 1970: a world that is met over the wire shares the calendar of its visitors.
+    /// Sets the start time in Unix seconds. A world served over the network needs the same wall clock as its clients.
     pub fn begin_at(&mut self, epoch_seconds: i64) {
         self.epoch_seconds = epoch_seconds;
     }
 
-    /// Has the cluster run for so long when the world begins, and not for a month.
+    /// Sets the cluster's uptime at the start of the simulation. The default is 30 days.
     pub fn has_run_for(&mut self, age: Duration) {
         self.ran_before = age;
     }
 
-    /// The world's calendar: .NET ticks (100 ns) since 1970-01-01.
+    /// Returns the simulated wall-clock time in .NET ticks (100 ns) since 1970-01-01.
     pub fn ticks(&self) -> i64 {
         self.epoch_seconds * 10_000_000 + i64::try_from(self.now.as_nanos() / 100).unwrap_or(i64::MAX / 2)
     }
 
-    /// The world's calendar.
+    /// Returns the simulated wall-clock time.
     pub(super) fn wall(&self) -> jiff::Timestamp {
         calendar(self.epoch_seconds, self.now)
     }
 
-    /// Lets everything happen that falls due up to `t`, in order.
+    /// Processes all events that are due up to `t`, in order.
     pub fn advance_to(&mut self, t: Duration) {
         while let Some((&(due, number), _)) = self.queue.first_key_value() {
             if due > t {
@@ -228,12 +230,12 @@ impl World {
         self.now = self.now.max(t);
     }
 
-    /// When the next thing falls due.
+    /// Returns when the next event is due.
     pub fn next_due(&self) -> Duration {
         self.queue.first_key_value().map_or(Duration::MAX, |(&(due, _), _)| due)
     }
 
-    /// Grows with every change that a waiting reader could care about: logs, roles, reachability, outcomes of writes.
+    /// Returns a counter that increases with every change to logs, roles, reachability or write outcomes.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -251,7 +253,7 @@ impl World {
         self.queue.insert((at, self.scheduled), event);
     }
 
-    /// The node in whose process an event happens, and the generation it is meant for.
+    /// Returns the node whose process handles an event, and the process generation that the event is for.
     fn whose(&self, event: &Event) -> Option<(NodeIx, Option<u64>)> {
         match *event {
             Event::ProcessReady { n, generation }
@@ -349,7 +351,7 @@ impl World {
         }
     }
 
-    // What others see.
+    // Observable state.
 
     /// Number of nodes, replicas included.
     pub fn node_count(&self) -> usize {
@@ -361,7 +363,7 @@ impl World {
         &self.nodes[n].address
     }
 
-    /// Whether and how a node answers now.
+    /// Returns whether a node currently accepts connections and responds.
     pub fn reachability(&self, n: NodeIx) -> Reachability {
         let node = &self.nodes[n];
         match node.life {
@@ -372,7 +374,7 @@ impl World {
         }
     }
 
-    /// Grows at each start and end of a node's process: what was open with it is gone.
+    /// Returns a counter that increases whenever a node's process starts or exits, which closes all its connections.
     pub fn process_generation(&self, n: NodeIx) -> u64 {
         self.nodes[n].generation
     }
@@ -382,7 +384,7 @@ impl World {
         self.nodes[n].process.as_ref().map_or(ProcessId(Uuid::nil()), |p| p.id)
     }
 
-    /// What `/gossip` of a node answers; no members if there is no process. Members descend by address.
+    /// Returns a node's `/gossip` response, with members in descending order of address. It is empty if no process runs.
     pub fn view(&self, n: NodeIx) -> View {
         let node = &self.nodes[n];
         let mut members: Vec<MemberEntry> =
@@ -391,7 +393,7 @@ impl World {
         View { server: node.address.clone(), members }
     }
 
-    /// The writer position that a node's own entry says, without the rest of its view.
+    /// Returns the writer position in a node's own gossip entry, without building the whole view.
     pub fn own_writer(&self, n: NodeIx) -> Option<i64> {
         self.nodes[n].up().and_then(|p| p.view.get(&n)).map(|entry| entry.writer)
     }
@@ -421,33 +423,33 @@ impl World {
         }
     }
 
-    /// State of a node's process at this moment, as `/info` says it; `Shutdown` if there is none.
+    /// Returns the state that a node's `/info` reports, or `Shutdown` if no process runs.
     pub fn own_state(&self, n: NodeIx) -> NodeState {
         self.nodes[n].up().map_or(NodeState::Shutdown, |p| p.state)
     }
 
-    /// For how long a node's last process has run, or ran.
+    /// Returns the time since a node's most recent process started.
     pub fn process_age(&self, n: NodeIx) -> Duration {
         self.nodes[n].started.map_or(self.now + self.ran_before, |started| self.now.saturating_sub(started))
     }
 
-    /// When that was started, by the world's calendar.
+    /// Returns the wall-clock time at which a node's most recent process started.
     pub fn process_start(&self, n: NodeIx) -> jiff::Timestamp {
         self.wall() - self.process_age(n)
     }
 
-    /// The priority that a node's process holds; of a node that is down, the one it begins with.
+    /// Returns a node's election priority, or the default priority if the node is down.
     pub fn priority(&self, n: NodeIx) -> i32 {
         self.nodes[n].up().map_or(0, |p| p.priority)
     }
 
-    /// Whether `/health/live` of a node answers 204 (projections are on): from the first Follower, ReadOnlyReplica or Leader of
-    /// the process until it shuts down.
+    /// Returns whether a node's `/health/live` responds with 204. As on a server with projections enabled, this holds
+    /// from when the process first becomes Follower, ReadOnlyReplica or Leader until it shuts down.
     pub fn live(&self, n: NodeIx) -> bool {
         self.nodes[n].up().is_some_and(|p| p.live)
     }
 
-    /// What `/stats/replication` of a node answers: empty unless it leads.
+    /// Returns a node's `/stats/replication` response, which is empty unless the node is the leader.
     pub fn replication(&self, n: NodeIx) -> Vec<ReplicaSubscription> {
         if self.own_state(n) != NodeState::Leader {
             return Vec::new();
@@ -463,7 +465,7 @@ impl World {
             .collect()
     }
 
-    /// Lets a continuous projection run, as far as its statistics say. One that `stops` does not come up again at the next leader.
+    /// Lists a continuous projection as running in the statistics. If `stops` is set, it stops at the next election.
     pub fn run_projection(&mut self, name: &str, stops: bool) {
         self.projections.insert(name.to_owned(), true);
         if stops {
@@ -476,19 +478,19 @@ impl World {
         !self.projections.is_empty()
     }
 
-    /// The continuous projections with their status; none on a node that does not lead.
+    /// Returns the status of each continuous projection. The result is empty unless the node is the leader.
     pub fn projections(&self, n: NodeIx) -> BTreeMap<String, String> {
         let leads = self.own_state(n) == NodeState::Leader;
         let status = |runs: bool| if runs { "Running" } else { "Stopped" }.to_owned();
         self.projections.iter().filter(|_| leads).map(|(name, runs)| (name.clone(), status(*runs))).collect()
     }
 
-    /// Leaders inaugurated since the world began; one that resigned and won again counts, a new epoch of the same reign does not.
+    /// Counts the leaders inaugurated so far. Re-election after a resignation counts; a new epoch within a term does not.
     pub fn elections(&self) -> u64 {
         self.elections
     }
 
-    /// The node that leads with the newest epoch.
+    /// Returns the leader. If several nodes claim the role, returns the one with the newest epoch.
     pub fn leader(&self) -> Option<NodeIx> {
         (0..self.config.voters)
             .filter(|&n| self.own_state(n) == NodeState::Leader)
@@ -505,12 +507,12 @@ impl World {
         self.truth.len()
     }
 
-    /// The acknowledged records from the `at`th on.
+    /// Returns the acknowledged records, starting at index `at`.
     pub fn committed_from(&self, at: usize) -> impl Iterator<Item = &Record> {
         self.truth.iter().skip(at).map(|s| &s.record)
     }
 
-    /// From now on no fault of the configuration is played any more. What they did so far stays done.
+    /// Stops injecting the configured faults. Their effects so far are not undone.
     pub fn cease_faults(&mut self) {
         self.capacity.sold_out.clear();
         self.config.faults.clear();
@@ -518,8 +520,8 @@ impl World {
         self.begun.clear();
     }
 
-    /// A stopped machine's volume loses all but `percent` of its log (100: nothing). Without effect while a process runs, and where that would
-    /// lose what a majority has acknowledged: see [`World::may_lose_data`].
+    /// Truncates a stopped node's log to `percent` of its records (100 keeps all). This has no effect while a process
+    /// runs, or if acknowledged data could be lost: see [`World::may_lose_data`].
     pub fn lose_data(&mut self, n: NodeIx, percent: u32) {
         if self.nodes[n].life == Life::Off && self.may_lose_data(n) {
             let node = &mut self.nodes[n];
@@ -529,7 +531,7 @@ impl World {
         }
     }
 
-    /// What a node has for its readers.
+    /// Returns the state that determines what a node's readers receive.
     pub fn readable(&self, n: NodeIx) -> Readable {
         Readable {
             reachability: self.reachability(n),
@@ -544,8 +546,9 @@ impl World {
         self.nodes[n].log.end()
     }
 
-    /// Whether every other voter leads or follows, and so has, or is about to have, what was acknowledged. A volume that is lost while another
-    /// voter lags or is down takes acknowledged data with it on a real cluster, too: no rule of anybody's survives that.
+    /// Returns whether every other voter is a leader or follower, and so has or will soon have all acknowledged data.
+    /// Losing a volume while another voter lags or is down also loses acknowledged data on a real cluster. No
+    /// orchestrator can prevent that, so it is not simulated.
     pub(super) fn may_lose_data(&self, n: NodeIx) -> bool {
         n >= self.config.voters
             || (0..self.config.voters).filter(|m| *m != n).all(|m| {
@@ -583,7 +586,7 @@ impl World {
             .map_or(NotHandled::NoLeaderInfo, |(leader, _)| NotHandled::NotLeader(self.nodes[leader].address.clone()))
     }
 
-    /// Reads a stream as node `n` holds it: what it knows to be committed.
+    /// Reads a stream from the records that node `n` knows to be committed.
     pub fn read_stream(
         &self,
         n: NodeIx,
@@ -599,7 +602,7 @@ impl World {
         }
     }
 
-    /// Reads the whole log as node `n` holds it; looks at `max_search` records at most.
+    /// Reads `$all` from the records that node `n` knows to be committed, scanning at most `max_search` of them.
     #[expect(clippy::too_many_arguments, reason = "one argument for each thing a request says")]
     pub fn read_all(
         &self,
@@ -618,7 +621,7 @@ impl World {
     }
 }
 
-/// A moment of the world as gossip writes it: RFC 3339, UTC, seven digits of a second.
+/// Formats a simulation time as gossip does: RFC 3339 in UTC, with seven fractional digits.
 fn time_stamp(epoch_seconds: i64, at: Duration) -> String {
     format!("{:.7}", calendar(epoch_seconds, at))
 }

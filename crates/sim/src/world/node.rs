@@ -1,4 +1,4 @@
-//! A node: its data, its process, and what that process believes.
+//! The state of a node: its data, its process, and that process's view of the cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::model::NodeIx;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Address, ProcessId};
 
-/// How far a node's process has come.
+/// The lifecycle phase of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Life {
-    /// There is none.
+    /// No process is running.
     Off,
-    /// It starts, and listens to nobody yet.
+    /// The process is starting and not yet listening.
     Starting,
-    /// It accepts connections and answers none.
+    /// The process accepts connections but does not respond.
     Mute,
-    /// It answers.
+    /// The process responds.
     Up,
 }
 
@@ -28,82 +28,83 @@ pub(super) enum Life {
 pub(super) struct Node {
     pub address: Address,
     pub replication: Address,
-    /// The server's version that its next process will be of.
+    /// The server version that the next process will run.
     pub installed: String,
     pub voter: bool,
     pub log: Log,
-    /// Number of records that are committed as far as this node knows. Kept over a restart.
+    /// The number of records that this node knows to be committed. It survives a restart.
     pub committed: usize,
-    /// Length to which the log is cut when the process starts, since a leader found that the rest is nobody else's.
+    /// The length to truncate the log to at the next start, because the rest has diverged from the leader's log.
     pub cut_to: Option<usize>,
-    /// Number of the newest election in which it took part: it heeds no leader of an earlier one.
+    /// The latest election that the node voted in. It ignores leaders from earlier elections.
     pub promised: u64,
     pub machine: Machine,
     pub life: Life,
-    /// When its last process was started; none before the world began.
+    /// When the most recent process started, or `None` if that was before the simulation.
     pub started: Option<Duration>,
     pub process: Option<Process>,
     pub generation: u64,
     pub frozen: bool,
-    /// What happened to a frozen process, for when it wakes.
+    /// Events that arrived while the process was frozen, to be handled when it resumes.
     pub deferred: Vec<Event>,
-    /// Where its data lies.
+    /// The data volume.
     pub volume: Volume,
-    /// Its volume hangs: nothing is written, while its sockets and what it tells of itself live.
+    /// Whether the volume hangs. The node then writes nothing, but keeps responding and gossiping.
     pub volume_hangs: bool,
-    /// What awaits the volume.
+    /// Events that are blocked on the hanging volume.
     pub unwritten: Vec<Event>,
 }
 
-/// What a process holds in memory.
+/// The in-memory state of a process.
 #[derive(Debug)]
 pub(super) struct Process {
     pub id: ProcessId,
-    /// The server's version, as gossip tells it.
+    /// The server version reported in gossip.
     pub version: String,
     pub state: NodeState,
     pub priority: i32,
     pub live: bool,
     pub view: BTreeMap<NodeIx, Entry>,
     pub gossip_rounds: u32,
-    /// The leader it believes in.
+    /// The leader known to this process.
     pub leader: Option<(NodeIx, ProcessId)>,
     /// Its subscription to that leader's log.
     pub connection: Option<u64>,
-    /// Number of the newest plan to connect; older ones are void.
+    /// The latest scheduled connection attempt. Older attempts are ignored.
     pub attempt: u64,
-    /// Grows with each change between leading and not leading: ticks of an earlier reign are void.
+    /// Increases whenever leadership is gained or lost, which invalidates the timers of earlier terms.
     pub reign: u64,
     /// Number of the newest election that it won.
     pub won: u64,
-    /// While it leads: whether replicas may subscribe yet.
+    /// On a leader: whether replicas may subscribe yet.
     pub accepts: bool,
-    /// While it leads: number of records up to and including its own epoch record.
+    /// On a leader: the number of records up to and including its epoch record.
     pub inaugurated_at: usize,
-    /// Since when too few voters are subscribed.
+    /// On a leader: when it lost its quorum of subscribed voters.
     pub alone_since: Option<Duration>,
-    /// Ids written in this reign, for expectations that name no number.
+    /// Event ids written in this term, to deduplicate appends that expect no specific revision.
     pub ids: IdCache,
-    /// While it starts: how far it has counted up anew what it has indexed.
+    /// The progress of the index rebuild during startup.
     pub indexing: Option<Indexing>,
-    /// Exits by itself after it has rejoined.
+    /// Whether the process exits after it rejoins.
     pub exits_once: bool,
-    /// Once it was told to end: whether its supervisor starts it again.
+    /// Set when the process receives SIGTERM. The value is whether its supervisor restarts it.
     pub told_to_end: Option<bool>,
 }
 
-/// A starting process counts its commit position up from its last index table, while its writer position is right from the first answer.
+/// The index rebuild of a starting process. Its reported commit position climbs from the last index table, whereas its
+/// writer position is correct from the first response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Indexing {
     /// Number of records that the last table holds.
     pub from: usize,
-    /// When it began, and when it will be done.
+    /// When the rebuild started.
     pub began: Duration,
     pub ends: Duration,
 }
 
 impl Indexing {
-    /// Number of records that are counted by `now`, of so many.
+    /// Returns how many of `all` records are indexed at `now`.
     pub fn counted(&self, now: Duration, all: usize) -> usize {
         let share = now.saturating_sub(self.began).as_secs_f64() / self.ends.saturating_sub(self.began).as_secs_f64();
         let from = self.from.min(all);
@@ -111,7 +112,7 @@ impl Indexing {
     }
 }
 
-/// What a process believes of a member.
+/// A member's entry in a process's gossip view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub process: ProcessId,
@@ -128,7 +129,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// A seed that was not reached yet.
+    /// Creates the entry of a gossip seed that has not been contacted yet.
     pub fn seed(at: Duration) -> Entry {
         Entry {
             process: ProcessId(Uuid::nil()),
@@ -146,7 +147,7 @@ impl Entry {
     }
 }
 
-/// The ids that a leader remembers of late: bounded, in memory.
+/// A leader's bounded in-memory cache of recently written event ids.
 #[derive(Debug, Default)]
 pub(super) struct IdCache {
     events: BTreeMap<Uuid, (String, u64)>,
@@ -167,14 +168,14 @@ impl IdCache {
         }
     }
 
-    /// Number of the event with this id in this stream.
+    /// Returns the revision of the event with this id in this stream.
     pub fn revision(&self, id: &Uuid, stream: &str) -> Option<u64> {
         self.events.get(id).filter(|(s, _)| s == stream).map(|(_, revision)| *revision)
     }
 }
 
 impl Node {
-    /// The process, if it answers.
+    /// Returns the process if it has finished starting.
     pub fn up(&self) -> Option<&Process> {
         self.process.as_ref().filter(|_| self.life == Life::Up)
     }

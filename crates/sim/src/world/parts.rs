@@ -1,4 +1,4 @@
-//! What a world is made of, and what happens in it: data alone. What becomes of it stands in the file that is named after the matter.
+//! Data types for the world's components and scheduled events. Their behaviour is in the sibling modules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,7 +11,7 @@ use crate::model::{ExpectedRevision, NodeIx, Write, WriteOutcome};
 use esdb_rollout_core::domain::ids::{InstanceId, ProcessId};
 use esdb_rollout_core::domain::instance::InstanceState;
 
-/// Something that falls due. Those with a generation are void once that process is gone.
+/// A scheduled event. An event with a `generation` is ignored once that process has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     MachineStopped { n: NodeIx, transition: u64 },
@@ -56,30 +56,30 @@ pub(super) enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub(super) u64);
 
-/// What a write came to at once.
+/// The immediate result of submitting a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WriteStart {
-    /// It ended.
+    /// The write has finished.
     Now(WriteOutcome),
-    /// Ask [`World::write_outcome`].
+    /// The write is in progress. Poll [`World::write_outcome`] for the result.
     Pending(WriteId),
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct PendingWrite {
-    /// The node that the client asked.
+    /// The node that received the request.
     pub(super) client: NodeIx,
     pub(super) stage: Stage,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
-    /// On its way to the leader, or given up by it in silence.
+    /// Being forwarded to the leader, or silently dropped by it.
     Forwarded {
         leader: NodeIx,
         request: Option<Request>,
     },
-    /// In the leader's log, awaits a quorum.
+    /// Written to the leader's log and waiting for a quorum.
     Written {
         leader: NodeIx,
         len: usize,
@@ -108,63 +108,63 @@ pub(super) struct Connection {
     pub acknowledged: usize,
     /// Bytes sent.
     pub bytes: u64,
-    /// Whether it is sent each record as it is written. Otherwise it is behind and is sent old ones at the rate of the world.
+    /// Whether the replica receives each record as it is written. If not, it is catching up at the configured rate.
     pub(super) current: bool,
-    /// Bytes that may be sent but were not yet, since the next record is larger.
+    /// Unused send allowance in bytes, which accumulates until it covers the next record.
     pub(super) credit: u64,
     pub(super) pumped: Duration,
-    /// When what was sent last arrives: nothing overtakes.
+    /// The arrival time of the latest delivery, used to keep deliveries in order.
     pub(super) arrives: Duration,
 }
 
-/// The election that is on, if one is.
+/// The state of the current election, if any.
 #[derive(Debug, Default)]
 pub(super) struct Election {
-    /// Number of the round that is due; rounds of other numbers are void.
+    /// The number of the scheduled round. Other rounds are ignored.
     pub(super) round: u64,
     /// Number of the newest election that was decided.
     pub(super) decided: u64,
     pub(super) due: bool,
     pub(super) callers: BTreeSet<NodeIx>,
     pub(super) first_caller: Option<NodeIx>,
-    /// Who won last and when, until it is inaugurated.
+    /// The latest winner and the time of its election, until it is inaugurated.
     pub(super) elected: Option<(ProcessId, Duration)>,
 }
 
-/// The volume made for a node's database.
+/// A node's data volume.
 #[derive(Debug)]
 pub(super) struct Volume {
-    /// Its size, and what others take of it, bytes.
+    /// The total size and the space used by other files, in bytes.
     pub(super) size: (u64, u64),
-    /// Whether the node tells of its disk.
+    /// Whether the node reports its disk in `/stats`.
     pub(super) told: bool,
-    /// While it is not mounted: what lies on it, and how much of that was committed.
+    /// While the volume is unmounted: its log and the number of committed records.
     pub(super) unmounted: Option<(Log, usize)>,
 }
 
-/// An instance id with its previous and its current state, as StopInstances and StartInstances answer.
+/// An instance id with its previous and current state, as returned by `StopInstances` and `StartInstances`.
 pub type StateChange = (InstanceId, InstanceState, InstanceState);
 
-/// One instance.
+/// An EC2 instance.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
     pub id: InstanceId,
     pub instance_type: String,
     pub state: InstanceState,
     pub reason: Option<String>,
-    /// EC2's words about the last transition.
+    /// EC2's description of the last state transition.
     pub transition_reason: Option<String>,
     pub ip: Option<IpAddr>,
     pub zone: String,
     pub name: String,
     pub architecture: String,
-    /// Grows with each transition: an earlier plan is void.
+    /// Increases with each transition, which invalidates the events scheduled for earlier ones.
     pub transition: u64,
-    /// How often it was stopped.
+    /// The number of times the instance has been stopped.
     pub stops: u32,
 }
 
-/// The instance of a node, at the beginning.
+/// Returns the initial instance id of a node.
 pub(super) fn instance_id(n: NodeIx) -> InstanceId {
     InstanceId(format!("i-{:017x}", 10 + n))
 }

@@ -1,4 +1,4 @@
-//! Randomness of the world: small, seeded, and split by name, so that one more draw in one place shifts no other.
+//! Seeded random generators. Each name has its own sequence, so an extra draw in one subsystem does not affect others.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ pub struct Random {
 }
 
 impl Random {
-    /// A generator of its own for `name`, among all those of `seed`.
+    /// Creates the generator for a seed and a name.
     pub fn named(seed: u64, name: &str) -> Random {
-        // FNV-1a, so that equal names of different seeds and different names of one seed start apart.
+        // Hash the name with FNV-1a, so that each combination of seed and name starts from a different state.
         let hash =
             name.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x0000_0100_0000_01b3));
         let mut random = Random { state: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ hash };
@@ -31,33 +31,33 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`; 0 if that is 0. (The bias of the remainder does not matter here.)
+    /// Returns a number below `bound`, or 0 if `bound` is 0. The modulo bias does not matter here.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
-    /// Whether an event of this probability, in percent, happens.
+    /// Returns true with the given probability.
     pub fn percent(&mut self, percent: u32) -> bool {
         self.below(100) < u64::from(percent)
     }
 
-    /// A duration between two numbers of microseconds, both included.
+    /// Returns a duration in an inclusive range of microseconds.
     pub fn micros(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_micros(from + self.below(to.saturating_sub(from) + 1))
     }
 
-    /// A duration between two numbers of milliseconds, both included, with a part in microseconds.
+    /// Returns a duration in an inclusive range of milliseconds, with microsecond resolution.
     pub fn millis(&mut self, from: u64, to: u64) -> Duration {
         self.micros(from * 1000, to * 1000)
     }
 
-    /// One of the elements of a slice that is not empty; `None` if it is.
+    /// Returns a random element, or `None` if the slice is empty.
     pub fn pick<T: Copy>(&mut self, among: &[T]) -> Option<T> {
         let at = usize::try_from(self.below(among.len() as u64)).ok()?;
         among.get(at).copied()
     }
 
-    /// An id in the form of a random one.
+    /// Returns a version 4 UUID drawn from this generator.
     pub fn uuid(&mut self) -> Uuid {
         let high = u128::from(self.next());
         let low = u128::from(self.next());

@@ -1,4 +1,4 @@
-//! Replication: subscriptions of replicas to a leader's log, and what a quorum of them commits.
+//! Replication: replicas' subscriptions to the leader's log, and quorum commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ const RETRY: Duration = Duration::from_millis(500);
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// `CloneThreshold`: bytes behind the leader up to which a replica counts as caught up.
 const CLONE_THRESHOLD: u64 = 1024;
-/// Bytes that a new subscription is sent at once.
+/// The number of bytes sent immediately to a new subscription.
 const FIRST_BURST: u64 = 64 * 1024;
-/// How often a subscription that is behind is served at most.
+/// The minimum interval between sends to a replica that is catching up.
 const PUMP: Duration = Duration::from_millis(10);
 
 impl World {
-    /// Makes a process a replica of this leader, which it tries to reach from now on.
+    /// Makes a process a replica of `leader` and schedules its first connection attempt.
     pub(super) fn follow(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
         self.disconnect_replica(n);
         let voter = self.nodes[n].voter;
@@ -42,7 +42,7 @@ impl World {
         self.schedule(delay, Event::Connect { n, generation, attempt });
     }
 
-    /// Tries to subscribe to the leader it believes in.
+    /// Attempts to subscribe a replica to its known leader.
     pub(super) fn connect(&mut self, n: NodeIx, attempt: u64) {
         let Some(p) = self.nodes[n].process.as_ref().filter(|p| p.attempt == attempt && p.connection.is_none()) else {
             return;
@@ -87,7 +87,7 @@ impl World {
     fn subscribe(&mut self, n: NodeIx, leader: NodeIx) {
         let common = self.nodes[n].log.common(&self.nodes[leader].log);
         if common < self.nodes[n].log.len() {
-            // The rest is nobody else's: the process exits (code 0) in order to cut it off at its next start.
+            // The log has diverged. The process exits with code 0 and truncates the log at its next start.
             self.nodes[n].cut_to = Some(common);
             let generation = self.nodes[n].generation;
             let delay = self.random.lifecycle.millis(50, 300);
@@ -148,7 +148,7 @@ impl World {
         connection
     }
 
-    /// A subscription that has been there for a while.
+    /// Opens a subscription that is already caught up.
     pub(super) fn connect_live(&mut self, n: NodeIx, leader: NodeIx) {
         self.open_connection(n, leader, true);
     }
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// Ends all connections of a process that is gone. The other sides notice at once.
+    /// Closes all connections of a process that has exited. Its peers notice immediately.
     pub(super) fn sever(&mut self, n: NodeIx) {
         let gone: Vec<u64> =
             self.connections.iter().filter(|(_, c)| c.leader == n || c.replica == n).map(|(id, _)| *id).collect();
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// A replica notices that its connection is gone.
+    /// Handles the loss of a replica's connection.
     pub(super) fn connection_lost(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
         let Some(p) = self.nodes[n].process.as_ref().filter(|p| p.connection.is_none() && p.leader == Some(leader))
         else {
@@ -214,14 +214,14 @@ impl World {
         ) {
             return;
         }
-        // Recorded: a replica mostly goes on believing in the leader that it had, until the two exchange gossip.
+        // In recordings, a read-only replica usually keeps its previous leader until the two exchange gossip.
         if self.nodes[n].voter || self.random.latency.percent(30) {
             self.check_peer(n, leader.0, leader.1);
         }
         self.plan_connect(n, RETRY);
     }
 
-    /// Those who are connected to a process that froze miss its heartbeats (700 ms interval, 700 ms time-out).
+    /// Schedules heartbeat timeouts for the peers of a frozen process (700 ms interval, 700 ms timeout).
     pub(super) fn miss_heartbeats(&mut self, n: NodeIx) {
         let ours: Vec<u64> =
             self.connections.iter().filter(|(_, c)| c.leader == n || c.replica == n).map(|(id, _)| *id).collect();
@@ -237,11 +237,11 @@ impl World {
         }
         let Some(c) = self.connections.get(&connection) else { return };
         assert!(c.leader == frozen || c.replica == frozen, "heartbeats are missed by the two ends only");
-        // The frozen side notices when it wakes: what happens to it is deferred.
+        // The frozen side notices when it resumes, because its events are deferred.
         self.drop_connection(connection);
     }
 
-    /// Sends a replica that is behind what it may be sent by now.
+    /// Sends a lagging replica as many records as the catch-up rate allows.
     pub(super) fn pump(&mut self, connection: u64) {
         let now = self.now;
         let rate = self.config.catch_up_bytes_per_second.max(1);
@@ -281,7 +281,7 @@ impl World {
         self.schedule_at(at, Event::Deliver { connection, len });
     }
 
-    /// Appends a record to a leader's log and sends it to who is up to date.
+    /// Appends a record to the leader's log and sends it to the replicas that are caught up.
     pub(super) fn append(&mut self, n: NodeIx, stored: Arc<Stored>) {
         let size = stored.record.size;
         self.nodes[n].log.push(stored);
@@ -299,7 +299,7 @@ impl World {
         self.touch();
     }
 
-    /// Records arrive at a replica.
+    /// Delivers records to a replica.
     pub(super) fn deliver(&mut self, connection: u64, len: usize) {
         let Some(c) = self.connections.get(&connection) else { return };
         let (leader, n) = (c.leader, c.replica);
@@ -321,7 +321,7 @@ impl World {
         self.touch();
     }
 
-    /// A replica's acknowledgement arrives at the leader.
+    /// Delivers a replica's acknowledgement to the leader.
     pub(super) fn acknowledge(&mut self, connection: u64, len: usize) {
         let Some(c) = self.connections.get_mut(&connection) else { return };
         c.acknowledged = c.acknowledged.max(len);
@@ -331,7 +331,7 @@ impl World {
         self.announce(connection, committed);
     }
 
-    /// Tells one replica how far the log is committed.
+    /// Sends the commit position to one replica.
     fn announce(&mut self, connection: u64, len: usize) {
         let delay = self.random.latency.micros(300, 1500);
         self.schedule(delay, Event::Announce { connection, len });
@@ -358,7 +358,8 @@ impl World {
         }
     }
 
-    /// Commits what a majority of all voters, the leader included, has; of an earlier reign only together with this reign's epoch.
+    /// Commits the records that a majority of voters, including the leader, has. Records from an earlier term are
+    /// committed only together with this term's epoch record.
     pub(super) fn advance_commit(&mut self, n: NodeIx) {
         let Some(p) =
             self.nodes[n].up().filter(|p| p.accepts && matches!(p.state, NodeState::Leader | NodeState::PreLeader))

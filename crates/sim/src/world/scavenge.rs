@@ -1,4 +1,5 @@
-//! Scavenges, as recorded: each node has its own, and its story stands in a stream. The log of this world is left as it is, so none wins any space.
+//! Simulated scavenges, modelled on recordings. Each node runs its own and records its progress in a stream. The log is
+//! never modified, so a scavenge reclaims no space.
 
 use std::time::Duration;
 
@@ -10,21 +11,21 @@ use super::state::World;
 use crate::model::{ExpectedRevision, NodeIx, ProposedEvent, Write};
 use esdb_rollout_core::domain::scavenge::Scavenged;
 
-/// How long one takes that is not throttled.
+/// The duration of an unthrottled scavenge.
 const TAKES: Duration = Duration::from_secs(10);
 
-/// What a node's unfinished scavenge has yet to do. A scavenge that is stopped has a checkpoint, from which the next one continues.
+/// The remaining work of a node's scavenge. A stopped scavenge leaves a checkpoint from which the next one continues.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScavengeWork {
-    /// The share that was left at `since`.
+    /// The fraction of the work that remained at `since`.
     left: f64,
     since: Duration,
-    /// How long all of it takes at the present throttle.
+    /// The duration of a full scavenge at the current throttle.
     whole: Duration,
 }
 
 impl World {
-    /// Has a node scavenge. Gives the scavenge's id; `None` where one runs already.
+    /// Starts a scavenge on a node and returns its id, or `None` if one is already running.
     pub fn start_scavenge(&mut self, n: NodeIx, throttle_percent: u32) -> Option<String> {
         if self.facts.scavenges.contains_key(&n) {
             return None;
@@ -32,7 +33,7 @@ impl World {
         let scavenge = self.random.ids.uuid();
         let id = scavenge.to_string();
         self.facts.scavenges.insert(n, id.clone());
-        // Both are for operators.
+        // The ACL grants the `$ops` group access to both the stream and its metadata.
         let rights = json!({ "$maxAge": 2_592_000, "$acl": { "$r": "$ops", "$w": "$ops", "$d": "$ops", "$mr": "$ops", "$mw": "$ops" } });
         self.tell(n, &format!("$${}", Scavenged::stream(&id)), "$metadata", &rights);
         let begun = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
@@ -46,7 +47,7 @@ impl World {
         Some(id)
     }
 
-    /// Stops a node's scavenge; says whether it has that one.
+    /// Stops a scavenge. Returns false if the node is not running a scavenge with this id.
     pub fn stop_scavenge(&mut self, n: NodeIx, id: &str) -> bool {
         let is_its = self.facts.scavenges.get(&n).is_some_and(|runs| id == "current" || runs == id);
         if is_its {
@@ -67,12 +68,12 @@ impl World {
         }
     }
 
-    /// Whether a scavenge ran to its end, whether or not its node could record that.
+    /// Returns whether a scavenge completed, even if its node could not record the result.
     pub fn scavenge_succeeded(&self, id: &str) -> bool {
         self.scavenges_succeeded.contains(id)
     }
 
-    /// The process of a node begins, and finds that the one before it was scavenging.
+    /// At process start, records the failure of a scavenge that the previous process left unfinished.
     pub(super) fn find_interrupted_scavenge(&mut self, n: NodeIx) {
         let word = if self.version_at_least(24, 10) { "Interrupted" } else { "Failed" };
         self.end_scavenge(n, word, Some("The node was restarted."));
@@ -86,14 +87,14 @@ impl World {
         self.tell(n, &Scavenged::stream(&id), Scavenged::EVENT, &ended);
     }
 
-    /// How a scavenge ended, as far as the log of this node says so.
+    /// Returns the result of a scavenge, if this node's log contains it.
     pub fn scavenged(&self, n: NodeIx, id: &str) -> Option<Scavenged> {
         let (stream, log) = (Scavenged::stream(id), &self.nodes[n].log);
         let (_, last) = log.event(&stream, log.last_revision(&stream)?)?;
         (last.event_type == Scavenged::EVENT).then(|| Scavenged::read(&last.data))?
     }
 
-    /// The node writes that by itself. Without a leader it is lost.
+    /// Writes an event on the node's own behalf. The event is lost if there is no leader.
     fn tell(&mut self, n: NodeIx, stream: &str, event_type: &str, data: &Value) {
         let id = self.random.ids.uuid();
         let data = data.to_string().into_bytes();

@@ -14,7 +14,7 @@ use crate::model::{NodeIx, Reachability, WorldConfig};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
 
-/// A generator each for what must not disturb the others.
+/// One random generator per subsystem, so that subsystems do not affect each other's sequences.
 #[derive(Debug)]
 pub(super) struct Randoms {
     pub(super) ec2: Random,
@@ -25,26 +25,26 @@ pub(super) struct Randoms {
     pub(super) lifecycle: Random,
 }
 
-/// What decides what a node's readers are given next: while it is as it was, there is nothing new for them.
+/// The state that determines what a node's readers receive. While it is unchanged, they have nothing new to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Readable {
-    /// Whether the node answers.
+    /// Whether the node responds.
     pub reachability: Reachability,
-    /// Of its process.
+    /// The generation of the node's process.
     pub generation: u64,
-    /// As the process sees itself.
+    /// The state that the process reports for itself.
     pub state: NodeState,
-    /// Records that it gives to readers.
+    /// The number of records visible to readers.
     pub committed: usize,
 }
 
-/// A cluster, its instances and their time.
+/// A simulated cluster with its instances and clock.
 #[derive(Debug)]
 pub struct World {
     pub(super) config: WorldConfig,
-    /// Seconds from 1970 to its beginning.
+    /// The start time of the simulation, in Unix seconds.
     pub(super) epoch_seconds: i64,
-    /// For how long the processes that it began with had run.
+    /// The uptime of the initial processes at the start of the simulation.
     pub(super) ran_before: Duration,
     pub(super) now: Duration,
     pub(super) queue: BTreeMap<(Duration, u64), Event>,
@@ -59,23 +59,23 @@ pub struct World {
     pub(super) elections: u64,
     pub(super) writes: BTreeMap<WriteId, PendingWrite>,
     pub(super) written: u64,
-    /// Records that a quorum has acknowledged, whatever becomes of the nodes.
+    /// All records that a quorum has acknowledged, kept independently of the nodes.
     pub(super) truth: Vec<Arc<Stored>>,
-    /// How often each fault of the configuration was played.
+    /// The number of times each configured fault has been injected.
     pub(super) played: Vec<u32>,
-    /// When each fault that lasts for a time began.
+    /// The start time of each fault that has a duration.
     pub(super) begun: Vec<Option<Duration>>,
     pub(super) facts: Facts,
     pub(super) capacity: Capacity,
-    /// Ids of the scavenges that ran to their end.
+    /// The ids of completed scavenges.
     pub(super) scavenges_succeeded: BTreeSet<String>,
     pub(super) scavenge_work: BTreeMap<NodeIx, super::scavenge::ScavengeWork>,
     /// Availability zones whose instances EC2 cannot describe.
     pub(super) impaired: BTreeSet<String>,
-    /// Nodes on machines of another region.
+    /// Nodes whose instances are in another region.
     pub(super) abroad: BTreeSet<NodeIx>,
     /// Continuous projections, and whether each runs.
     pub(super) projections: BTreeMap<String, bool>,
-    /// Those that do not come up again at the next leader.
+    /// Projections that stop at the next election.
     pub(super) projections_stop: BTreeSet<String>,
 }

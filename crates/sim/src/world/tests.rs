@@ -1,3 +1,5 @@
+//! Tests that the model is deterministic and behaves like the recorded clusters.
+
 use std::sync::Arc;
 
 use super::*;
@@ -5,7 +7,7 @@ use crate::model::{Ec2Fault, ExpectedRevision, Fault, ProposedEvent, Write, Writ
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::InstanceState;
 
-/// A cluster of three voters and a replica, as the tests like it.
+/// Returns the default test configuration: three voters and one read-only replica.
 pub(crate) fn config(seed: u64) -> WorldConfig {
     WorldConfig {
         seed,
@@ -39,7 +41,7 @@ impl World {
         self.advance_to(self.now + seconds(s));
     }
 
-    /// Roles, one letter each, by every view: what the recorded timelines print.
+    /// Formats the roles in every node's view, like the recorded timelines.
     fn roles(&self) -> String {
         let one = |v: View| {
             let mut members = v.members;
@@ -55,7 +57,7 @@ impl World {
             .collect()
     }
 
-    /// Whether every view of every node that answers shows the same settled cluster.
+    /// Returns whether all nodes report the same stable cluster.
     fn is_settled(&self) -> bool {
         let leader = self.leader();
         let expected = |n: NodeIx| {
@@ -101,7 +103,7 @@ impl World {
         }
     }
 
-    /// What everybody says of everything, for comparison.
+    /// Formats all views and replication statistics, for comparison.
     fn dump(&self) -> String {
         let views: Vec<View> = (0..self.node_count()).map(|n| self.view(n)).collect();
         format!(
@@ -139,7 +141,7 @@ fn change_type(w: &mut World, n: NodeIx) {
     w.pass_until(120.0, |w| w.reachability(n) == Reachability::Answers).expect("it boots");
 }
 
-/// A bit of everything; what every node says, every 50 ms.
+/// Runs a mix of writes and failures, and traces every node's view every 50 ms.
 fn scenario(seed: u64) -> String {
     let mut w = World::new(WorldConfig { load_bytes_per_second: 1_000_000, ..config(seed) });
     let mut trace = String::new();
@@ -166,7 +168,7 @@ fn the_same_seed_gives_the_same_bytes() {
     assert!(scenario(7) != scenario(8), "different seeds gave the same trace");
 }
 
-/// Resigns the leader of many worlds, with or without lowering its priority; how often it won again.
+/// Resigns the leader at the given priority in 200 simulations, and counts how often it is re-elected.
 fn won_again(version: &str, priority: i32, load: u64) -> usize {
     let trial = |seed| {
         let mut w =
@@ -306,30 +308,30 @@ fn expectations_and_repeats() {
     };
     let wrong = |current| WriteOutcome::WrongExpectedVersion { current };
     use ExpectedRevision::{Any, Exact, NoStream, StreamExists};
-    // Never existed.
+    // The stream does not exist.
     assert_eq!(w.append_one(l, "s", StreamExists, 1), wrong(None));
     assert_eq!(w.append_one(l, "s", Exact(0), 1), wrong(None));
     let first = w.append_one(l, "s", NoStream, 1);
     assert_eq!(done(&first).0, Some(0));
-    // Repeats.
+    // Repeated appends are idempotent.
     assert_eq!(w.append_one(l, "s", NoStream, 1), first);
     assert_eq!(w.append_one(l, "s", Any, 1), first);
     assert_eq!(w.append_one(l, "s", NoStream, 2), wrong(Some(0)));
-    // As expected: no look at ids.
+    // Event ids are not checked if the expected revision matches.
     assert_eq!(done(&w.append_one(l, "s", Exact(0), 1)).0, Some(1));
     assert_eq!(w.append_one(l, "s", Exact(2), 9), wrong(Some(1)));
     let third = w.append_one(l, "s", Exact(1), 3);
     assert_eq!(w.append_one(l, "s", Exact(1), 3), third);
     assert_eq!(w.append_one(l, "s", Exact(0), 3), wrong(Some(2)));
     assert_eq!(done(&w.append_one(l, "s", StreamExists, 4)).0, Some(3));
-    // Two at once, the second of which is another one.
+    // A batch in which only the first event is a repeat.
     let two = Write::Append(vec![event(3), event(99)]);
     assert_eq!(w.write(l, true, "s", Exact(1), two), WriteStart::Now(wrong(Some(3))));
     let empty = w.write(l, true, "s", Exact(1), Write::Append(Vec::new()));
     assert_eq!(empty, WriteStart::Now(wrong(Some(3))));
     let large = ProposedEvent { data: vec![0; 1_048_577], ..event(50) };
     assert_eq!(w.write(l, true, "s", Any, Write::Append(vec![large])), WriteStart::Now(WriteOutcome::TooLarge));
-    // Deleted, and written again: numbers go on, what was is hidden.
+    // After a soft delete and a new append, revisions continue and the old events stay hidden.
     assert!(matches!(w.write(l, true, "s", Exact(3), Write::Delete), WriteStart::Pending(_)));
     w.pass(0.1);
     let read = |w: &World, from, direction| w.read_stream(l, true, "s", from, direction, 100);
@@ -338,7 +340,7 @@ fn expectations_and_repeats() {
     assert_eq!(done(&w.append_one(l, "s", NoStream, 5)).0, Some(4));
     let ReadOutcome::Found(page) = read(&w, StreamStart::Start, Direction::Forwards) else { panic!("it exists again") };
     assert_eq!((page.records.len(), page.first, page.last), (1, 4, 4));
-    // Rules of the stream.
+    // Retention settings.
     for id in 6..10 {
         w.append_one(l, "s", Any, id);
     }
@@ -351,12 +353,12 @@ fn expectations_and_repeats() {
         panic!("written")
     };
     assert_eq!(page.records.len(), 1, "a metastream shows its last event only");
-    // Gone for good.
+    // A tombstone is permanent.
     assert!(matches!(w.write(l, true, "s", Any, Write::Tombstone), WriteStart::Pending(_)));
     w.pass(0.1);
     assert_eq!(read(&w, StreamStart::Start, Direction::Forwards), ReadOutcome::StreamDeleted);
     assert_eq!(w.append_one(l, "s", Any, 70), WriteOutcome::StreamDeleted);
-    // Over the whole log: everything is there, epochs are not shown.
+    // `$all` contains every record except epoch records.
     let filter = CompiledFilter::stream_prefixes(&["s"]);
     let ReadOutcome::Found(all) = w.read_all(l, true, AllStart::Start, Direction::Forwards, Some(&filter), 100, None)
     else {
@@ -404,7 +406,7 @@ fn without_a_quorum_writes_time_out_and_then_are_not_taken() {
         w.pass_until(10.0, |w| matches!(w.writes[&id].outcome(), Some(WriteOutcome::TimedOut("Forwarding timeout"))));
     assert!(took.expect("it ends") > seconds(4.2));
     assert!(w.live(l) && w.live(3), "health is sticky");
-    // One comes back: writes work again.
+    // Writes succeed again once one voter returns.
     let generation = w.nodes[others[0]].generation;
     w.supervise(others[0], generation);
     w.pass_until(30.0, |w| w.leader().is_some()).expect("a quorum is back");
@@ -485,7 +487,7 @@ fn an_ex_leader_cuts_its_tail_with_an_extra_start_or_two() {
         let before = w.nodes[l].generation;
         w.supervise(l, before);
         w.pass_until(60.0, World::is_settled).expect("it rejoins");
-        // Each start and each end counts; the last start has no end.
+        // The generation increases at each start and each exit, and the last process has not exited.
         assert_eq!(w.nodes[l].generation - before, 2 * starts - 1, "{version}");
         assert_eq!(w.nodes[l].log.last_revision("s"), None);
     }
@@ -531,7 +533,7 @@ fn ec2_says_what_ec2_says() {
     assert_eq!(w.reachability(0), Reachability::Answers);
 }
 
-/// Kills, freezes and resigns at random while it writes; afterwards all that was acknowledged is there, everywhere, once.
+/// Kills, freezes and resigns nodes at random during writes. Every node must then have each acknowledged write once.
 #[test]
 fn nothing_acknowledged_is_lost_whatever_happens() {
     let mut exits = 0;
@@ -590,8 +592,8 @@ fn ten_minutes_pass_quickly() {
     assert!(w.is_settled() && w.elections() == 0);
 }
 
-/// After a change of leader, as ten recorded ones were: each voter's word about itself is right within two seconds; its view of who leads is late by
-/// seconds now and then, and that of a read-only replica more often and for longer.
+/// Matches ten recorded leader changes. Each voter reports its own state correctly within two seconds. Its view of the
+/// leader sometimes lags by seconds, and a read-only replica's view lags more often and for longer.
 #[test]
 fn what_nodes_say_of_themselves_is_quick_and_what_they_say_of_others_is_late() {
     let mut late = vec![vec![]; 3];
@@ -652,7 +654,7 @@ fn a_node_follows_the_instance_of_another_ec2() {
     let second = w.process_id(1);
     assert_ne!(second, first);
 
-    // Stopped and started between two looks.
+    // The instance is stopped and started between two observations.
     seen.instance_type = InstanceType::from("m6i.xlarge");
     w.follow_instance(1, &seen);
     w.pass_until(60.0, World::is_settled).unwrap();

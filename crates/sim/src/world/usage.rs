@@ -1,11 +1,11 @@
-//! What a node's machine has to do: the same each time, as nothing rests on it.
+//! The resource usage of a node's instance. It is constant, because no decision depends on it.
 
 use super::state::World;
 use crate::model::NodeIx;
 use esdb_rollout_core::domain::usage::Usage;
 
 impl World {
-    /// As the node's `/stats` tell it: half of its processors busy, and a third of its memory taken.
+    /// Returns the usage that a node's `/stats` reports: half of its vCPUs and a third of its memory.
     pub fn usage(&self, n: NodeIx) -> Option<Usage> {
         let machine = &self.nodes[n].machine;
         let has = self.facts.type_details(&machine.instance_type, &machine.architecture);

@@ -1,4 +1,4 @@
-//! Writes: what an expectation means, what is written, and when a client is told.
+//! Writes: expected-revision checks, idempotence, forwarding to the leader, and acknowledgement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use super::state::World;
 use crate::model::{ExpectedRevision, NodeIx, NotHandled, ProposedEvent, Record, Write, WriteOutcome};
 use esdb_rollout_core::domain::cluster::NodeState;
 
-/// How often the load of other clients is written, and a small one: each write costs a test in virtual time a dozen steps.
+/// The interval between batches of background load. A small load uses the longer interval, because each batch costs a
+/// test about a dozen simulation steps.
 const LOAD_INTERVAL: Duration = Duration::from_millis(100);
 const SMALL_LOAD_INTERVAL: Duration = Duration::from_millis(500);
-/// Bytes a second.
+/// The largest load that counts as small, in bytes per second.
 const SMALL_LOAD: u64 = 100_000;
 /// `MaxAppendSize`.
 const MAX_APPEND: usize = 1_048_576;
@@ -24,11 +25,11 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMIT_PHASE: &str = "Commit phase timeout.";
 const FORWARDING: &str = "Forwarding timeout";
 const CANCELED: &str = "Request canceled by server";
-/// Stream of the load.
+/// The stream that receives the background load.
 const LOAD_STREAM: &str = "load-1";
 
 impl PendingWrite {
-    /// How it ended, if it did.
+    /// Returns the outcome, if the write has finished.
     pub fn outcome(&self) -> Option<&WriteOutcome> {
         match &self.stage {
             Stage::Ended(outcome) => Some(outcome),
@@ -37,30 +38,30 @@ impl PendingWrite {
     }
 }
 
-/// What the leader makes of a write.
+/// The leader's decision on a write.
 enum Verdict {
     Ended(WriteOutcome),
-    /// Done once so many records are committed.
+    /// The write succeeds once this many records are committed.
     Written(usize, WriteOutcome),
 }
 
-/// Whether a stream is as expected.
+/// The result of the expected-revision check.
 enum Check {
-    /// It is: the event after its last gets this number.
+    /// The check passed. `next` is the revision of the first new event.
     Write { next: u64, undelete: bool },
-    /// The same events were written before, with these last number, position and index.
+    /// The same events were already written. The fields are the revision, position and log index of the last one.
     Again { last: u64, position: u64, at: usize },
-    /// It is not.
+    /// The check failed.
     Refused(WriteOutcome),
 }
 
-/// Bytes that a record takes in the log.
+/// Returns the size of a record in the log, in bytes.
 pub(super) fn record_size(stream: &str, data: usize, metadata: usize) -> u64 {
     (data + metadata + 2 * stream.len() + 100) as u64
 }
 
 impl World {
-    /// Writes, as one client request to node `n`.
+    /// Submits one write request to node `n`.
     pub fn write(
         &mut self,
         n: NodeIx,
@@ -71,7 +72,7 @@ impl World {
     ) -> WriteStart {
         let Some(p) = self.nodes[n].up() else { return not_handled(NotHandled::NotReady) };
         match p.state {
-            // It awaits its volume, and the client gives up.
+            // The write blocks on the volume until the client times out.
             NodeState::Leader if self.nodes[n].volume_hangs => {
                 let write = self.pend(n, Stage::Forwarded { leader: n, request: None });
                 self.schedule(COMMIT_TIMEOUT, Event::ForwardTimesOut { write });
@@ -106,7 +107,7 @@ impl World {
             | NodeState::PreReadOnlyReplica
             | NodeState::ReadOnlyReplica
             | NodeState::ReadOnlyLeaderless => {
-                // Without users everybody is the system user, whose writes replicas forward as well.
+                // Without authentication every client is the system user, whose writes read-only replicas also forward.
                 let leader = p.leader.map_or(n, |(leader, _)| leader);
                 let request = Some(Request { stream: stream.to_owned(), expected, write });
                 let write = self.pend(n, Stage::Forwarded { leader, request });
@@ -130,7 +131,7 @@ impl World {
         }
     }
 
-    /// The outcome of a write that was pending; `None` while it still is. It is forgotten once it was given.
+    /// Removes and returns the outcome of a pending write, or returns `None` if the write is still in progress.
     pub fn write_outcome(&mut self, id: WriteId) -> Option<WriteOutcome> {
         let pending = self.writes.get(&id)?;
         if self.nodes[pending.client].frozen {
@@ -148,7 +149,7 @@ impl World {
         id
     }
 
-    /// The node that a forwarded write is on its way to.
+    /// Returns the node that a write is being forwarded to.
     pub(super) fn forwarded_to(&self, write: WriteId) -> Option<NodeIx> {
         match self.writes.get(&write)?.stage {
             Stage::Forwarded { leader, .. } => Some(leader),
@@ -163,7 +164,7 @@ impl World {
         let (leader, request) = (*leader, request.take());
         let Some(request) = request else { return };
         if self.own_state(leader) != NodeState::Leader || self.nodes[leader].volume_hangs {
-            // Nobody answers: the forwarding node waits until its time is over.
+            // The request is dropped, so the forwarding node waits until it times out.
             return;
         }
         let stage = match self.write_at_leader(leader, &request.stream, request.expected, request.write) {
@@ -186,7 +187,7 @@ impl World {
         }
     }
 
-    /// Tells who waits for what is committed now.
+    /// Completes the pending writes that are now committed.
     pub(super) fn complete_writes(&mut self, n: NodeIx) {
         let committed = self.nodes[n].committed;
         let mut some = false;
@@ -222,7 +223,7 @@ impl World {
         }
     }
 
-    /// A leader stops leading: what was in flight is cancelled, though it may yet be replicated.
+    /// Cancels the in-flight writes of a leader that steps down. They may still be replicated.
     pub(super) fn cancel_writes(&mut self, n: NodeIx) {
         for pending in self.writes.values_mut() {
             if let Stage::Written { leader, .. } = pending.stage
@@ -231,7 +232,7 @@ impl World {
                 pending.stage = if pending.client == n {
                     Stage::Ended(WriteOutcome::TimedOut(CANCELED))
                 } else {
-                    // Its own client hears nothing; the forwarding node waits on.
+                    // The leader sends no response, so the forwarding node keeps waiting.
                     Stage::Forwarded { leader, request: None }
                 };
             }
@@ -239,7 +240,7 @@ impl World {
         self.touch();
     }
 
-    /// A process is gone, and the connections of its clients with it.
+    /// Fails the pending writes of clients whose connections closed because the process exited.
     pub(super) fn end_writes_of(&mut self, n: NodeIx) {
         for pending in self.writes.values_mut() {
             if pending.client == n && !matches!(pending.stage, Stage::Ended(_)) {
@@ -292,7 +293,7 @@ impl World {
         Verdict::Written(self.nodes[n].log.len(), WriteOutcome::Done { last_revision: Some(last), position })
     }
 
-    /// Compares a stream with what is expected of it (`IndexWriter.CheckCommit`).
+    /// Checks the expected revision of a stream (`IndexWriter.CheckCommit`).
     fn check(&self, n: NodeIx, stream: &str, expected: ExpectedRevision, events: &[ProposedEvent]) -> Check {
         let log = &self.nodes[n].log;
         let current = log.last_revision(stream);
@@ -319,7 +320,7 @@ impl World {
         }
     }
 
-    /// Whether the stream holds exactly these events from `first` on.
+    /// Checks whether the stream already has exactly these events, starting at revision `first`.
     fn check_again(&self, n: NodeIx, stream: &str, first: u64, events: &[ProposedEvent]) -> Option<Check> {
         let log = &self.nodes[n].log;
         let mut found = None;
@@ -330,7 +331,7 @@ impl World {
         found
     }
 
-    /// Whether these events were written of late, by id. `None`: they were not.
+    /// Checks the id cache for a recent write of these events. Returns `None` if there was none.
     fn check_ids(&self, n: NodeIx, stream: &str, events: &[ProposedEvent]) -> Option<Check> {
         let ids = &self.nodes[n].process.as_ref()?.ids;
         let mut known = events.iter().map(|e| ids.revision(&e.id, stream));
@@ -372,7 +373,7 @@ impl World {
         Verdict::Written(self.nodes[n].log.len(), WriteOutcome::Done { last_revision: Some(DELETED), position })
     }
 
-    /// What refuses a write that has no events of its own.
+    /// Checks the expected revision of a delete or tombstone, and returns the failure, if any.
     fn check_no_events(&self, n: NodeIx, stream: &str, expected: ExpectedRevision) -> Option<WriteOutcome> {
         match self.check(n, stream, expected, &[]) {
             Check::Refused(outcome) => Some(outcome),
@@ -393,7 +394,7 @@ impl World {
         self.write_record(n, &metastream, revision, &event, 0)
     }
 
-    /// Appends one record that takes `more` bytes beyond its content, and says its position.
+    /// Appends one record, padded by `more` bytes, and returns its position.
     fn write_record(&mut self, n: NodeIx, stream: &str, revision: u64, event: &ProposedEvent, more: u64) -> u64 {
         let position = self.nodes[n].log.end();
         let record = Record {
@@ -412,7 +413,7 @@ impl World {
         position
     }
 
-    /// Writes one record that takes `bytes` in the log, as another client would.
+    /// Writes one filler record of `bytes` bytes, simulating another client.
     fn write_filler(&mut self, n: NodeIx, bytes: u64) {
         let revision = self.nodes[n].log.last_revision(LOAD_STREAM).map_or(0, |r| r + 1);
         let id: Uuid = self.random.ids.uuid();
@@ -423,7 +424,7 @@ impl World {
         self.write_record(n, LOAD_STREAM, revision, &event, more);
     }
 
-    /// The load of other clients, as long as somebody leads.
+    /// Writes the next batch of background load, if there is a working leader.
     pub(super) fn load(&mut self) {
         let leader = self.leader().filter(|&n| !self.nodes[n].frozen && !self.nodes[n].volume_hangs);
         if let Some(n) = leader {
@@ -437,7 +438,7 @@ impl World {
         if self.config.load_bytes_per_second <= SMALL_LOAD { SMALL_LOAD_INTERVAL } else { LOAD_INTERVAL }
     }
 
-    /// The log that exists at the start: pieces small enough that fetching it shows progress.
+    /// Writes the initial log, in records small enough for a catch-up to show progress.
     pub(super) fn write_initial_log(&mut self, n: NodeIx) {
         let mut left = self.config.initial_log_bytes;
         let piece = (left / 256).max(4 << 20);

@@ -1,4 +1,4 @@
-//! One event.
+//! AtomPub handlers that read a single event or a stream's metadata.
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -36,7 +36,7 @@ pub(super) async fn metadata(
     asked.respond(outcome)
 }
 
-/// The number of an event; none for the last.
+/// Parses an event number. `head`, the last event, yields `None`.
 fn numbered(text: &str) -> Result<Option<u64>, Refusal> {
     if text == "head" {
         return Ok(None);

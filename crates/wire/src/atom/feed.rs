@@ -15,10 +15,10 @@ use crate::read::{LINK, linked, target};
 use crate::users::ALL;
 use esdb_rollout_sim::model::{AllStart, Direction, NotHandled, ReadOutcome, Record, StreamStart};
 
-/// Events of a page, where no number is asked for.
+/// The default page size.
 const COUNT: u64 = 20;
 
-/// How much of its event an entry holds.
+/// How much of an event is embedded in its feed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Embed {
     None,
@@ -42,12 +42,12 @@ impl Embed {
     }
 }
 
-/// A page in the order of its feed, and what leads on from it.
+/// A page of events in feed order, with its navigation links.
 pub(super) struct Page {
     records: Vec<Record>,
     updated: Option<i64>,
     head: bool,
-    /// Relation and address after the stream's own.
+    /// The relation of each link and its path relative to the stream's URL.
     links: Vec<(&'static str, String)>,
     tag: Option<String>,
     own_tag: Option<String>,
@@ -92,7 +92,7 @@ struct Feed<'a> {
     entries: Vec<Entry>,
 }
 
-/// An event in a feed, or alone.
+/// An event, either within a feed or as a standalone document.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Entry {
@@ -126,16 +126,16 @@ struct Rich {
     position_stream_id: String,
 }
 
-/// A moment as the server writes it.
+/// Formats .NET ticks as the server does.
 pub(super) fn moment(ticks: i64) -> String {
     jiff::Timestamp::from_nanosecond(i128::from(ticks) * 100).unwrap_or(jiff::Timestamp::MIN).to_string()
 }
 
-/// The moment of a feed without events: the beginning of the server's calendar.
+/// The timestamp of an empty feed: .NET's minimum date.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
 impl Entry {
-    /// An entry for this record; of a link, for what it leads to, if links are followed.
+    /// Builds the entry for a record. If `resolves` is set, a link's entry describes its target.
     pub fn of(asked: &Asked, record: &Record, resolves: bool, embed: Embed, alone: bool) -> Entry {
         let link = (resolves && record.event_type == LINK).then_some(record);
         let event = if link.is_some() { target(&asked.node, record) } else { Some(record.clone()) };
@@ -190,7 +190,7 @@ impl Rich {
     }
 }
 
-/// What a page starts at.
+/// The starting point of a page.
 enum From {
     Head,
     At(String),
@@ -288,13 +288,13 @@ async fn page(
     Ok(asked.found(format.content_type(), found.tag, cache, text(&feed)?))
 }
 
-/// JSON as the server prints it.
+/// Serializes JSON with the server's formatting.
 pub(super) fn text(value: &impl Serialize) -> Result<String, Refusal> {
     let compact = serde_json::to_string(value).map_err(|error| Refusal::Bad(error.to_string()))?;
     Ok(json::indented(&compact))
 }
 
-/// How a page is read.
+/// The parameters of a page read.
 struct Reader<'a> {
     asked: &'a Asked,
     format: Format,
@@ -308,7 +308,7 @@ impl Reader<'_> {
         if stream == ALL { self.read_all(from) } else { self.read_stream(stream, from) }
     }
 
-    /// Waits for events as long as the client wants to (`ES-LongPoll`, seconds).
+    /// Waits for events for the number of seconds given in `ES-LongPoll`.
     async fn poll(&self, stream: &str, from: &From, mut found: Page) -> Result<Page, Refusal> {
         let Some(given) = self.asked.header("longpoll") else { return Ok(found) };
         let seconds = given.parse::<u32>().ok().filter(|s| *s > 0).ok_or_else(|| self.asked.malformed("LongPoll"))?;
@@ -366,7 +366,7 @@ impl Reader<'_> {
         match direction {
             Direction::Forwards => {
                 let start = start.unwrap_or_default();
-                // A page of numbers that have gone holds none of those that follow it.
+                // A page covers a fixed range of revisions. Later events do not replace truncated ones.
                 records.retain(|r| r.revision < start.saturating_add(count));
                 ends = start.saturating_add(count) > page.last;
                 full = !ends || start + count == page.last + 1;
@@ -441,12 +441,12 @@ impl Reader<'_> {
                 records.first().map(|r| r.created_ticks)
             }
         };
-        // The head of all is not told.
+        // The server never sets `headOfStream` for `$all`.
         Ok(Page { records, updated, head: false, links, tag: (!full).then(|| self.format.tag(end)), own_tag: None })
     }
 }
 
-/// A position as addresses have it: commit and prepare position, sixteen digits each.
+/// Formats a position for a URL: the commit and prepare positions, as 16 hexadecimal digits each.
 fn shown(position: u64) -> String {
     format!("{position:016X}{position:016X}")
 }
@@ -458,7 +458,7 @@ fn position(text: &str) -> Option<u64> {
     Some(commit)
 }
 
-/// Which formats there are: the answer to who asks for none.
+/// Returns the description document, which lists the formats for a client that requested none.
 fn described(asked: &Asked, stream: &str) -> Response {
     let named =
         asked.headers.get("accept").is_some_and(|a| a.as_bytes().starts_with(b"application/vnd.eventstore.streamdesc"));
@@ -477,7 +477,7 @@ fn described(asked: &Asked, stream: &str) -> Response {
     answer(&asked.node.version, status, Some(asked.methods), Some(Format::Description.content_type()), body)
 }
 
-/// One event, by number or the last.
+/// Reads the event with this number, or the last event.
 pub(super) fn one(asked: &Asked, stream: &str, number: Option<u64>) -> Result<Record, Refusal> {
     let node = &asked.node;
     let at = number.map_or(StreamStart::End, StreamStart::Revision);

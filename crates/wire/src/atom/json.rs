@@ -1,4 +1,4 @@
-//! JSON as the server treats it: events in a request, and indented text whose order and numbers stay as they are.
+//! JSON handling that matches the server's: parsing posted events, and indenting without changing key order or numbers.
 
 use axum::body::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ struct Incoming<'a> {
     metadata: Option<&'a RawValue>,
 }
 
-/// The events of a request.
+/// Parses the events in a request body.
 pub(super) fn events(body: &Bytes) -> Result<Vec<ProposedEvent>, String> {
     let incoming: Vec<Incoming<'_>> =
         serde_json::from_slice(body).map_err(|_| "Write request body invalid.".to_owned())?;
@@ -33,7 +33,7 @@ pub(super) fn events(body: &Bytes) -> Result<Vec<ProposedEvent>, String> {
     incoming.into_iter().map(event).collect::<Result<_, &str>>().map_err(str::to_owned)
 }
 
-/// What is stored: objects and lists as indented JSON, texts as they are, and whether it is JSON.
+/// Returns the bytes to store and whether they are JSON. Objects and arrays are indented; strings are stored unquoted.
 fn bytes(raw: &str) -> (Vec<u8>, bool) {
     match serde_json::from_str::<String>(raw) {
         Ok(text) => (text.into_bytes(), false),
@@ -42,7 +42,7 @@ fn bytes(raw: &str) -> (Vec<u8>, bool) {
     }
 }
 
-/// Valid JSON with a line for each value, two spaces a level.
+/// Reformats valid JSON with one value per line and two spaces per level.
 pub(super) fn indented(json: &str) -> String {
     let mut out = String::with_capacity(json.len() * 2);
     let (mut depth, mut in_text, mut escaped, mut opened) = (0_usize, false, false, false);
@@ -102,7 +102,7 @@ impl Content {
     }
 }
 
-/// JSON as it is; what is none, as text. Nobody looked at it when it was appended.
+/// Returns a payload as raw JSON, or as a JSON string if it is invalid. Payloads are not validated on append.
 pub(super) fn value(bytes: &[u8]) -> Box<RawValue> {
     let text = utf8(bytes);
     let quoted = || serde_json::value::to_raw_value(&text);

@@ -1,4 +1,4 @@
-//! The messages and services of `proto/*.proto`, generated. `tests/wire/codegen.rs` keeps them in step.
+//! Messages and services generated from `proto/*.proto`. `tests/wire/codegen.rs` checks that they are up to date.
 
 #![allow(
     missing_docs,
