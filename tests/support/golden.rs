@@ -1,6 +1,6 @@
-//! Texts that are kept.
+//! Golden-file comparison for tests.
 
-/// Compares a text with the one that is kept in `tests/fixtures/golden`, or keeps it from now on.
+/// Compares text with its file in `tests/fixtures/golden`. With `ESDB_ROLLOUT_REFRESH_GOLDEN` set, rewrites the file.
 pub fn golden(name: &str, found: &str) {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/golden").join(name);
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_GOLDEN").is_some() {

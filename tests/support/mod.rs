@@ -1,4 +1,4 @@
-//! A small simulated cluster on loopback ports.
+//! Shared test helpers that run a small simulated cluster on loopback ports.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 pub mod recorded;
@@ -15,16 +15,17 @@ use esdb_rollout::sim::world::{SimWorld, World};
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
-/// Longest that a test waits for something that must come.
+/// The timeout for anything that a test expects to happen.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Free addresses on this machine, with ports that no client's socket gets by chance: below the ranges that systems give out by themselves.
+/// Returns free loopback addresses. The ports are below the ephemeral range, so no client socket can take them.
 pub fn free_addresses(count: usize) -> Vec<Address> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let free = || {
         let at = 10_000 + (std::process::id() * 97 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
         let port = u16::try_from(at).unwrap();
-        // It must not listen: a process that another test starts just now holds a copy of it for a moment, and would keep the port.
+        // Bind without listening. A process that another test forks briefly inherits the socket, and a listening
+        // socket would keep the port busy.
         let probe = TcpSocket::new_v4().unwrap();
         probe.set_reuseaddr(true).unwrap();
         probe.bind(([127, 0, 0, 1], port).into()).ok().map(|()| Address::new("127.0.0.1", port))
@@ -32,7 +33,7 @@ pub fn free_addresses(count: usize) -> Vec<Address> {
     std::iter::repeat_with(free).flatten().take(count).collect()
 }
 
-/// Three voters and a replica.
+/// Returns a configuration with three voters and one read-only replica.
 pub fn config(version: &str) -> WorldConfig {
     WorldConfig {
         seed: 7,
@@ -55,7 +56,7 @@ pub fn config(version: &str) -> WorldConfig {
     }
 }
 
-/// The users that a server makes, and two more: one that operates, and one without groups.
+/// Returns the server's default users, plus `operator` in the `$ops` group and `worker` in no group.
 pub fn users() -> Vec<User> {
     vec![
         User::new("admin", "changeit", &[ADMINS]),
@@ -65,7 +66,7 @@ pub fn users() -> Vec<User> {
     ]
 }
 
-/// A served cluster.
+/// A simulated cluster that is listening on loopback.
 pub struct Cluster {
     pub world: SimWorld,
     pub wire: WireCluster,
@@ -80,7 +81,7 @@ impl Cluster {
         Cluster { world, wire, addresses }
     }
 
-    /// An insecure cluster with AtomPub on.
+    /// Starts an insecure cluster with AtomPub enabled.
     pub async fn start_with_atom_pub(config: WorldConfig) -> Cluster {
         let addresses = config.addresses.clone();
         let world = SimWorld::new(World::new(config));
@@ -89,12 +90,13 @@ impl Cluster {
         Cluster { world, wire, addresses }
     }
 
-    /// A secure cluster with AtomPub on: node `n` has a certificate for `names(n)`. Its CA's certificate comes with it.
+    /// Starts a secure cluster with AtomPub enabled, and returns it with its CA certificate. The certificate of node `n`
+    /// is valid for `names(n)`.
     pub async fn start_secure(config: WorldConfig, names: impl Fn(NodeIx) -> Vec<String>) -> (Cluster, String) {
         Cluster::start_hardened(config, names, Hardening::default()).await
     }
 
-    /// The same, whose nodes keep more to themselves.
+    /// Like [`Self::start_secure`], with hardening options.
     pub async fn start_hardened(
         config: WorldConfig,
         names: impl Fn(NodeIx) -> Vec<String>,
@@ -138,14 +140,14 @@ impl Cluster {
         format!("esdb://{}?tls=false&maxDiscoverAttempts=5&discoveryInterval=100&gossipTimeout=1000", hosts.join(","))
     }
 
-    /// Waits until the world is as told.
+    /// Waits until `holds` is true, and panics after [`PATIENCE`].
     pub async fn until(&self, what: &str, holds: impl Fn(&mut World) -> bool) {
         let wait = self.world.until(|w| holds(w).then_some(()));
         timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
     }
 }
 
-/// Whether all nodes that answer have all that the leader has, and know that it is committed.
+/// Returns whether all nodes that serve reads have the same commit position.
 pub fn all_know_all(world: &mut World) -> bool {
     let end = |world: &mut World, n| match world.read_all(n, false, AllStart::End, Direction::Forwards, None, 0, None) {
         ReadOutcome::Found(page) => Some(page.next),

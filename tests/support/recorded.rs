@@ -1,23 +1,23 @@
-//! The recordings of real clusters in `tests/fixtures/recorded`, and which of their lines the simulated nodes do not answer alike.
+//! The recordings of real clusters in `tests/fixtures/recorded`, and the known differences of the simulator.
 
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
-/// A line.
+/// One recorded request with its response.
 pub type Recording = Map<String, Value>;
 
-/// A file of recordings: one call or request and its answer a line.
+/// A file with one recording per line.
 pub struct File {
-    /// Its name in `tests/fixtures/recorded`.
+    /// The file name in `tests/fixtures/recorded`.
     pub name: &'static str,
-    /// What was asked.
+    /// A description of the requests, used as a heading in `docs/simulator.md`.
     pub what: &'static str,
     /// The test that replays it.
     pub replayed_by: &'static str,
-    /// Lines that are not answered alike: the case, the callers (all, if none is named), and what is said instead.
+    /// Recordings that the simulator does not reproduce: the case, the callers (empty means all) and the explanation.
     pub excused: &'static [(&'static str, &'static [&'static str], &'static str)],
-    /// Lines that are answered alike but for what is said here.
+    /// Recordings that the simulator reproduces with a caveat: the case and the caveat.
     pub noted: &'static [(&'static str, &'static str)],
 }
 
@@ -99,18 +99,18 @@ pub const HTTP_SECURE: File = File {
     noted: &[],
 };
 
-/// All of them.
+/// All recording files.
 pub const FILES: &[File] = &[GRPC, BATCH_APPEND, HTTP, HTTP_26_1, GRPC_SECURE, HTTP_SECURE];
 
 impl File {
-    /// Its lines.
+    /// Reads the file's recordings.
     pub fn lines(&self) -> Vec<Recording> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/recorded").join(self.name);
         let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         text.lines().map(|line| serde_json::from_str(line).expect("a recording")).collect()
     }
 
-    /// Why a line is not answered as recorded, if it is not.
+    /// Returns the explanation if the simulator does not reproduce a recording.
     pub fn excuse(&self, recording: &Recording) -> Option<&'static str> {
         let text = |key: &str| recording.get(key).and_then(Value::as_str).unwrap_or_default();
         let (case, caller) = (text("case"), text("as"));
@@ -120,7 +120,7 @@ impl File {
 }
 
 impl File {
-    /// What the documentation says of a line.
+    /// Returns the text that `docs/simulator.md` shows for a recording.
     pub fn told(&self, recording: &Recording) -> &'static str {
         let case = recording.get("case").and_then(Value::as_str).unwrap_or_default();
         let noted = || self.noted.iter().find(|(c, _)| *c == case).map(|(_, note)| *note);
@@ -128,8 +128,8 @@ impl File {
     }
 }
 
-/// A header's value without what differs from process to process, the hash of the content type in a tag, and without the space at its
-/// end that some readers keep.
+/// Normalizes a header value for comparison. Removes the content type hash from an ETag, because it differs between
+/// processes, and trailing whitespace, which only some clients keep.
 pub fn comparable(header: &str, value: &str) -> String {
     match value.split_once(';') {
         Some((version, _)) if header.eq_ignore_ascii_case("ETag") => version.to_owned(),
@@ -137,7 +137,7 @@ pub fn comparable(header: &str, value: &str) -> String {
     }
 }
 
-/// A text without the id of a scavenge, which is each cluster's own.
+/// Removes the scavenge id from a response body, because it differs between clusters.
 pub fn without_its_id(body: &str) -> &str {
     if body.starts_with("ScavengeId: ") && body.len() == 48 { "ScavengeId: " } else { body }
 }

@@ -1,4 +1,4 @@
-//! The node calls over real HTTP, against a server of a few lines.
+//! Tests of the node admin adapter over real HTTP, against a minimal stub server.
 #![cfg(feature = "esdb")]
 #![expect(clippy::disallowed_methods, reason = "a test measures how long a call took")]
 
@@ -18,7 +18,7 @@ use esdb_rollout::ports::{ClusterAdmin, EventLog, NodeError};
 use esdb_rollout::sim::wire::{Certificates, Options, Security, serve_nodes};
 use esdb_rollout::sim::world::{SimWorld, World};
 
-/// A request as the server saw it: method and path, user, body.
+/// A request that the stub received: method and path, `Authorization` header, and body.
 type Seen = (String, Option<String>, Vec<u8>);
 
 #[derive(Clone)]
@@ -53,14 +53,14 @@ fn json(text: &str) -> Response<Body> {
     Response::builder().header("content-type", "application/json").body(body).unwrap()
 }
 
-/// The answer of a gRPC server that fails or succeeds before it sends a message.
+/// Builds a trailers-only gRPC response, which has a status but no message.
 fn grpc(code: u8, message: &str) -> Response<Body> {
     let builder =
         Response::builder().header("content-type", "application/grpc").header("grpc-status", code.to_string());
     builder.header("grpc-message", message).body(Body::empty()).unwrap()
 }
 
-/// The answer of a gRPC server that sends an empty message, and its status in the trailers.
+/// Builds a gRPC response with an empty message and the status in the trailers.
 fn grpc_with_trailers(code: u16) -> Response<Body> {
     use http_body_util::BodyExt;
     let mut trailers = axum::http::HeaderMap::new();
@@ -127,7 +127,7 @@ async fn a_node_says_on_which_disk_its_database_lies_where_it_can_tell() {
     let rows: [(Answer, Option<Disk>); 8] = [
         (|_| stats(include_str!("../fixtures/recorded/stats-23.10.5.json")), told(3_145_572_352)),
         (|_| stats(include_str!("../fixtures/recorded/stats-24.10.14.json")), told(2_877_132_800)),
-        // A server that could not tell.
+        // The server could not determine its disk.
         (
             |_| {
                 json(
@@ -148,7 +148,7 @@ async fn a_node_says_on_which_disk_its_database_lies_where_it_can_tell() {
     }
 }
 
-/// Whoever says nothing of its process is no trouble; whoever gives no answer is asked again.
+/// A missing start time is not an error. An unavailable node is, so that the caller retries.
 #[tokio::test]
 async fn a_node_that_does_not_say_when_its_process_began() {
     let nothing: [fn(&str) -> Response<Body>; 8] = [
@@ -220,7 +220,7 @@ async fn refusals_by_either_door() {
 
 #[tokio::test]
 async fn a_closed_port_is_refused() {
-    // No other test listens at this address: the port stays closed.
+    // No other test listens on this address, so the port stays closed.
     let listener = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
     let node = Address::new("127.0.0.2", listener.local_addr().unwrap().port());
     drop(listener);
@@ -231,7 +231,7 @@ async fn a_closed_port_is_refused() {
 
 #[tokio::test]
 async fn a_frozen_node_times_out() {
-    // Accepts by its backlog, and never answers.
+    // The kernel accepts connections into the backlog, but nothing responds.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     let admin = admin();
@@ -254,7 +254,7 @@ async fn a_server_that_speaks_no_http_is_something_else() {
     assert!(matches!(error, NodeError::Other { .. }), "{error}");
 }
 
-/// What came was "received corrupt message" and "invalid HTTP version".
+/// Without this diagnosis, the errors would be "received corrupt message" and "invalid HTTP version".
 #[tokio::test]
 async fn a_node_that_is_called_the_wrong_way_round_is_named_with_the_key_to_set() {
     let (plain, _) = serve(healthy).await;

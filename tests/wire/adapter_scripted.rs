@@ -1,4 +1,5 @@
-//! What no real cluster does on demand: answers of the store, one by one, and what is left of the client's threads.
+//! Tests of the event store adapter against a scripted server, which produces response sequences that a real cluster
+//! cannot produce on demand. They also check that the client leaks no threads.
 #![cfg(target_os = "linux")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +25,7 @@ use uuid::Uuid;
 
 type Responses<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send>>;
 
-/// What the server does with an append.
+/// The scripted response to one append.
 #[derive(Clone, Debug)]
 enum Step {
     Fails(Status),
@@ -34,7 +35,7 @@ enum Step {
     Succeeds(u64),
 }
 
-/// What the stream holds where our event would stand.
+/// The event that the stream contains at the revision that the test appends to.
 #[derive(Clone, Copy)]
 enum Held {
     Ours,
@@ -45,9 +46,9 @@ enum Held {
 #[derive(Clone, Default)]
 struct Script {
     steps: Arc<Mutex<VecDeque<Step>>>,
-    /// The event whose appends are answered so. One of before may still be under way when its client has given up.
+    /// The event that `steps` applies to. An append of an earlier event can still arrive after its client has timed out.
     event: Arc<Mutex<Uuid>>,
-    /// Ids of the events of each append that came.
+    /// The event ids of each append received.
     appends: Arc<Mutex<Vec<Vec<String>>>>,
     /// Ids of the events that the stream holds from revision 5 on.
     holds: Arc<Mutex<Vec<Uuid>>>,
@@ -77,7 +78,7 @@ impl Streams for Script {
         let options = request.into_inner().options.unwrap();
         let content = if matches!(options.count_option, Some(read_req::options::CountOption::Subscription(_))) {
             *self.subscriptions.lock().unwrap() += 1;
-            // Then the end, with OK: the client library spins on that.
+            // The stream then ends with OK, which makes the client library busy-loop.
             vec![read_resp::Content::Confirmation(read_resp::SubscriptionConfirmation { subscription_id: "x".into() })]
         } else {
             let held = self.holds.lock().unwrap();
@@ -151,7 +152,7 @@ impl Streams for Script {
 
 fn threads(prefix: &str) -> usize {
     let tasks = std::fs::read_dir("/proc/self/task").unwrap();
-    // A thread may end between the listing and the look.
+    // A thread may exit between listing the directory and reading its name.
     tasks
         .filter_map(|t| std::fs::read_to_string(t.ok()?.path().join("comm")).ok())
         .filter(|c| c.starts_with(prefix))
@@ -175,7 +176,7 @@ fn event(id: Uuid) -> NewEvent {
     NewEvent { id, event_type: "T".into(), data: json!(id), metadata: Value::Null }
 }
 
-/// Threads are counted for a whole process, so this test has one of its own.
+/// Threads are counted per process, so the test runs in a child process.
 #[test]
 fn scripted_answers_in_a_process_of_their_own() {
     let tests = std::env::current_exe().expect("this binary");
@@ -200,7 +201,7 @@ async fn scripted_answers() {
     let (s, four) = (StreamName::from("s"), Expected::Exact(Revision(4)));
     let aborted = || Step::Fails(Status::aborted("Operation timed out: Request canceled by server"));
 
-    // Unknown, then a conflict with what we sent ourselves: it was written.
+    // An unknown outcome followed by a conflict with our own event means that the append succeeded.
     let (script, log) = (&script, &log);
     let s = &s;
     let run = |steps: Vec<Step>, holds: Held| async move {
@@ -232,20 +233,20 @@ async fn scripted_answers() {
     assert_eq!(result, conflict);
     let (result, tries, _) = run(vec![aborted(), Step::Succeeds(5)], Held::Nothing).await;
     assert_eq!((result, tries), (Ok(5), 2));
-    // A hung call is given up by our own time-out, and sent again by another client.
+    // The adapter times out a hanging call and retries with a new client.
     let (result, tries, _) = run(vec![Step::Hangs, Step::Succeeds(5)], Held::Nothing).await;
     assert_eq!((result, tries), (Ok(5), 2));
-    // After 4.4 s a fourth try could not be answered in time. It is not made, so the outcome and its reason stay known.
+    // After 4.4 s, a fourth attempt could not finish in time. It is skipped, so the outcome and its reason stay known.
     let (result, tries, _) = run(vec![Step::NotReadyAfter(Duration::from_millis(1360)); 4], Held::Nothing).await;
     assert!(
         matches!(&result, Err(AppendError::Unavailable { found, .. }) if found.contains("Not Ready")) && tries == 3,
         "{result:?} after {tries} tries"
     );
-    // Nothing but "not ready": nothing was written, and that is said when time is over.
+    // If every response is "not ready", the timeout error states that nothing was written.
     let (result, tries, took) = run(vec![], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Unavailable { .. })), "{result:?}");
     assert!(tries > 5 && took > Duration::from_secs(4), "{tries} tries in {took:?}");
-    // One unknown outcome stays unknown, whatever comes after it.
+    // After one unknown outcome, later failures leave the result unknown.
     let (result, _, _) = run(vec![aborted()], Held::Nothing).await;
     assert!(matches!(result, Err(AppendError::Unknown { .. })), "{result:?}");
     let refusal = || Step::Fails(Status::invalid_argument("Maximum Append Size Exceeded"));
@@ -262,13 +263,13 @@ async fn scripted_answers() {
         "{result:?}"
     );
 
-    // Data that is no JSON, and the fraction of the second.
+    // A read handles non-JSON data and keeps fractional seconds.
     *script.holds.lock().unwrap() = vec![fresh_id()];
     let read = log.read(s, Revision(5), 1).await.unwrap();
     assert_eq!((read[0].is_json, &read[0].data, &read[0].metadata), (false, &Value::Null, &Value::Null));
     assert_eq!(read[0].created, "2023-11-14T22:13:20.1234567Z".parse().unwrap());
 
-    // A subscription that the server ends with OK is made anew, and leaves no thread that spins.
+    // If the server ends a subscription with OK, the adapter resubscribes and leaves no busy-looping thread.
     let mut feed = log.subscribe(StartFrom::Beginning, &["x-"]).await;
     for _ in 0..3 {
         let item = timeout(Duration::from_secs(5), feed.recv()).await.expect("the end is noticed").unwrap();

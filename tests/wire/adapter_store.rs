@@ -1,4 +1,4 @@
-//! The store of events over real gRPC, against the simulated cluster's wire face.
+//! Tests of the event store adapter over real gRPC, against the simulated cluster.
 #![cfg(feature = "esdb")]
 
 use std::time::Duration;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::support::free_addresses;
 
-/// What a call may take: its budget of 5 s, and some slack for a busy machine.
+/// The maximum duration of a call: the adapter's 5 s timeout, plus slack for a busy machine.
 const BUDGET: Duration = Duration::from_millis(5800);
 
 struct Store {
@@ -100,7 +100,7 @@ fn after(n: u64) -> Expected {
     Expected::Exact(Revision(n))
 }
 
-/// The next event; reconnections and the end of the past are passed over.
+/// Returns the number in the next event, skipping all other subscription messages.
 async fn next_event(feed: &mut mpsc::Receiver<Feed>) -> u64 {
     loop {
         match timeout(Duration::from_secs(45), feed.recv()).await.expect("silence").expect("the feed never ends") {
@@ -147,7 +147,7 @@ async fn appends_and_reads() {
     assert_eq!((found.len(), looked), (0, 3));
 }
 
-/// Other people's events may have megabytes each: as far as time reaches, and never with an error.
+/// Other applications' events can be megabytes each. The read returns what it scanned before the timeout, not an error.
 #[tokio::test(flavor = "multi_thread")]
 async fn read_back_ends_in_time_where_events_are_large() {
     let store = store().await;
@@ -229,7 +229,7 @@ async fn a_subscription_has_no_gap_and_nothing_twice_while_leaders_come_and_go()
     assert_eq!(next_event(&mut tail).await, 7);
     assert_eq!(next_event(&mut feed).await, 7);
 
-    // Where nothing passes the filter, it is told how far the log was looked at.
+    // When no event matches the filter, the subscription still reports checkpoints.
     let other = stream("other");
     let begin = store.log.end_of_log().await.unwrap().unwrap();
     for last in (0..1100).step_by(100) {
@@ -284,7 +284,7 @@ async fn a_leader_that_resigns_or_dies_is_left_within_the_budget() {
     assert!(all.iter().map(|e| e.data["n"].as_u64().unwrap()).eq(0..4));
 }
 
-/// As after an update that moved the leader away from it.
+/// This happens after an update has moved leadership away from the configured node.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_is_one_address_is_followed_from_there_to_its_leader() {
     let store = store().await;
@@ -299,7 +299,7 @@ async fn a_store_that_is_one_address_is_followed_from_there_to_its_leader() {
     assert!(matches!(&first, Some(Feed::Event(event)) if event.data["n"] == 1), "{first:?}");
 }
 
-/// One name stands for the whole store, and the first address behind it is that of a machine that answers no more.
+/// The connection string names a single node for discovery, and that node then stops responding.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_one_node_that_the_connection_string_names_is_needed_once() {
     let store = store().await;

@@ -1,4 +1,4 @@
-//! AtomPub on the simulated nodes, as `curl` speaks it: what the recordings do not show is as in the server's documentation.
+//! Tests of the simulator's AtomPub API. Behaviour that the recordings do not cover follows the server's documentation.
 #![cfg(feature = "esdb")]
 
 use reqwest::{Method, RequestBuilder, Response};
@@ -29,7 +29,7 @@ async fn feed(http: &reqwest::Client, url: &str) -> Value {
     serde_json::from_str(&response.text().await.expect("a body")).expect("JSON")
 }
 
-/// The address to which a feed leads under this name.
+/// Returns the URL of the feed's link with this relation.
 fn link<'a>(feed: &'a Value, relation: &str) -> Option<&'a str> {
     let links = feed["links"].as_array().expect("links");
     links.iter().find(|l| l["relation"] == relation).and_then(|l| l["uri"].as_str())
@@ -52,7 +52,7 @@ async fn a_stream_is_followed_by_its_links() {
         assert_eq!(response.headers()["location"], at("/streams/clusterUpdate-1/0").as_str());
     }
 
-    // From the newest page to the oldest, and forwards again to where nothing is yet.
+    // Page from the newest events to the oldest, then forwards past the end.
     let head = feed(&http, &at("/streams/clusterUpdate-1")).await;
     assert_eq!((titles(&head)[0], titles(&head).len()), ("24@clusterUpdate-1", 20));
     assert_eq!((&head["headOfStream"], head["entries"][0]["eventType"].as_str()), (&Value::Bool(true), None));
@@ -66,19 +66,19 @@ async fn a_stream_is_followed_by_its_links() {
     let end = link(&newer, "previous").expect("the end").to_owned();
     assert_eq!((titles(&feed(&http, &end).await).len(), link(&feed(&http, &end).await, "previous")), (0, None));
 
-    // Who waits is told of the next event when it comes.
+    // A long poll returns when the next event is appended.
     let waits = sent(http.get(&end).header("accept", FEED).header("es-longpoll", "15"));
     let appends = async {
         let append = http.post(at("/streams/clusterUpdate-1")).header("content-type", "application/json");
         let append = append.header("es-eventtype", "noted").body(r#"{"late":true}"#);
-        // Without an id it is sent on to an address that makes it one that may be repeated.
+        // Without an event id, the request is redirected to an idempotent URL.
         assert_eq!(sent(append).await.status(), 201);
     };
     let (found, ()) = tokio::join!(waits, appends);
     let found: Value = serde_json::from_str(&found.text().await.expect("a body")).expect("JSON");
     assert_eq!(titles(&found), ["25@clusterUpdate-1"]);
 
-    // What is known already is not sent again.
+    // A matching ETag yields 304, and a full page is cacheable.
     let first = sent(http.get(at("/streams/clusterUpdate-1")).header("accept", FEED)).await;
     let again = http.get(at("/streams/clusterUpdate-1")).header("accept", FEED);
     let again = sent(again.header("if-none-match", first.headers()["etag"].clone())).await;
@@ -86,7 +86,7 @@ async fn a_stream_is_followed_by_its_links() {
     let full = sent(http.get(at("/streams/clusterUpdate-1/0/forward/5")).header("accept", FEED)).await;
     assert_eq!(full.headers()["cache-control"], "max-age=31536000, private");
 
-    // An event alone, as its data with order and digits kept, or as an entry.
+    // A single event can be read as an entry, or as its payload with key order and digits preserved.
     let data = sent(http.get(at("/streams/clusterUpdate-1/7")).header("accept", "application/json")).await;
     assert_eq!(data.text().await.expect("a body"), "{\n  \"z\": 7,\n  \"a\": 1.10\n}");
     let entry = feed(&http, &at("/streams/clusterUpdate-1/7")).await;
@@ -94,7 +94,7 @@ async fn a_stream_is_followed_by_its_links() {
     let newest = sent(http.get(at("/streams/clusterUpdate-1/head")).header("accept", "application/json")).await;
     assert_eq!(newest.text().await.expect("a body"), "{\n  \"late\": true\n}");
 
-    // All, page by page, as it is written.
+    // Page through `$all` in write order.
     let mut seen = Vec::new();
     let mut all = feed(&http, &at("/streams/%24all/00000000000000000000000000000000/forward/10?embed=rich")).await;
     while !titles(&all).is_empty() {

@@ -1,5 +1,5 @@
-//! Real clients, unchanged, against the simulated cluster: the official Rust client, an HTTP client, and the official clients for
-//! Python and Node.js where `ESDB_ROLLOUT_PYTHON` and `ESDB_ROLLOUT_NODE_MODULES` say where they are.
+//! Tests of unmodified clients against the simulated cluster: the official Rust client, an HTTP client, and the
+//! official Python and Node.js clients, located by `ESDB_ROLLOUT_PYTHON` and `ESDB_ROLLOUT_NODE_MODULES`.
 #![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "what a test does not expect fails it")]
 
@@ -201,7 +201,7 @@ async fn the_rust_client_finds_the_new_leader() {
     };
     let result = soon("an append at the new leader", append).await;
     assert_eq!(result.next_expected_version, 1);
-    // Whoever asks the old one for the leader is told who that is.
+    // The former leader redirects requests that require the leader.
     cluster.until("the old leader follows", |w| w.own_state(old) == NodeState::Follower).await;
     let pinned = self::client(&format!("esdb://{}?tls=false&discoveryInterval=100", cluster.addresses[old]));
     let error = pinned.append_to_stream("s", &AppendToStreamOptions::default().requires_leader(true), event(2)).await;
@@ -261,7 +261,7 @@ async fn a_frozen_process_says_nothing() {
     assert!(kept.contains("\"follower\""), "{kept}");
 
     cluster.world.with(|w| w.freeze(node));
-    // The face learns of it through the world's version.
+    // Give the network server time to notice the change.
     tokio::time::sleep(Duration::from_millis(50)).await;
     let waits = http.get(cluster.http(node, "/gossip")).send();
     tokio::pin!(waits);
@@ -326,7 +326,7 @@ async fn a_taken_port_is_named() {
     assert!(error.to_string().contains(&name) && error.to_string().contains("choose other ports"), "{error}");
 }
 
-/// Runs a client in another language against a cluster of its own. Where CI runs, it must be there.
+/// Runs a client in another language against a new cluster. A missing client skips the test, except in CI.
 async fn official_client(variable: &str, what: &str, line: &[&str]) {
     let Some(program) = std::env::var_os(variable) else {
         assert!(std::env::var_os("CI").is_none(), "{variable} does not say where {what} is");
@@ -350,9 +350,9 @@ async fn official_client(variable: &str, what: &str, line: &[&str]) {
     cluster.wire.shutdown().await;
 }
 
-/// Names an interpreter with the Python clients.
+/// The environment variable that names a Python interpreter with the official clients installed.
 const PYTHON: &str = "ESDB_ROLLOUT_PYTHON";
-/// Names the `node_modules` that hold the Node.js clients.
+/// The environment variable that names the `node_modules` directory with the official Node.js clients.
 const NODE: &str = "ESDB_ROLLOUT_NODE_MODULES";
 
 async fn python(library: &str) {

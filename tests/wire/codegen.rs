@@ -1,4 +1,4 @@
-//! The generated modules are those that `proto/*.proto` gives.
+//! Checks that the generated modules are up to date with `proto/*.proto`.
 #![cfg(feature = "esdb")]
 
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Whoever tells of a trouble says the same, for as long as it lasts: who is called, the metrics, `status`, the page and the report. The faults that
-//! `rehearse` knows are played in virtual time.
+//! Checks that alerts, metrics, `status`, the page and the report agree on a problem for as long as it lasts. Each
+//! fault that `rehearse` supports is injected in virtual time.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -26,22 +26,23 @@ use crate::support::free_addresses;
 
 const TARGET: &str = "m6i.xlarge";
 
-/// Rest between two looks: a start that is tried in vain takes longer.
+/// The polling interval. It is shorter than a failed start attempt, so the test observes each one.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// What a worker shows may be so old.
+/// The maximum age of the data that a worker serves.
 const AS_NEW: Duration = Duration::from_secs(2);
 
-/// So long a trouble is watched that nobody mends.
+/// How long the test observes a problem that does not resolve itself.
 const WATCHED_FOR: Duration = Duration::from_secs(5 * 60);
 
-/// By then somebody was called.
+/// The deadline for an alert.
 const CALLED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The same where the store, or a worker, is not heard: whoever looks is told at once, and whoever sleeps once it has lasted a minute.
+/// The deadline for an alert about an unresponsive event store or worker. `status` shows such a problem immediately,
+/// but the alert is sent only after a minute.
 const CALLED_IF_UNHEARD_WITHIN: Duration = Duration::from_secs(90);
 
-/// The faults that need a person, if only for a while.
+/// The faults that need an operator's attention, at least temporarily.
 const NEED_A_PERSON: [&str; 10] = [
     "capacity-both-ways",
     "credentials-expire",
@@ -60,7 +61,7 @@ fn configured() -> Config {
     parse("x.toml".as_ref(), text).unwrap()
 }
 
-/// What a trouble comes to, whoever tells of it.
+/// The parts of a diagnosis that all outputs must agree on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Said {
     node: Option<String>,
@@ -81,10 +82,10 @@ impl Said {
     }
 }
 
-/// What `status` says now.
+/// Returns the update's last revision and what `status` currently reports.
 async fn status(rig: &Rig) -> (Revision, Account) {
     loop {
-        // The store has no leader for a moment now and then.
+        // Retry, because the event store is occasionally without a leader.
         if let Ok(told) = told(&*rig.log, &*rig.clock, &configured(), rig.update).await {
             return (told.followed.history.last().unwrap().revision, told.account(&*rig.clock));
         }
@@ -92,7 +93,7 @@ async fn status(rig: &Rig) -> (Revision, Account) {
     }
 }
 
-/// Somebody who is called, and looks at `status` at once.
+/// A notification channel that immediately compares each alert with `status`.
 struct Called {
     rig: Rig,
     heard: Arc<Mutex<Vec<Message>>>,
@@ -114,7 +115,7 @@ impl Receiver for Called {
     }
 }
 
-/// Calls somebody, beside this worker.
+/// Creates a notifier that runs alongside this worker.
 fn notifier(rig: &Rig, worker: &Worker, heard: &Arc<Mutex<Vec<Message>>>) -> Notifier {
     let addressee = Addressee {
         name: "ann".into(),
@@ -132,7 +133,7 @@ fn notifier(rig: &Rig, worker: &Worker, heard: &Arc<Mutex<Vec<Message>>>) -> Not
     }
 }
 
-/// The text of a page, without its tags.
+/// Returns the text of an HTML page in lower case, without tags.
 fn read(html: &str) -> String {
     let text: String = html.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text).collect();
     text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&").to_lowercase()
@@ -149,7 +150,7 @@ impl Page {
         answer.error_for_status().unwrap().text().await.unwrap()
     }
 
-    /// Where the page, the metrics or the report say something else than `status`.
+    /// Lists the places where the page, the metrics or the report disagree with `status`.
     async fn contradicts(&self, rig: &Rig, account: &Account) -> Vec<String> {
         let mut wrong = Vec::new();
         let mut is_so = |is_so: bool, found: &str| {
@@ -183,7 +184,7 @@ impl Page {
     }
 }
 
-/// An application that writes to the same store every second, and when that was acknowledged.
+/// An application that writes to the same event store every second and records when each write was acknowledged.
 #[derive(Clone, Default)]
 struct Application(Arc<Mutex<Vec<jiff::Timestamp>>>);
 
@@ -199,7 +200,7 @@ impl Application {
                 metadata,
             };
             let expected = Expected::after(number.checked_sub(1).map(Revision));
-            // The same event again is taken once.
+            // Retrying the same event is idempotent.
             while rig.log.append(&stream, expected, vec![event.clone()]).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -208,18 +209,19 @@ impl Application {
         }
     }
 
-    /// From when to when it waited longest.
+    /// Returns the start and end of the longest write gap.
     fn longest_wait(&self) -> (jiff::Timestamp, jiff::Timestamp) {
         let written = self.0.lock().unwrap();
         written.windows(2).map(|two| (two[0], two[1])).max_by_key(|(from, to)| to.duration_since(*from)).unwrap()
     }
 }
 
-/// Plays a fault to the end of the update, or until nobody has come for long. Says whether a person was needed.
+/// Runs an update with a fault until it finishes or a problem has lasted for [`WATCHED_FOR`]. Returns whether it needed
+/// an operator.
 async fn play(name: &str) -> bool {
     let mut config = WorldConfig { load_bytes_per_second: 50_000, initial_log_bytes: 10_000_000, ..world(31) };
     if name.starts_with("store-") {
-        // The store is there again once our node is. Until then somebody is to be called.
+        // The event store recovers when the current node does. Slow the start, so that an alert is due before then.
         config.ec2_start = Duration::from_secs(60);
     }
     let faults = Fault::by_name(name, &config, TARGET).into_iter().collect();
@@ -247,7 +249,7 @@ async fn play(name: &str) -> bool {
         let wrong = page.contradicts(&rig, &account).await;
         let (after, still) = status(&rig).await;
         let key = |account: &Account| account.trouble.as_ref().map(|trouble| trouble.key.clone());
-        // Whoever looks while something happens may see what was before it.
+        // Compare only while the state is stable, because the page may lag behind a change.
         let held_still = before_that.0 == revision && key(&before_that.1) == key(&account);
         let holds_still = held_still && revision == after && key(&account) == key(&still);
         assert!(!holds_still || wrong.is_empty(), "{name}\n{}\n{account}", wrong.join("\n"));
@@ -257,7 +259,8 @@ async fn play(name: &str) -> bool {
         let now = rig.clock.now();
         let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", calls.lock().unwrap());
         if let Some(before) = before.filter(|before| before.trouble.is_some()) {
-            // Whatever is tried meanwhile, somebody is needed until the node is back; or until the store is, which was why.
+            // Retries do not clear the problem. It lasts until the node is back, or until the event store recovers if
+            // that was the cause.
             let was_heard = before.trouble.as_ref().is_some_and(|trouble| trouble.is_heard());
             let still_down = before.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
             assert!(
@@ -297,7 +300,7 @@ async fn play(name: &str) -> bool {
     needed
 }
 
-/// Whoever asks why orders were not taken at night finds the time in the report.
+/// Asserts that the report shows the write gap that the application experienced.
 fn tells_the_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
     let (_, told) = report.split_once("the store took no writes in time from ").unwrap_or_else(|| panic!("{report}"));
     let (told, _) = told.split_once(" utc").unwrap();
@@ -319,7 +322,7 @@ async fn all_who_tell_of_a_trouble_say_the_same_for_as_long_as_it_lasts() {
     assert_eq!(needed, BTreeSet::from(NEED_A_PERSON));
 }
 
-/// It never lives for as long as it takes to touch a node that serves, and whoever starts it again does not say so.
+/// The worker never runs long enough to act on a healthy node, and its supervisor restarts it silently.
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_ends_again_and_again_is_told_of_and_a_person_is_called() {
     for lives in [7, 11] {

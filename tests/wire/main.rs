@@ -1,4 +1,5 @@
-//! What takes real time, and no more than the store's client: the adapters, the simulated nodes over the wire, and rehearsals.
+//! Tests that use real sockets but need no AWS client: the event store adapters, the simulator's network servers, the
+//! web server and rehearsals.
 
 mod adapter_admin;
 mod adapter_scripted;

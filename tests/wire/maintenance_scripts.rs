@@ -1,4 +1,4 @@
-//! The scripts of `packaging/upkeep/`, run as the worker runs them, on a node behind a stand-in for Systems Manager.
+//! Tests of the scripts in `packaging/upkeep/`. They run as the worker runs them, against a stub of Systems Manager.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -7,7 +7,8 @@ use std::process::Command;
 
 const CONFIGURATION: &str = "Db: /data\nChunkInitialReaderCount: 5\n";
 
-/// Each program of the node, and `aws`. Nobody waits in `sleep`, and the time of the run `late` ends there.
+/// A stub for `aws` and every program on the node. `sleep` returns immediately; in the run with id `late`, it also
+/// signals the script, to simulate a timeout.
 const PROGRAM: &str = r#"#!/bin/sh
 case "${0##*/} $*" in
     aws*) exec PYTHON -IS TESTS/python/aws_stand_in.py FOLDER "$@" ;;
@@ -24,7 +25,7 @@ fn scripts() -> PathBuf {
 struct Node(tempfile::TempDir);
 
 impl Node {
-    /// None without Python.
+    /// Creates a stub node, or returns `None` if Python is not installed.
     fn new() -> Option<Self> {
         let found = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
         let Some(python) = found.ok().filter(|output| output.status.success()) else {
@@ -64,7 +65,7 @@ impl Node {
         self.path("no-restart").exists()
     }
 
-    /// Whether the script succeeded, and what it said.
+    /// Runs a script, and returns whether it succeeded and its output.
     fn run(&self, id: &str, script: &str, arguments: &[(&str, &str)]) -> (bool, String) {
         let mut command = Command::new(scripts().join(script));
         command.env_clear();
@@ -86,7 +87,7 @@ fn a_server_is_upgraded_once_however_often_its_script_runs() {
     let upgrade = |id, version| node.run(id, "upgrade-server.sh", &[("VERSION", version)]);
     let (done, said) = upgrade("a", "24.10.14; reboot");
     assert!(!done && node.read("log").is_empty(), "{said}");
-    // Whoever cannot tell whether it was sent does not send it.
+    // If the script cannot check whether the command was already sent, it does not send it.
     fs::write(node.path("refused"), "list-commands").unwrap();
     let (done, said) = upgrade("a", "24.10.14");
     assert!(!done && node.read("log").is_empty(), "{said}");
@@ -148,7 +149,8 @@ fn no_restart_pending_is_signalled_only_where_that_is_certain() {
     assert_eq!(set("c", "Nonsense"), (false, true), "the script on the node ran to its end");
     assert_eq!(run("d", "ssm-patch.sh", &[]), (true, true));
     assert_eq!(run("late", "ssm-patch.sh", &[]), (false, false), "it timed out");
-    // An earlier run with this id may have sent it; the answer to the send may be lost; the result is unknown.
+    // In turn: an earlier run with this id may have sent the command, the response to the send may have been lost, and
+    // the result cannot be read.
     for (id, operation) in [("e", "list-commands"), ("f", "send-command"), ("g", "list-command-invocations")] {
         fs::write(node.path("refused"), operation).unwrap();
         assert_eq!(set(id, "Db"), (false, false), "{operation}");

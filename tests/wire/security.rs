@@ -1,4 +1,4 @@
-//! A secure simulated cluster answers as a recorded one did: TLS, users, and what each kind of caller gets.
+//! Checks that a secure simulated cluster responds like the recorded one: TLS, authentication and authorization.
 #![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "what a test does not expect fails it")]
 
@@ -28,7 +28,7 @@ async fn secure() -> (Cluster, String) {
 }
 
 async fn hardened(hardening: Hardening) -> (Cluster, String) {
-    // Several tests of this process may be first; this binary has no other user of a provider.
+    // Ignore the error if another test has already installed the provider. Nothing else in this binary installs one.
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let names = |_| vec!["127.0.0.1".to_owned()];
     let (cluster, ca) = Cluster::start_hardened(config("23.10.5.0"), names, hardening).await;
@@ -36,7 +36,7 @@ async fn hardened(hardening: Hardening) -> (Cluster, String) {
     (cluster, ca)
 }
 
-/// A line of credentials, by the recorder's name of the caller.
+/// Returns the `Authorization` header for a caller named in the recordings.
 fn authorization(caller: &str) -> Option<String> {
     let (user, password) = match caller {
         "anonymous" => return None,
@@ -100,7 +100,7 @@ async fn append(channel: &Channel, caller: &str, stream: &str, event_type: &str,
     }
 }
 
-/// Reads up to `count` events, or subscribes for 0; what is asked is a stream or, without one, all.
+/// Reads up to `count` events from a stream, or from `$all` if `stream` is `None`. A count of 0 subscribes instead.
 async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64) -> Result<Value, Status> {
     use read_req::options::*;
     let prefix = filter_options::Expression { regex: String::new(), prefix: vec!["clusterUpdate-".to_owned()] };
@@ -152,13 +152,13 @@ async fn read(channel: &Channel, caller: &str, stream: Option<&str>, count: u64)
     let mut shown = json!({"out": kinds, "count": number});
     if open {
         shown["open"] = true.into();
-        // How many checkpoints came between depends on what else is in the log.
+        // The number of checkpoints depends on the rest of the log.
         shown["count"] = Value::Null;
     }
     Ok(shown)
 }
 
-/// A unary call to a service that is not simulated: its status.
+/// Makes a unary call to a service that is not simulated, and returns its status.
 async fn status_of(http: &reqwest::Client, cluster: &Cluster, caller: &str, method: &str) -> Result<Value, Status> {
     let mut call = http
         .post(cluster.https(cluster.leader(), &format!("/event_store.client.{method}")))
@@ -206,7 +206,7 @@ async fn each_caller_gets_over_grpc_what_was_recorded() {
     let leader = channel(&cluster, &ca, cluster.leader()).await;
     let follower = channel(&cluster, &ca, cluster.follower()).await;
     let replica = channel(&cluster, &ca, cluster.replica()).await;
-    // The category projection is not run here: what it writes, and for whom, is written by hand.
+    // The simulator does not run the category projection, so the test writes its ACL and links itself.
     append(&leader, "admin", &format!("$${CATEGORY}"), "$metadata", ANYBODY_READS).await.expect("metadata");
 
     let mut replayed = 0;
@@ -277,7 +277,7 @@ async fn each_caller_gets_over_grpc_what_was_recorded() {
     cluster.wire.shutdown().await;
 }
 
-/// The keys of a pretty-printed JSON text, in their order; of a list of likes only the first.
+/// Returns the distinct keys of pretty-printed JSON, in order of first appearance.
 fn keys(body: &str) -> Vec<&str> {
     let mut seen = Vec::new();
     for (key, _) in body.lines().filter_map(|line| line.split_once("\":")) {
@@ -324,7 +324,7 @@ async fn each_caller_gets_over_http_what_was_recorded() {
             _ => follower,
         };
         let (method, path) = recording["request"].as_str().and_then(|r| r.split_once(' ')).expect("a request");
-        // A node that has just come back refuses until its port is open again.
+        // A restarted node refuses connections until it has bound its port again.
         let mut tries = 0;
         let response = loop {
             let mut request = http.request(method.parse().expect("a method"), cluster.https(node, path));
@@ -350,7 +350,7 @@ async fn each_caller_gets_over_http_what_was_recorded() {
         for (key, value) in recorded_headers.iter().filter(|(key, _)| *key != "Content-Length") {
             let ours = response.headers().get(key).map(|v| v.to_str().expect("ASCII"));
             if key == "ETag" {
-                // A position and a hash: both are each cluster's own.
+                // The ETag consists of a position and a hash, and both differ between clusters.
                 let is_tag = |t: &str| t.trim_matches('"').split(';').all(|n| n.parse::<u64>().is_ok());
                 assert!(ours.is_some_and(is_tag) && value.as_str().is_some_and(is_tag), "{case}: {ours:?}");
             } else {
@@ -360,7 +360,7 @@ async fn each_caller_gets_over_http_what_was_recorded() {
         let recorded = recording["body"].as_str().expect("a body");
         let ours = response.text().await.expect("a body");
         if recorded.starts_with(['{', '[']) && recorded.len() > 2 {
-            // Long bodies were cut by the recorder.
+            // The recorder truncated long bodies.
             let whole = serde_json::from_str::<Value>(recorded).is_ok();
             let cut = if whole { usize::MAX } else { keys(recorded).len() };
             assert_eq!(keys(&ours).into_iter().take(cut).collect::<Vec<_>>(), keys(recorded), "{case}");
@@ -382,7 +382,7 @@ async fn each_caller_gets_over_http_what_was_recorded() {
     cluster.wire.shutdown().await;
 }
 
-/// Who may ask what, on each kind of node: of a server as it is by default, and of a hardened one.
+/// Checks each user's permissions on each kind of node, with default and with hardened server options.
 #[tokio::test]
 async fn each_user_may_what_was_recorded() {
     let as_recorded = Hardening { gossip_for_users_alone: true, no_admin_page: true, no_gossip_on_http: false };
@@ -415,7 +415,7 @@ async fn each_user_may_what_was_recorded() {
             let answer = request.send().await.expect("an answer");
             assert_eq!(json!(answer.status().as_u16()), recorded["status"], "{line}");
             if text("request") == "GET /stats" {
-                // What the recorder kept of it: when the process began.
+                // The recording contains only the process start time.
                 let shape = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "0");
                 let ours = shape(&answer.text().await.expect("a body"));
                 assert!(ours.starts_with(shape(text("body")).trim_end_matches('}')), "{line}\n{ours}");
@@ -427,7 +427,7 @@ async fn each_user_may_what_was_recorded() {
     }
 }
 
-/// A batch append to a stream that the user may not write is answered as such, and the call goes on.
+/// A batch append to a stream without write permission gets an error response, and the call continues.
 #[tokio::test]
 async fn a_batch_append_without_the_right_is_answered_and_the_next_one_taken() {
     let (cluster, ca) = secure().await;
@@ -467,7 +467,7 @@ async fn a_batch_append_without_the_right_is_answered_and_the_next_one_taken() {
     cluster.wire.shutdown().await;
 }
 
-/// Nobody who does not trust the CA is served, nor who speaks without TLS.
+/// A client that does not trust the CA, or does not use TLS, cannot connect.
 #[tokio::test]
 async fn a_client_without_the_ca_or_without_tls_gets_nothing() {
     let (cluster, ca) = secure().await;

@@ -1,4 +1,4 @@
-//! Batch append.
+//! Replays the recorded `BatchAppend` calls.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! `docs/simulator.md` says what is true: which recorded lines are answered otherwise, and what is not simulated.
+//! Checks that `docs/simulator.md` lists the differences from the recordings and the features that are not simulated.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ fn page() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/simulator.md")
 }
 
-/// How many lines of a file are answered as recorded, and each that is not.
+/// Renders a file's section: the number of matching recordings and a table of the others.
 fn told(file: &File) -> String {
     let lines = file.lines();
     let mut others: Vec<(&str, &str)> = Vec::new();
@@ -45,11 +45,11 @@ fn each_recorded_line_is_told() {
         assert!(kept == made, "the tables are not what the recordings give; refresh them: {REFRESH}");
     }
 
-    // No recording of calls is left out, and no excuse is without its line.
+    // Every recording file is listed, and every listed difference refers to an existing recording.
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/recorded");
     for entry in std::fs::read_dir(folder).expect("the recordings") {
         let name = entry.expect("an entry").file_name().into_string().expect("UTF-8");
-        // Those of the projections are told of, and asked for, by `wire_projections`.
+        // The projection tests replay and document their own recordings.
         let elsewhere = name.starts_with("projections-");
         assert!(
             !name.ends_with(".jsonl") || elsewhere || FILES.iter().any(|f| f.name == name),
@@ -64,7 +64,7 @@ fn each_recorded_line_is_told() {
     }
 }
 
-/// Calls that are not simulated. The page names each.
+/// gRPC calls that are not simulated. The page must mention each of them.
 const CALLS: &[&str] = &[
     "persistent_subscriptions.PersistentSubscriptions/Create",
     "persistent_subscriptions.PersistentSubscriptions/Read",
@@ -78,7 +78,7 @@ const CALLS: &[&str] = &[
     "operations.Operations/RestartPersistentSubscriptions",
 ];
 
-/// Requests that are not simulated: method, path, what is accepted, status. The page names each path.
+/// HTTP requests that are not simulated, as (method, path, `Accept` header, status). The page must mention each path.
 const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("GET", "/streams/$all/filtered", "application/json", 501),
     ("GET", "/streams/NAME", "application/atom+xml", 406),

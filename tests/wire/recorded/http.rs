@@ -1,10 +1,10 @@
-//! HTTP.
+//! Replays the recorded HTTP requests.
 
 use super::*;
 use crate::support::recorded::{File, HTTP, HTTP_26_1, comparable, without_its_id};
 use crate::support::{PATIENCE, config};
 
-/// The keys of a pretty-printed JSON text, each with its depth, in their order; of a list of likes only the first.
+/// Returns the distinct keys of pretty-printed JSON, with their indentation, in order of first appearance.
 fn keys(body: &str) -> Vec<String> {
     let mut seen = Vec::new();
     for line in body.lines() {
@@ -22,7 +22,7 @@ fn elements(body: &str) -> Vec<&str> {
     body.split('<').filter_map(|piece| piece.split_once('>')).map(|(name, _)| name).collect()
 }
 
-/// Without the moments, which are each cluster's own.
+/// Removes timestamps, which differ between clusters.
 fn timeless(body: &str) -> String {
     let line = |line: &str| match line.split_once("\"updated\": \"") {
         Some((indent, _)) => format!("{indent}\"updated\":"),
@@ -31,12 +31,12 @@ fn timeless(body: &str) -> String {
     body.lines().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The node that a recorded request went to: of leader, follower and replica.
+/// Selects the node that a recorded request was sent to.
 fn asked([leader, follower, replica]: [usize; 3], case: &str) -> usize {
     if case.contains("replica") && !case.contains("replication") {
         replica
     } else if case.contains("follower") || case.starts_with("resign with") {
-        // The leader resigns only where the recording says so.
+        // Send `resign with…` requests to the follower, so that the leader does not change.
         follower
     } else {
         leader
@@ -53,12 +53,13 @@ async fn http_of_a_newer_server_answers_as_recorded() {
     replay(&HTTP_26_1, "26.1.0-prerelease", "127.0.2", [2, 1, 4]).await;
 }
 
-/// Replays a file against a cluster of this version; the recorded leader, follower and replica had these addresses.
+/// Replays a file against a cluster of this version. `net` and `recorded` give the addresses of the recorded leader,
+/// follower and read-only replica.
 async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
     let cluster = Cluster::start_with_atom_pub(config(version)).await;
     let http = reqwest::Client::builder().timeout(PATIENCE).redirect(reqwest::redirect::Policy::none());
     let http = http.build().expect("a client");
-    // The recorded nodes, as ours.
+    // Map the recorded nodes' addresses to the simulated ones.
     let nodes = [cluster.leader(), cluster.follower(), cluster.replica()];
     let ours = |text: &str| {
         recorded.iter().zip(nodes).fold(text.to_owned(), |text, (host, n)| {
@@ -93,7 +94,7 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         let recorded = recording["body"].as_str().expect("a body");
         let answered = response.text().await.expect("a body");
         if case.contains("over HTTP") {
-            // Long bodies were cut by the recorder.
+            // The recorder truncated long bodies.
             let (answered, recorded) = (timeless(&answered), timeless(&ours(recorded)));
             let enough = if recorded.len() > 2000 { answered.split_at(recorded.len()).0 } else { &answered };
             assert_eq!(enough, recorded, "{case}");

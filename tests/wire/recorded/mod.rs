@@ -1,5 +1,5 @@
-//! The simulated cluster answers as a recorded one did. `tests/fixtures/recorded/` holds recordings of a real cluster of 23.10.5: three
-//! voters and a replica. What is not replayed is listed in `tests/support/recorded.rs`, with the reason.
+//! Checks that the simulator responds like real clusters with three voters and a read-only replica, as recorded in
+//! `tests/fixtures/recorded/`. `tests/support/recorded.rs` lists the exceptions with their reasons.
 #![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "what a test does not expect fails it")]
 
@@ -24,14 +24,14 @@ fn name(stream: &str) -> Option<StreamIdentifier> {
     Some(StreamIdentifier { stream_name: stream.as_bytes().to_vec() })
 }
 
-/// An id as recorded; a random one if the recording says so.
+/// Encodes a recorded id, or generates one if the recording has `random`.
 #[expect(clippy::disallowed_methods, reason = "the recording says random")]
 fn id(text: &str) -> Option<WireUuid> {
     let text = if text == "random" { Uuid::new_v4().to_string() } else { text.to_owned() };
     Some(WireUuid { value: Some(wire_uuid::Value::String(text)) })
 }
 
-/// Data as recorded: literally, or by its length.
+/// Decodes recorded data, which is either literal or a placeholder with its length.
 fn data(text: &str) -> Vec<u8> {
     match text.strip_prefix('<').and_then(|t| t.strip_suffix(" bytes>")) {
         Some(length) => vec![b'x'; length.parse().expect("a length")],
@@ -77,7 +77,7 @@ fn request<T>(call: &Value, message: T) -> Request<T> {
     request
 }
 
-/// A recorded message without what differs from cluster to cluster, and without the recorder's own additions.
+/// Normalizes a recorded message by removing cluster-specific values and the fields that the recorder added.
 fn normal(value: &Value) -> Value {
     match value {
         Value::Object(map) => {
@@ -95,7 +95,7 @@ fn normal(value: &Value) -> Value {
     }
 }
 
-/// Our error in the recorder's form.
+/// Converts an error from the simulator to the recorder's format.
 fn refused(error: &Status) -> Value {
     let mut trailers = Map::new();
     for key in ["exception", "stream-name", "maximum-append-size", "required-metadata-properties"] {
@@ -106,7 +106,7 @@ fn refused(error: &Status) -> Value {
     json!({"code": i32::from(error.code()), "details": error.message(), "trailers": trailers})
 }
 
-/// A recorded error; its leader's address is not ours.
+/// Returns a recorded error without the leader's address, which differs in the simulator.
 fn recorded_refusal(recording: &Recording) -> Value {
     let mut trailers = recording["trailers"].as_object().cloned().unwrap_or_default();
     trailers.retain(|key, _| {
@@ -115,11 +115,11 @@ fn recorded_refusal(recording: &Recording) -> Value {
     json!({"code": recording["code"], "details": recording["details"], "trailers": trailers})
 }
 
-/// What comes of a call until it ends, or until nothing came for a while.
+/// Collects responses until the call ends or goes idle. Also returns its error and whether it is still open.
 async fn collected<T>(mut messages: tonic::Streaming<T>) -> (Vec<T>, Option<Status>, bool) {
     let mut all = Vec::new();
     loop {
-        // The first may take its time on a busy machine.
+        // The first message can be slow on a busy machine.
         let patience = Duration::from_millis(if all.is_empty() { 1000 } else { 250 });
         match tokio::time::timeout(patience, messages.message()).await {
             Err(_) => return (all, None, true),

@@ -1,4 +1,4 @@
-//! The small gRPC services, and those that the simulated nodes do not have.
+//! Replays recorded calls to Gossip, Operations and ServerFeatures, and checks the services that are not simulated.
 
 use esdb_rollout::domain::cluster::NodeState;
 use esdb_rollout::sim::wire::proto::gossip::gossip_client::GossipClient;
@@ -12,7 +12,7 @@ use super::*;
 use crate::support::PATIENCE;
 use crate::support::recorded::{self, GRPC};
 
-/// The answer to a recorded call; what the recording has beside it is compared here, and taken over.
+/// Replays a call. If the response has cluster-specific values, checks it here and returns the recorded response.
 pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> Result<Value, Status> {
     let call = &recording["call"];
     let empty = || request(call, ());
@@ -28,7 +28,7 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
             let asked = if call["to"] == "follower" { cluster.follower() } else { cluster.replica() };
             let request = request(call, SetNodePriorityReq { priority });
             OperationsClient::new(node).set_node_priority(request).await?;
-            // Up to 2 s later the node's own gossip says so; a replica has none, as its recorded gossip shows.
+            // The node's gossip shows the priority within 2 s. As recorded, a read-only replica ignores it.
             let priority = if call["to"] == "follower" { priority } else { 0 };
             let address = &cluster.addresses[asked];
             let says = |world: &mut World| {
@@ -68,7 +68,7 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
                     shown
                 })
                 .collect();
-            // Services that are not here are not offered; the others are, as recorded.
+            // The simulator advertises only the services that it implements, and those match the recording.
             let here = |service: &Value| methods.iter().any(|m| m["service_name"] == *service);
             let recorded = recording["ok"]["methods"].as_array().expect("methods");
             let kept: Vec<Value> = recorded.iter().filter(|m| here(&m["service_name"])).cloned().collect();
@@ -86,7 +86,7 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
     }
 }
 
-/// Addresses and the order of the roles are each cluster's own: the roles as such, and addresses that descend, are not.
+/// Compares the set of roles and the descending address order. The addresses and which node has which role differ.
 fn same_members(cluster: &Cluster, ours: &[Value], recorded: &Value) {
     let recorded = recorded["members"].as_array().expect("members");
     let states = |members: &[Value]| {
@@ -107,7 +107,7 @@ fn same_members(cluster: &Cluster, ours: &[Value], recorded: &Value) {
     assert_eq!(leader["at"], cluster.addresses[cluster.leader()].to_string());
 }
 
-/// A call that is not simulated is refused at once, with a sentence.
+/// Asserts that a call that is not simulated fails immediately with an explanation.
 pub async fn is_not_implemented(http: &reqwest::Client, cluster: &Cluster, recording: &Recording) {
     let method = recording["call"]["method"].as_str().expect("a method");
     let service = method.split('/').next().unwrap_or_default();
@@ -118,10 +118,10 @@ pub async fn is_not_implemented(http: &reqwest::Client, cluster: &Cluster, recor
     assert!(excuse.contains("UNIMPLEMENTED"), "{excuse}");
 }
 
-/// Calls a method that the nodes do not have, and gives the sentence that says so.
+/// Calls an unimplemented method and returns the error message.
 pub async fn not_implemented(http: &reqwest::Client, cluster: &Cluster, path: &str) -> String {
     let call = http.post(cluster.http(cluster.leader(), path)).header("content-type", "application/grpc");
-    // An empty message: no compression, no bytes.
+    // An empty gRPC message: uncompressed, with length 0.
     let response = call.body(vec![0; 5]).send().await.expect("an answer");
     let headers = response.headers();
     assert_eq!(headers.get("grpc-status").map(|s| s.to_str().expect("ASCII")), Some("12"), "{path}");

@@ -1,4 +1,4 @@
-//! The gRPC calls of one recording, in its order: the Streams service here, the small ones in `services`.
+//! Replays the recorded gRPC calls in order. This module handles the Streams service; `services` handles the others.
 
 use std::collections::BTreeMap;
 
@@ -120,7 +120,7 @@ fn read_options(call: &Value) -> read_req::Options {
     }
 }
 
-/// What a recorded read is of, and where it starts.
+/// Returns the stream and starting point of a recorded read.
 fn read_from(given: &Value) -> read_req::options::StreamOption {
     use read_req::options::*;
     if let Some(all) = given.get("all") {
@@ -207,7 +207,7 @@ fn shown_read(response: ReadResp, known: &[String]) -> Value {
     }
 }
 
-/// Ids that were drawn at random while recording are called so.
+/// Replaces the ids that were generated during recording with `random`.
 fn forget_random(value: &mut Value, known: &[String]) {
     match value {
         Value::Object(map) => {
@@ -222,7 +222,7 @@ fn forget_random(value: &mut Value, known: &[String]) {
         _ => {}
     }
 }
-/// An append of events of this type, as a client sends it.
+/// Appends events to a stream, with any expected revision.
 async fn append(client: &mut StreamsClient<Channel>, stream: &str, events: Vec<append_req::ProposedMessage>) {
     use append_req::{Content, Options, options::ExpectedStreamRevision};
     let options =
@@ -245,8 +245,8 @@ fn proposed(recorded: &Value) -> append_req::ProposedMessage {
     }
 }
 
-/// What the recorded cluster had in its log before: the events that its reads of `$all` show, written by the server itself and
-/// by its projections, and others. Each is appended just before it is read.
+/// Appends the events that a recorded read of `$all` returned. On the real cluster, the server or its projections had
+/// written them; the simulator writes none itself.
 async fn write_what_was_there(client: &mut StreamsClient<Channel>, recording: &Recording) {
     let events = recording["out"].as_array().expect("events");
     for event in events.iter().map(|e| &e["event"]["event"]) {
@@ -256,7 +256,7 @@ async fn write_what_was_there(client: &mut StreamsClient<Channel>, recording: &R
     }
 }
 
-/// The events between the server's own and those of the recorded calls: the filter finds none on the first page of 32.
+/// The number of filler events after the server's own. They leave the filter's first page of 32 without a match.
 const BETWEEN: usize = 58;
 
 async fn read(
@@ -275,7 +275,7 @@ async fn read(
     Ok(messages.into_iter().map(|m| shown_read(m, known)).collect())
 }
 
-/// A long answer in the recorder's form: how many messages of each kind, and the first and the last.
+/// Summarizes a long response as the recorder does: the number of messages of each kind, and the first and last ones.
 fn summary(messages: &[Value], recording: &Recording) -> Value {
     let mut kinds: BTreeMap<&str, u64> = BTreeMap::new();
     for key in messages.iter().filter_map(Value::as_object).flat_map(Map::keys) {
@@ -339,7 +339,7 @@ async fn calls_answer_as_recorded() {
                 if case == "read $all backwards 1" {
                     write_what_was_there(&mut client, recording).await;
                 }
-                // A node other than the leader knows of a write a moment later.
+                // Other nodes learn of a write slightly later than the leader.
                 cluster.until("all nodes know all", crate::support::all_know_all).await;
                 let answer = read(&mut client, recording, &known).await;
                 if recording.contains_key("kinds") {
