@@ -10,6 +10,6 @@ pub fn golden(name: &str, found: &str) {
     let differs = kept.lines().zip(found.lines()).enumerate().find(|(_, (kept, found))| kept != found);
     assert!(
         kept == found,
-        "{name} is not as kept: {differs:?}; if that is meant: ESDB_ROLLOUT_REFRESH_GOLDEN=1\n{found}"
+        "{name} differs from its golden file: {differs:?}; if that is intended, rerun with ESDB_ROLLOUT_REFRESH_GOLDEN=1\n{found}"
     );
 }

@@ -143,7 +143,7 @@ impl Cluster {
     /// Waits until `holds` is true, and panics after [`PATIENCE`].
     pub async fn until(&self, what: &str, holds: impl Fn(&mut World) -> bool) {
         let wait = self.world.until(|w| holds(w).then_some(()));
-        timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+        timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
     }
 }
 

@@ -39,9 +39,9 @@ pub const GRPC: File = File {
         ("persistent delete again", &[], NO_GROUPS),
     ],
     noted: &[
-        ("read $all forwards 2", "same, once these events were appended: the nodes write none by themselves"),
-        ("read $all backwards 1", "same, once this link was appended"),
-        ("server features", "same for the services that the nodes have; the others are not named"),
+        ("read $all forwards 2", "same after the test appends these events; simulated nodes write no system events"),
+        ("read $all backwards 1", "same after the test appends this link"),
+        ("server features", "same for the simulated services; other services are not listed"),
     ],
 };
 
@@ -66,15 +66,15 @@ pub const HTTP: File = File {
 /// HTTP requests to a cluster of 26.1.0.
 pub const HTTP_26_1: File = File {
     name: "http-26.1.0.jsonl",
-    what: "HTTP, of KurrentDB 26.1.0",
+    what: "HTTP on KurrentDB 26.1.0",
     replayed_by: "tests/wire/recorded/http.rs",
     excused: &[("scavenge last", &[], NO_LAST_SCAVENGE)],
     noted: &[],
 };
 
-const NO_LAST_SCAVENGE: &str = "501: how the last scavenging went is not simulated";
-const NO_USERS: &str = "UNIMPLEMENTED: the Users service is not simulated, the users are given at the start";
-const NO_PROJECTIONS: &str = "not replayed here: who may is, for the other callers";
+const NO_LAST_SCAVENGE: &str = "501: the status of the last scavenge is not simulated";
+const NO_USERS: &str = "UNIMPLEMENTED: the Users service is not simulated; users are configured at startup";
+const NO_PROJECTIONS: &str = "not replayed for authorized callers; the denials for other callers are replayed";
 
 /// gRPC calls on a secure cluster.
 pub const GRPC_SECURE: File = File {
@@ -147,6 +147,6 @@ pub fn package(service: &str) -> &'static str {
     match service {
         "PersistentSubscriptions" => "persistent_subscriptions",
         "Users" => "users",
-        other => panic!("the package of {other}?"),
+        other => panic!("unknown service {other}"),
     }
 }

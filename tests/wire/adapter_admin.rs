@@ -144,7 +144,7 @@ async fn a_node_says_on_which_disk_its_database_lies_where_it_can_tell() {
     ];
     for (n, (answer, disk)) in rows.into_iter().enumerate() {
         let (node, _) = serve(answer).await;
-        assert_eq!(admin().disk(&node).await, Ok(disk), "answer {n}");
+        assert_eq!(admin().disk(&node).await, Ok(disk), "response {n}");
     }
 }
 
@@ -163,7 +163,7 @@ async fn a_node_that_does_not_say_when_its_process_began() {
     ];
     for (n, answer) in nothing.into_iter().enumerate() {
         let (node, _) = serve(answer).await;
-        assert_eq!(admin().process_start(&node).await, Ok(None), "answer {n}");
+        assert_eq!(admin().process_start(&node).await, Ok(None), "response {n}");
     }
     let (node, _) = serve(|_| status(503)).await;
     assert!(matches!(admin().process_start(&node).await, Err(NodeError::Status { status: 503, .. })));
@@ -185,7 +185,7 @@ async fn where_the_admin_routes_are_off_grpc_does_it() {
     assert_eq!(seen[1].2, [&[0, 0, 0, 0, 11, 8][..], &[0xff; 9], &[1]].concat());
     assert_eq!(seen[3].2, [0; 5]);
     assert!(seen.iter().all(|(_, user, _)| user.is_some()));
-    assert_eq!(admin.cluster_size(&node).await.unwrap(), None, "a node without /info/options does not say");
+    assert_eq!(admin.cluster_size(&node).await.unwrap(), None, "without /info/options the size is unknown");
 }
 
 #[tokio::test]
@@ -238,7 +238,7 @@ async fn a_frozen_node_times_out() {
     let began = Instant::now();
     let error = admin.set_priority(&node, -1).await.unwrap_err();
     assert_eq!(error, NodeError::TimedOut { node, after_ms: 3000 });
-    assert!(began.elapsed() < Duration::from_secs(6), "the routes and gRPC have the time of one call together");
+    assert!(began.elapsed() < Duration::from_secs(6), "HTTP and the gRPC fallback share one timeout");
 }
 
 #[tokio::test]

@@ -162,7 +162,7 @@ fn threads(prefix: &str) -> usize {
 async fn none_left(prefix: &str) {
     let deadline = Instant::now() + Duration::from_secs(5);
     while threads(prefix) > 0 {
-        assert!(Instant::now() < deadline, "{} threads {prefix} are left", threads(prefix));
+        assert!(Instant::now() < deadline, "{} {prefix} threads are still running", threads(prefix));
         sleep(Duration::from_millis(50)).await;
     }
 }
@@ -228,7 +228,7 @@ async fn scripted_answers() {
     let (result, tries, _) = run(vec![aborted(), Step::Conflicts], Held::Other).await;
     assert_eq!((result, tries), (conflict.clone(), 2));
     let (result, tries, _) = run(vec![Step::Conflicts], Held::Ours).await;
-    assert_eq!((result, tries), (Ok(5), 1), "an earlier call's send counts as well");
+    assert_eq!((result, tries), (Ok(5), 1), "an append sent by an earlier call also counts");
     let (result, _, _) = run(vec![Step::Conflicts], Held::Nothing).await;
     assert_eq!(result, conflict);
     let (result, tries, _) = run(vec![aborted(), Step::Succeeds(5)], Held::Nothing).await;
@@ -256,7 +256,7 @@ async fn scripted_answers() {
     assert!(matches!(result, Err(AppendError::Unknown { .. })), "{result:?}");
     let denied = || Step::Fails(Status::permission_denied("Access Denied"));
     let (result, tries, _) = run(vec![denied(), denied(), Step::Succeeds(5)], Held::Nothing).await;
-    assert_eq!((result, tries), (Ok(5), 3), "a node that starts denies for a while");
+    assert_eq!((result, tries), (Ok(5), 3), "a starting node denies access temporarily");
     let (result, tries, took) = run(vec![denied(), denied(), denied(), denied(), denied()], Held::Nothing).await;
     assert!(
         matches!(result, Err(AppendError::Denied { .. })) && tries == 4 && took < Duration::from_secs(2),
@@ -279,5 +279,5 @@ async fn scripted_answers() {
     assert!(threads("esdb-subscripti") <= 1, "one attempt at a time");
     drop(feed);
     none_left("esdb-subscripti").await;
-    assert_eq!(threads("esdb-client"), 1, "one client is in use, those before it are gone");
+    assert_eq!(threads("esdb-client"), 1, "only the current client's thread remains");
 }

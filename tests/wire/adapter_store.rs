@@ -103,7 +103,11 @@ fn after(n: u64) -> Expected {
 /// Returns the number in the next event, skipping all other subscription messages.
 async fn next_event(feed: &mut mpsc::Receiver<Feed>) -> u64 {
     loop {
-        match timeout(Duration::from_secs(45), feed.recv()).await.expect("silence").expect("the feed never ends") {
+        match timeout(Duration::from_secs(45), feed.recv())
+            .await
+            .expect("a message arrives")
+            .expect("the feed stays open")
+        {
             Feed::Event(event) => return event.data["n"].as_u64().unwrap(),
             Feed::CaughtUp | Feed::Looked(_) | Feed::Reconnecting(_) => {}
         }
@@ -118,7 +122,11 @@ async fn appends_and_reads() {
     assert_eq!(log.read_last(&s).await.unwrap(), None);
     assert_eq!(log.append(&s, Expected::NoStream, vec![event(1), event(2)]).await.unwrap().last, Revision(1));
     assert_eq!(log.append(&s, after(1), vec![event(3)]).await.unwrap().last, Revision(2));
-    assert_eq!(log.append(&s, after(1), vec![event(3)]).await.unwrap().last, Revision(2), "the same again is the same");
+    assert_eq!(
+        log.append(&s, after(1), vec![event(3)]).await.unwrap().last,
+        Revision(2),
+        "a repeated append is idempotent"
+    );
     assert_eq!(log.append(&s, after(1), vec![event(4)]).await, Err(AppendError::Conflict { stream: s.clone() }));
     assert_eq!(
         log.append(&s, Expected::NoStream, vec![event(4)]).await,
@@ -295,7 +303,7 @@ async fn a_store_that_is_one_address_is_followed_from_there_to_its_leader() {
     let s = stream("clusterUpdate-a");
     log.append(&s, Expected::NoStream, vec![event(1)]).await.unwrap();
     let mut feed = log.subscribe(StartFrom::Beginning, &["clusterUpdate-"]).await;
-    let first = timeout(Duration::from_secs(10), feed.recv()).await.expect("the leader is asked");
+    let first = timeout(Duration::from_secs(10), feed.recv()).await.expect("the subscription reaches the leader");
     assert!(matches!(&first, Some(Feed::Event(event)) if event.data["n"] == 1), "{first:?}");
 }
 
@@ -322,7 +330,7 @@ async fn without_a_quorum_nothing_is_claimed_and_every_node_is_read() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let probe = store.log.probe().await;
     assert_eq!((probe.voters, probe.answered, probe.leader_reported), (3, 3, true));
-    assert_eq!(store.log.read_everywhere(&s).await.len(), 3, "a replica is no voter");
+    assert_eq!(store.log.read_everywhere(&s).await.len(), 3, "the read-only replica is not read");
 
     let leader = store.leader();
     let follower = (0..3).find(|n| *n != leader).unwrap();
@@ -349,5 +357,5 @@ async fn without_a_quorum_nothing_is_claimed_and_every_node_is_read() {
     assert_eq!(reads.len(), 1);
     assert_eq!(reads[0].events.iter().map(|e| e.id).collect::<Vec<_>>(), [event(0).id, event(1).id]);
     let missing = store.log.read_everywhere(&stream("missing")).await;
-    assert_eq!((missing.len(), missing[0].events.len()), (1, 0), "a node that answers with nothing has answered");
+    assert_eq!((missing.len(), missing[0].events.len()), (1, 0), "an empty result counts as a response");
 }

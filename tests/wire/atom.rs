@@ -20,7 +20,7 @@ fn event(n: u32) -> String {
 }
 
 async fn sent(request: RequestBuilder) -> Response {
-    request.send().await.expect("an answer")
+    request.send().await.expect("a response")
 }
 
 async fn feed(http: &reqwest::Client, url: &str) -> Value {
@@ -48,7 +48,7 @@ async fn a_stream_is_followed_by_its_links() {
     for _ in 0..2 {
         let append = http.post(at("/streams/clusterUpdate-1")).header("content-type", EVENTS).body(many.clone());
         let response = sent(append.header("es-expectedversion", "-1")).await;
-        assert_eq!(response.status(), 201, "and once more, which is the same append");
+        assert_eq!(response.status(), 201, "a repeated append is idempotent");
         assert_eq!(response.headers()["location"], at("/streams/clusterUpdate-1/0").as_str());
     }
 
@@ -155,7 +155,7 @@ async fn what_is_wrong_is_said() {
             400,
             "ES-ExpectedVersion header in wrong format.",
         ),
-        (&[("content-type", "text/xml"), named], "<a/>", 415, "the simulated nodes take application/json"),
+        (&[("content-type", "text/xml"), named], "<a/>", 415, "the simulated nodes accept only application/json"),
     ] {
         let response = sent(post(headers, body)).await;
         assert_eq!(response.status(), status, "{headers:?}");
@@ -175,7 +175,7 @@ async fn what_is_wrong_is_said() {
     ] {
         let response = sent(http.get(at(path)).header("accept", accept)).await;
         assert_eq!(response.status(), status, "{path}");
-        assert!(!response.text().await.expect("a body").is_empty(), "{path}: a sentence");
+        assert!(!response.text().await.expect("a body").is_empty(), "{path}: the error has a message");
     }
     assert_eq!(sent(http.request(Method::PUT, at("/streams/s"))).await.status(), 405);
     cluster.wire.shutdown().await;
@@ -210,6 +210,6 @@ async fn users_have_the_rights_that_they_have_elsewhere() {
     assert_eq!(append(Some("admin"), "/streams/%24system", body(2)).await, 201);
     let acl = r#"[{"eventId": "00000000-0000-4000-8000-000000000008", "eventType": "$metadata", "data": {"$acl": {"$w": "$admins"}}}]"#;
     assert_eq!(append(Some("admin"), "/streams/s/metadata", acl.to_owned()).await, 201);
-    assert_eq!(append(Some("worker"), "/streams/s", body(3)).await, 401, "the stream is the admins' now");
+    assert_eq!(append(Some("worker"), "/streams/s", body(3)).await, 401, "only admins can write to the stream now");
     cluster.wire.shutdown().await;
 }

@@ -1,7 +1,7 @@
 //! Tests of unmodified clients against the simulated cluster: the official Rust client, an HTTP client, and the
 //! official Python and Node.js clients, located by `ESDB_ROLLOUT_PYTHON` and `ESDB_ROLLOUT_NODE_MODULES`.
 #![cfg(feature = "esdb")]
-#![allow(clippy::wildcard_enum_match_arm, reason = "what a test does not expect fails it")]
+#![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn expecting(revision: ExpectedRevision) -> AppendToStreamOptions {
 }
 
 async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("never: {what}"))
+    timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,7 +182,7 @@ async fn the_rust_client_finds_the_new_leader() {
     let old = cluster.leader();
     let http = reqwest::Client::new();
     for path in ["/admin/node/priority/-1", "/admin/node/resign"] {
-        let status = http.post(cluster.http(old, path)).send().await.expect("an answer").status();
+        let status = http.post(cluster.http(old, path)).send().await.expect("a response").status();
         assert_eq!(status, 200);
     }
     let append = async {
@@ -236,7 +236,7 @@ async fn a_killed_process_takes_its_connections_with_it() {
     soon("the end of the connection", open.readable()).await.expect("a state");
     let end = open.try_read(&mut [0]);
     assert!(matches!(&end, Err(e) if e.kind() == std::io::ErrorKind::ConnectionReset), "{end:?}");
-    let refused = TcpStream::connect(at).await.expect_err("nobody listens");
+    let refused = TcpStream::connect(at).await.expect_err("the port is closed");
     assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 
     cluster.until("it is back", |w| w.reachability(node) == Reachability::Answers).await;
@@ -257,7 +257,7 @@ async fn a_frozen_process_says_nothing() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let node = cluster.follower();
     let http = reqwest::Client::new();
-    let kept = http.get(cluster.http(node, "/info")).send().await.expect("an answer").text().await.expect("a body");
+    let kept = http.get(cluster.http(node, "/info")).send().await.expect("a response").text().await.expect("a body");
     assert!(kept.contains("\"follower\""), "{kept}");
 
     cluster.world.with(|w| w.freeze(node));
@@ -265,13 +265,13 @@ async fn a_frozen_process_says_nothing() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     let waits = http.get(cluster.http(node, "/gossip")).send();
     tokio::pin!(waits);
-    assert!(timeout(Duration::from_millis(400), &mut waits).await.is_err(), "a frozen node answered");
+    assert!(timeout(Duration::from_millis(400), &mut waits).await.is_err(), "a frozen node responded");
     let fresh =
         reqwest::Client::new().get(cluster.http(node, "/health/live")).timeout(Duration::from_millis(300)).send().await;
-    assert!(fresh.is_err_and(|e| e.is_timeout()), "a frozen node answered");
+    assert!(fresh.is_err_and(|e| e.is_timeout()), "a frozen node responded");
 
     cluster.world.with(|w| w.unfreeze(node));
-    let answer = soon("the late answer", waits).await.expect("an answer");
+    let answer = soon("the delayed response", waits).await.expect("a response");
     assert_eq!(answer.status(), 200);
     cluster.wire.shutdown().await;
 }
@@ -281,7 +281,7 @@ async fn http_says_what_the_world_knows() {
     let cluster = Cluster::start(config("26.1.0")).await;
     let node = cluster.leader();
     let get = async |path: &str| {
-        let response = reqwest::get(cluster.http(node, path)).await.expect("an answer");
+        let response = reqwest::get(cluster.http(node, path)).await.expect("a response");
         assert_eq!(response.status(), 200, "{path}");
         response.json::<Value>().await.expect("JSON")
     };
@@ -297,7 +297,7 @@ async fn http_says_what_the_world_knows() {
     let size = options.as_array().expect("options").iter().find(|o| o["name"] == "ClusterSize").expect("ClusterSize");
     assert_eq!(size["value"], "3");
     assert_eq!(get("/stats/replication").await.as_array().map(Vec::len), Some(3));
-    let coded = reqwest::get(cluster.http(node, "/health/live?liveCode=200")).await.expect("an answer");
+    let coded = reqwest::get(cluster.http(node, "/health/live?liveCode=200")).await.expect("a response");
     assert_eq!(coded.status(), 200);
 
     let answer = reqwest::Client::new()
@@ -305,11 +305,11 @@ async fn http_says_what_the_world_knows() {
         .header("content-type", "application/grpc")
         .send()
         .await
-        .expect("an answer");
+        .expect("a response");
     assert_eq!(answer.headers()["grpc-status"], "12");
 
     let status =
-        reqwest::Client::new().post(cluster.http(node, "/admin/shutdown")).send().await.expect("an answer").status();
+        reqwest::Client::new().post(cluster.http(node, "/admin/shutdown")).send().await.expect("a response").status();
     assert_eq!(status, 200);
     cluster.until("it is gone", |w| w.reachability(node) == Reachability::Refused).await;
     cluster.wire.shutdown().await;
@@ -329,8 +329,8 @@ async fn a_taken_port_is_named() {
 /// Runs a client in another language against a new cluster. A missing client skips the test, except in CI.
 async fn official_client(variable: &str, what: &str, line: &[&str]) {
     let Some(program) = std::env::var_os(variable) else {
-        assert!(std::env::var_os("CI").is_none(), "{variable} does not say where {what} is");
-        eprintln!("skipped: {variable} does not say where {what} is");
+        assert!(std::env::var_os("CI").is_none(), "{variable} is not set; it must point to {what}");
+        eprintln!("skipped: {variable} is not set; it must point to {what}");
         return;
     };
     let cluster = Cluster::start(config("23.10.5.0")).await;

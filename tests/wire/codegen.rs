@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_PROTO=1 cargo test --test wire wire_codegen";
+const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_PROTO=1 cargo test --test wire codegen";
 
 #[test]
 fn generated_modules_match_the_protos() {
@@ -29,6 +29,6 @@ fn generated_modules_match_the_protos() {
             std::fs::write(&kept, &made).expect("the module is written");
         }
         let kept_text = std::fs::read_to_string(&kept).unwrap_or_default();
-        assert!(kept_text == made, "{} is not what proto/ gives; refresh it: {REFRESH}", kept.display());
+        assert!(kept_text == made, "{} is out of date with proto/; refresh it with: {REFRESH}", kept.display());
     }
 }

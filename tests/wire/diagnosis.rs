@@ -307,7 +307,7 @@ fn tells_the_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)
     let day = from.strftime("%Y-%m-%d");
     let told = told.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());
     for (told, is) in told.zip([from, to]) {
-        assert!(told.duration_since(is).abs().as_secs() <= 15, "{told}, and it was {from} to {to}");
+        assert!(told.duration_since(is).abs().as_secs() <= 15, "the report has {told}, but the gap was {from} to {to}");
     }
 }
 

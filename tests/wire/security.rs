@@ -1,6 +1,6 @@
 //! Checks that a secure simulated cluster responds like the recorded one: TLS, authentication and authorization.
 #![cfg(feature = "esdb")]
-#![allow(clippy::wildcard_enum_match_arm, reason = "what a test does not expect fails it")]
+#![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -169,7 +169,7 @@ async fn status_of(http: &reqwest::Client, cluster: &Cluster, caller: &str, meth
     if let Some(line) = authorization(caller) {
         call = call.header("authorization", line);
     }
-    let answer = call.send().await.expect("an answer");
+    let answer = call.send().await.expect("a response");
     let mut status = Status::from_header_map(answer.headers()).expect("a status");
     if let Some(value) = answer.headers().get("exception") {
         status.metadata_mut().insert("exception", value.to_str().expect("ASCII").parse().expect("ASCII"));
@@ -273,7 +273,7 @@ async fn each_caller_gets_over_grpc_what_was_recorded() {
         assert_eq!(shown, expected, "{case} as {caller}");
         replayed += 1;
     }
-    assert_eq!(replayed, 104, "all lines but those that are excused");
+    assert_eq!(replayed, 104, "all recordings except the listed exceptions");
     cluster.wire.shutdown().await;
 }
 
@@ -378,7 +378,7 @@ async fn each_caller_gets_over_http_what_was_recorded() {
         }
         replayed += 1;
     }
-    assert_eq!(replayed, 44, "all lines but those that are excused");
+    assert_eq!(replayed, 44, "all recordings except the listed exceptions");
     cluster.wire.shutdown().await;
 }
 
@@ -412,7 +412,7 @@ async fn each_user_may_what_was_recorded() {
             if let Some(line) = authorization(caller) {
                 request = request.header("authorization", line);
             }
-            let answer = request.send().await.expect("an answer");
+            let answer = request.send().await.expect("a response");
             assert_eq!(json!(answer.status().as_u16()), recorded["status"], "{line}");
             if text("request") == "GET /stats" {
                 // The recording contains only the process start time.
@@ -457,7 +457,7 @@ async fn a_batch_append_without_the_right_is_answered_and_the_next_one_taken() {
     let requests = request("worker", stream::iter([batch("$system-of-a-test", 1), batch("orders-1", 2)]));
     let mut answers = StreamsClient::new(leader).batch_append(requests).await.expect("a call").into_inner();
     let mut codes = Vec::new();
-    while let Some(answer) = answers.message().await.expect("an answer") {
+    while let Some(answer) = answers.message().await.expect("a response") {
         codes.push(match answer.result.expect("a result") {
             batch_append_resp::Result::Error(e) => (e.code, e.message),
             batch_append_resp::Result::Success(_) => (0, String::new()),
@@ -476,8 +476,8 @@ async fn a_client_without_the_ca_or_without_tls_gets_nothing() {
     assert!(format!("{error:?}").contains("InvalidCertificate"), "{error:?}");
     let error = client(&ca).get(cluster.http(0, "/gossip")).send().await.expect_err("no TLS");
     assert!(!error.is_timeout(), "{error:?}");
-    let protocol = client(&ca).get(cluster.https(0, "/gossip")).send().await.expect("an answer").version();
-    assert_eq!(protocol, reqwest::Version::HTTP_2, "the dearer of the protocols that ALPN offers");
+    let protocol = client(&ca).get(cluster.https(0, "/gossip")).send().await.expect("a response").version();
+    assert_eq!(protocol, reqwest::Version::HTTP_2, "ALPN selects the preferred protocol");
     cluster.wire.shutdown().await;
     other.0.wire.shutdown().await;
 }

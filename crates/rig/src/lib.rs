@@ -1,6 +1,6 @@
 //! A test harness that runs a worker against the simulator, in process and in virtual time.
 
-#![expect(missing_docs, reason = "for tests alone: names say what it is")]
+#![expect(missing_docs, reason = "this crate is used only by tests")]
 
 pub mod bomb;
 pub mod tap;
@@ -127,7 +127,7 @@ impl Rig {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        panic!("the command could not be appended");
+        panic!("cannot append the command");
     }
 
     pub async fn history(&self) -> Vec<Recorded> {
@@ -197,7 +197,7 @@ impl Rig {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        panic!("{fact} does not come\n{}", lines(&self.history().await));
+        panic!("timed out waiting for {fact}\n{}", lines(&self.history().await));
     }
 
     /// Waits until the update has ended; panics with its history after `limit`.
@@ -211,7 +211,7 @@ impl Rig {
                 return (history, state);
             }
             if self.clock.now().since(began) > limit {
-                panic!("not ended after {limit:?}; broken: {:?}\n{}", state.broken, lines(&history));
+                panic!("the update did not finish within {limit:?}; broken: {:?}\n{}", state.broken, lines(&history));
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -302,7 +302,7 @@ impl Truth {
     pub fn check(self) -> Vec<u32> {
         self.task.abort();
         let found = self.found.lock().unwrap();
-        assert!(found.is_empty(), "the rules were broken in the world:\n{}", found.join("\n"));
+        assert!(found.is_empty(), "safety invariants were violated:\n{}", found.join("\n"));
         self.stops.lock().unwrap().clone()
     }
 }
@@ -331,7 +331,7 @@ impl Rig {
                     for (n, state) in states.iter().enumerate() {
                         let running = *state == InstanceState::Running;
                         if was_running[n] && !running && led == Some(n) {
-                            sink.push(format!("S2 at {now:.1}: node {n} was stopped while it led"));
+                            sink.push(format!("S2 at {now:.1}: node {n} was stopped while it was the leader"));
                         }
                         if was_running[n] && !running {
                             counts.lock().unwrap()[n] += 1;

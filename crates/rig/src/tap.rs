@@ -99,7 +99,7 @@ pub fn tapped(rig: &Rig, tap: Arc<dyn Tap>) -> Rig {
 
 fn denied(tap: &dyn Tap, stream: &StreamName) -> Result<(), ReadError> {
     if tap.is_away(stream.as_str()) || tap.has_no_way_to_the_leader() {
-        return Err(ReadError::Unavailable { what: stream.to_string(), found: "no answer".into() });
+        return Err(ReadError::Unavailable { what: stream.to_string(), found: "no response".into() });
     }
     let denied = tap.denies(Kind::Read, stream.as_str());
     if denied { Err(ReadError::Denied { what: stream.to_string(), found: "access denied".into() }) } else { Ok(()) }
@@ -109,14 +109,14 @@ fn denied(tap: &dyn Tap, stream: &StreamName) -> Result<(), ReadError> {
 impl EventLog for Tapped<dyn EventLog> {
     async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
         if self.tap.is_away(s.as_str()) || self.tap.has_no_way_to_the_leader() {
-            return Err(AppendError::Unavailable { stream: s.clone(), found: "no answer".into() });
+            return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
         }
         if self.tap.denies(Kind::Append, s.as_str()) {
             return Err(AppendError::Denied { stream: s.clone(), found: "access denied".into() });
         }
         let answer = self.tell(Kind::Append, s.as_str(), self.inner.append(s, e, v)).await;
         if self.tap.loses_answers(s.as_str()) {
-            return Err(AppendError::Unknown { stream: s.clone(), found: "no answer".into() });
+            return Err(AppendError::Unknown { stream: s.clone(), found: "no response".into() });
         }
         answer
     }

@@ -51,9 +51,9 @@ impl gossip_server::Gossip for Node {
 
 fn member(entry: MemberEntry) -> Result<MemberInfo, Status> {
     let moment: jiff::Timestamp =
-        entry.time_stamp.parse().map_err(|error| Status::internal(format!("the world tells no time: {error}")))?;
+        entry.time_stamp.parse().map_err(|error| Status::internal(format!("invalid gossip timestamp: {error}")))?;
     let ticks = i64::try_from(moment.as_nanosecond() / 100)
-        .map_err(|error| Status::internal(format!("the world is too old: {error}")))?;
+        .map_err(|error| Status::internal(format!("gossip timestamp out of range: {error}")))?;
     Ok(MemberInfo {
         instance_id: Some(structured(entry.process.0)),
         time_stamp: ticks,
@@ -101,17 +101,17 @@ impl server_features_server::ServerFeatures for Node {
 }
 
 fn no_such_work(what: &str) -> Status {
-    Status::unimplemented(format!("the simulated cluster has no {what}"))
+    Status::unimplemented(format!("the simulated cluster does not support {what}"))
 }
 
 #[tonic::async_trait]
 impl operations_server::Operations for Node {
     async fn start_scavenge(&self, _: Request<StartScavengeReq>) -> Result<Response<ScavengeResp>, Status> {
-        Err(no_such_work("scavenging: nothing is ever removed from its log"))
+        Err(no_such_work("scavenging over gRPC"))
     }
 
     async fn stop_scavenge(&self, _: Request<StopScavengeReq>) -> Result<Response<ScavengeResp>, Status> {
-        Err(no_such_work("scavenging: nothing is ever removed from its log"))
+        Err(no_such_work("scavenging over gRPC"))
     }
 
     async fn shutdown(&self, _: Request<()>) -> Result<Response<()>, Status> {
@@ -120,7 +120,7 @@ impl operations_server::Operations for Node {
     }
 
     async fn merge_indexes(&self, _: Request<()>) -> Result<Response<()>, Status> {
-        Err(no_such_work("index files to merge"))
+        Err(no_such_work("merging indexes"))
     }
 
     async fn resign_node(&self, _: Request<()>) -> Result<Response<()>, Status> {

@@ -194,7 +194,7 @@ fn put(response: &mut Response, name: HeaderName, value: &str) {
         Ok(value) => {
             response.headers_mut().insert(name, value);
         }
-        Err(error) => tracing::warn!(%error, %name, "a header is left out of an answer"),
+        Err(error) => tracing::warn!(%error, %name, "omitting an invalid response header"),
     }
 }
 
@@ -281,7 +281,7 @@ async fn write(
         _ => {
             return Err(Refusal::NotHere(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                "the simulated nodes take application/json, application/octet-stream and application/vnd.eventstore.events+json",
+                "the simulated nodes accept only application/json, application/octet-stream and application/vnd.eventstore.events+json",
             ));
         }
     };
@@ -302,7 +302,7 @@ async fn write(
 }
 
 /// Redirects a request that has no event id to a URL with a generated one.
-#[expect(clippy::disallowed_methods, reason = "the server draws the id of an event that has none")]
+#[expect(clippy::disallowed_methods, reason = "the server generates an id for an event that has none")]
 fn incoming(asked: &Asked, stream: &str) -> Refusal {
     let at = format!("{}/incoming/{}", asked.stream_url(stream), Uuid::new_v4());
     Refusal::Elsewhere(StatusCode::TEMPORARY_REDIRECT, at)
@@ -363,7 +363,7 @@ impl Format {
             });
         known.ok_or(Refusal::NotHere(
             StatusCode::NOT_ACCEPTABLE,
-            "the simulated nodes answer in application/json and application/vnd.eventstore.atom+json",
+            "the simulated nodes respond only in application/json and application/vnd.eventstore.atom+json",
         ))
     }
 

@@ -162,7 +162,7 @@ fn part(options: batch_append_req::Options) -> Result<Part, Status> {
 }
 
 /// Returns the time left until a client's deadline. Clients use this machine's wall clock.
-#[expect(clippy::disallowed_methods, reason = "old clients give a deadline by the calendar")]
+#[expect(clippy::disallowed_methods, reason = "old clients send a wall-clock deadline")]
 fn until(at: &prost_types::Timestamp) -> Duration {
     let now = jiff::Timestamp::now();
     let at = jiff::Timestamp::new(at.seconds, at.nanos).unwrap_or(jiff::Timestamp::MIN);

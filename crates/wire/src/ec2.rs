@@ -50,7 +50,7 @@ async fn query(State(world): State<SimWorld>, RawForm(form): RawForm) -> Respons
         .into_response()
 }
 
-#[expect(clippy::disallowed_methods, reason = "an id that only this answer carries")]
+#[expect(clippy::disallowed_methods, reason = "the id appears only in this response")]
 fn request_id() -> Uuid {
     Uuid::new_v4()
 }

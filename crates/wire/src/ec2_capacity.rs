@@ -32,7 +32,7 @@ fn reservation(r: &Reservation) -> String {
 pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
     let says = |name: &str, only: &str| match parameters.get(name) {
         Some(value) if value != only => {
-            Err(fault("InvalidParameterValue", format!("this EC2 knows {name} {only} alone")))
+            Err(fault("InvalidParameterValue", format!("the simulated EC2 supports only {only} for {name}")))
         }
         Some(_) | None => Ok(()),
     };

@@ -49,7 +49,7 @@ pub(super) fn instance_status(world: &mut World, parameters: &Parameters) -> Res
 pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
     let filters = parameters.filters();
     let [(name, ids)] = filters.as_slice() else {
-        return Err(fault("InvalidParameterValue", "this EC2 describes volumes by one filter"));
+        return Err(fault("InvalidParameterValue", "the simulated EC2 requires exactly one volume filter"));
     };
     if name != "attachment.instance-id" {
         return Err(fault("InvalidParameterValue", format!("The filter '{name}' is invalid")));

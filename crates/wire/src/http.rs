@@ -107,7 +107,7 @@ async fn nothing_here(State(node): State<Node>, uri: Uri, headers: HeaderMap) ->
     if grpc {
         let method = uri.path().trim_start_matches('/');
         let sentence = format!(
-            "the simulated cluster does not know {method}: it serves Streams, Gossip, ServerFeatures, and a part of Operations and Projections"
+            "the simulated cluster does not implement {method}; it serves Streams, Gossip, ServerFeatures, and parts of Operations and Projections"
         );
         return Status::unimplemented(sentence).into_http().map(Body::new);
     }
@@ -471,7 +471,7 @@ async fn last_scavenge(State(node): State<Node>) -> Response {
     if !node.version.at_least(25, 0) {
         return other_method(&node, &Method::GET, SCAVENGE);
     }
-    text(&node, StatusCode::NOT_IMPLEMENTED, "how the last scavenging went is not simulated")
+    text(&node, StatusCode::NOT_IMPLEMENTED, "the status of the last scavenge is not simulated")
 }
 
 #[derive(Deserialize)]

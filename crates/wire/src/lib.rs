@@ -79,12 +79,12 @@ impl From<Option<Security>> for Options {
 /// The host name does not resolve.
 pub async fn listens_at(address: &Address) -> io::Result<SocketAddr> {
     let found = tokio::net::lookup_host((address.host.as_str(), address.port)).await.map_err(|error| {
-        io::Error::new(error.kind(), format!("cannot resolve {address}: {error}; give an IP address"))
+        io::Error::new(error.kind(), format!("cannot resolve {address}: {error}; use an IP address"))
     })?;
     let found: Vec<SocketAddr> = found.collect();
     // Prefer IPv4: local names resolve to both families, but EC2's private addresses are IPv4.
     let first = found.iter().find(|at| at.is_ipv4()).or(found.first()).copied();
-    first.ok_or_else(|| io::Error::other(format!("{address} resolves to nothing; give an IP address")))
+    first.ok_or_else(|| io::Error::other(format!("{address} resolves to no addresses; use an IP address")))
 }
 
 /// Serves each node of the world at its address, and EC2 at `ec2` (at a free port of 127.0.0.1 if `None`).
@@ -195,7 +195,7 @@ async fn follow(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: 
                         life = Some((generation, Life::begin(listener, tls, router(node.clone()))));
                     }
                     Err(error) => {
-                        tracing::error!(%error, node = node.n, "the node cannot come back yet");
+                        tracing::error!(%error, node = node.n, "cannot restart the node's listener; retrying");
                         retry = Some(BIND_RETRY);
                     }
                 }

@@ -84,7 +84,7 @@ impl Drop for GatedStream {
         if self.gate.lock().0 == Motion::Ended {
             // The peer of a dead process sees a reset (RST), not an orderly close (FIN).
             if let Err(error) = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)) {
-                tracing::debug!(%error, "the connection ends without a reset");
+                tracing::debug!(%error, "cannot set SO_LINGER; closing the connection without a reset");
             }
         }
     }
@@ -167,12 +167,12 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     };
     bound().map_err(|error: io::Error| {
         let advice = [
-            (io::ErrorKind::AddrInUse, "another program listens there: end it or choose other ports"),
+            (io::ErrorKind::AddrInUse, "another program is using this port; stop it or choose other ports"),
             (
                 io::ErrorKind::AddrNotAvailable,
-                "this machine does not have that address: choose one that it has, such as 127.0.0.1",
+                "the address is not assigned to this machine; choose a local address such as 127.0.0.1",
             ),
-            (io::ErrorKind::PermissionDenied, "ports below 1024 are privileged: choose a higher one"),
+            (io::ErrorKind::PermissionDenied, "ports below 1024 are privileged; choose a higher port"),
         ];
         let advice = advice
             .iter()
@@ -191,13 +191,13 @@ async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => {
                     if let Err(error) = stream.set_nodelay(true) {
-                        tracing::debug!(%error, "small answers may be late: TCP_NODELAY is not set");
+                        tracing::debug!(%error, "cannot set TCP_NODELAY; small responses may be delayed");
                     }
                     let stream = GatedStream { stream, gate: Arc::clone(&gate) };
                     connections.spawn(connection(stream, tls.clone(), router.clone()));
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a connection was not accepted");
+                    tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             },
@@ -215,7 +215,9 @@ async fn connection(stream: GatedStream, tls: Option<TlsAcceptor>, router: Route
         None => speak(stream, router).await,
         Some(tls) => match tls.accept(stream).await {
             Ok(stream) => speak(stream, router).await,
-            Err(error) => tracing::debug!(%error, "a client does not take the certificate, or speaks no TLS"),
+            Err(error) => {
+                tracing::debug!(%error, "TLS handshake failed: the client rejected the certificate or does not use TLS")
+            }
         },
     }
 }

@@ -205,7 +205,7 @@ impl projections_server::Projections for Node {
     async fn create(&self, request: Request<CreateReq>) -> Result<Response<CreateResp>, Status> {
         let asked = options(request.into_inner().options)?;
         let Some(Mode::Continuous(continuous)) = asked.mode else {
-            return Err(Status::unimplemented("the simulated cluster knows continuous projections only"));
+            return Err(Status::unimplemented("the simulated cluster supports only continuous projections"));
         };
         if continuous.track_emitted_streams {
             return Err(Status::unimplemented("the simulated cluster does not track emitted streams"));
@@ -280,6 +280,6 @@ impl projections_server::Projections for Node {
     }
 
     async fn restart_subsystem(&self, _: Request<()>) -> Result<Response<()>, Status> {
-        Err(Status::unimplemented("the simulated cluster's projections cannot be restarted as a whole"))
+        Err(Status::unimplemented("the simulated cluster does not support restarting the projection subsystem"))
     }
 }

@@ -239,7 +239,7 @@ impl Matcher {
         };
         match CompiledFilter::compile(&filter) {
             Ok(filter) => Ok(Matcher { filter, excludes }),
-            Err(why) => Err(Status::invalid_argument(format!("the filter is not understood: {why}"))),
+            Err(why) => Err(Status::invalid_argument(format!("cannot compile the filter: {why}"))),
         }
     }
 

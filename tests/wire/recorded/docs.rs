@@ -26,9 +26,9 @@ fn told(file: &File) -> String {
         }
     }
     let all = lines.len();
-    let mut text = format!("\n**{}** (`{}`): {same} of {all} lines are answered the same.\n", file.what, file.name);
+    let mut text = format!("\n**{}** (`{}`): {same} of {all} recorded responses match.\n", file.what, file.name);
     if !others.is_empty() {
-        text.push_str("\n| line | answer |\n| --- | --- |\n");
+        text.push_str("\n| request | simulator's response |\n| --- | --- |\n");
         others.iter().for_each(|(case, answer)| text.push_str(&format!("| `{case}` | {answer} |\n")));
     }
     text
@@ -37,12 +37,12 @@ fn told(file: &File) -> String {
 #[test]
 fn each_recorded_line_is_told() {
     let kept = std::fs::read_to_string(page()).expect("docs/simulator.md");
-    let (before, _) = kept.split_once(BEGIN).expect("the place of the tables");
+    let (before, _) = kept.split_once(BEGIN).expect("the marker before the tables");
     let made = FILES.iter().fold(format!("{before}{BEGIN}"), |text, file| text + &told(file));
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_DOCS").is_some() {
         std::fs::write(page(), &made).expect("the page is written");
     } else {
-        assert!(kept == made, "the tables are not what the recordings give; refresh them: {REFRESH}");
+        assert!(kept == made, "the tables are out of date; refresh them with: {REFRESH}");
     }
 
     // Every recording file is listed, and every listed difference refers to an existing recording.
@@ -53,7 +53,7 @@ fn each_recorded_line_is_told() {
         let elsewhere = name.starts_with("projections-");
         assert!(
             !name.ends_with(".jsonl") || elsewhere || FILES.iter().any(|f| f.name == name),
-            "{name} is not told of"
+            "{name} is not documented"
         );
     }
     for file in FILES {
@@ -98,16 +98,16 @@ async fn what_is_not_simulated_says_so() {
         let service = service.rsplit('.').next().unwrap_or_default();
         assert!(
             page.contains(&format!("`{service}`")) || page.contains(&format!("`{method}`")),
-            "{call} is not told of"
+            "{call} is not documented"
         );
     }
     for (method, path, accept, status) in REQUESTS {
         let request = http.request(method.parse().expect("a method"), cluster.http(cluster.leader(), path));
-        let response = request.header("accept", *accept).send().await.expect("an answer");
+        let response = request.header("accept", *accept).send().await.expect("a response");
         assert_eq!(response.status().as_u16(), *status, "{path}");
         let sentence = response.text().await.expect("a body");
         assert!(*status == 404 || sentence.starts_with("the simulated "), "{path}: {sentence}");
-        assert!(page.contains(&format!("`{path}`")), "{path} is not told of");
+        assert!(page.contains(&format!("`{path}`")), "{path} is not documented");
     }
     cluster.wire.shutdown().await;
 }

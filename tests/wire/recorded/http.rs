@@ -80,8 +80,8 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         let response = request.send().await.unwrap_or_else(|e| panic!("{case}: {e}"));
         if let Some(excuse) = file.excuse(&recording) {
             let status = response.status().as_u16().to_string();
-            let sentence = response.text().await.expect("a sentence");
-            assert!(excuse.starts_with(&status) && sentence.contains("scavenging"), "{case}: {status} {sentence}");
+            let sentence = response.text().await.expect("an error message");
+            assert!(excuse.starts_with(&status) && sentence.contains("last scavenge"), "{case}: {status} {sentence}");
             continue;
         }
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");

@@ -20,7 +20,7 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
         "Operations/ResignNode" => {
             let led = cluster.leader();
             OperationsClient::new(node).resign_node(empty()).await?;
-            assert_eq!(cluster.leader(), led, "who does not lead has nothing to resign");
+            assert_eq!(cluster.leader(), led, "resigning a non-leader has no effect");
             Ok(json!({}))
         }
         "Operations/SetNodePriority" => {
@@ -82,7 +82,7 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
             }
             Ok(normal(&recording["ok"]))
         }
-        other => panic!("{other} is not replayed; excused lines stand in `support::recorded`"),
+        other => panic!("{other} is not replayed; list exceptions in `support::recorded`"),
     }
 }
 
@@ -122,9 +122,9 @@ pub async fn is_not_implemented(http: &reqwest::Client, cluster: &Cluster, recor
 pub async fn not_implemented(http: &reqwest::Client, cluster: &Cluster, path: &str) -> String {
     let call = http.post(cluster.http(cluster.leader(), path)).header("content-type", "application/grpc");
     // An empty gRPC message: uncompressed, with length 0.
-    let response = call.body(vec![0; 5]).send().await.expect("an answer");
+    let response = call.body(vec![0; 5]).send().await.expect("a response");
     let headers = response.headers();
     assert_eq!(headers.get("grpc-status").map(|s| s.to_str().expect("ASCII")), Some("12"), "{path}");
-    let message = headers.get("grpc-message").expect("a sentence").to_str().expect("ASCII");
+    let message = headers.get("grpc-message").expect("an error message").to_str().expect("ASCII");
     percent_encoding::percent_decode_str(message).decode_utf8().expect("UTF-8").into_owned()
 }

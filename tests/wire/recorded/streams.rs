@@ -340,7 +340,7 @@ async fn calls_answer_as_recorded() {
                     write_what_was_there(&mut client, recording).await;
                 }
                 // Other nodes learn of a write slightly later than the leader.
-                cluster.until("all nodes know all", crate::support::all_know_all).await;
+                cluster.until("replication to all nodes", crate::support::all_know_all).await;
                 let answer = read(&mut client, recording, &known).await;
                 if recording.contains_key("kinds") {
                     let recorded = json!({

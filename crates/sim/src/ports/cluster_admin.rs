@@ -124,7 +124,7 @@ impl ClusterAdmin for SimPorts {
         Err(NodeError::Other {
             node: Address::new(host, 0),
             what: "resolving the name".to_owned(),
-            found: "there are no names in this world, only addresses".to_owned(),
+            found: "the simulator has no DNS; use an IP address".to_owned(),
         })
     }
 }

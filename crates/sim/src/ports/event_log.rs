@@ -100,7 +100,7 @@ impl SimPorts {
         f: impl Fn(&World, NodeIx) -> ReadOutcome<T>,
     ) -> Result<Option<T>, ReadError> {
         let until = Instant::now() + STORE_TIMEOUT;
-        let mut found = "no node answers".to_owned();
+        let mut found = "no node responds".to_owned();
         let tries = async {
             let mut next = Next::Find;
             loop {
@@ -151,7 +151,7 @@ impl SimPorts {
         events: Vec<ProposedEvent>,
     ) -> Result<Appended, AppendError> {
         let until = Instant::now() + STORE_TIMEOUT;
-        let mut found = "no node answers".to_owned();
+        let mut found = "no node responds".to_owned();
         // Set once an attempt with an unknown outcome has been sent.
         let mut sent = false;
         let tries = async {
@@ -274,8 +274,8 @@ impl SimPorts {
 
 fn unreached_text(why: &Unreached) -> &'static str {
     match why {
-        Unreached::Refused => "the leader refuses the connection",
-        Unreached::Silent => "the leader does not answer",
+        Unreached::Refused => "the leader refused the connection",
+        Unreached::Silent => "the leader did not respond",
     }
 }
 
@@ -314,7 +314,10 @@ impl EventLog for SimPorts {
         events: Vec<NewEvent>,
     ) -> Result<Appended, AppendError> {
         if events.is_empty() {
-            return Err(AppendError::Refused { stream: stream.clone(), found: "an append needs an event".to_owned() });
+            return Err(AppendError::Refused {
+                stream: stream.clone(),
+                found: "an append requires at least one event".to_owned(),
+            });
         }
         let expected = match expected {
             Expected::NoStream => ExpectedRevision::NoStream,

@@ -111,7 +111,7 @@ impl Fleet for SimPorts {
             let right = match self.ec2(verb.action(), |w| w.dry_run(verb.action(), &ids, &types)).await {
                 Err(e) if e.code == "DryRunOperation" => Right::Allowed,
                 Err(e) => Unanswered::from(e).into(),
-                Ok(((), _)) => Right::Unknown(Unanswered::silent(format!("a dry run of {verb} was carried out"))),
+                Ok(((), _)) => Right::Unknown(Unanswered::silent(format!("a dry run of {verb} was executed"))),
             };
             rights.insert(verb, right);
         }

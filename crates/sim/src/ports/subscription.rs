@@ -71,11 +71,13 @@ impl SimPorts {
             });
             let news = self.world.news(n, readable);
             if readable.generation != generation {
-                return Ok("the node's process ended".to_owned());
+                return Ok("the node's process exited".to_owned());
             }
             match (readable.reachability, page) {
                 (Reachability::Refused, _) => return Ok("the connection was refused".to_owned()),
-                (Reachability::Silent, _) if heard.elapsed() >= KEEPALIVE => return Ok("no sign of life".to_owned()),
+                (Reachability::Silent, _) if heard.elapsed() >= KEEPALIVE => {
+                    return Ok("the keepalive timed out".to_owned());
+                }
                 (Reachability::Silent, _) => {
                     // Wake up periodically to check the keepalive, even if nothing changes.
                     let _woken = timeout(Duration::from_secs(1), news).await;
@@ -107,7 +109,7 @@ impl SimPorts {
                 }
                 (Reachability::Answers, ReadOutcome::NotHandled(why)) => return Ok(format!("{why:?}")),
                 (Reachability::Answers, ReadOutcome::NoStream | ReadOutcome::StreamDeleted) => {
-                    return Ok("the log is gone".to_owned());
+                    return Ok("the log no longer exists".to_owned());
                 }
             }
         }

@@ -35,10 +35,10 @@ async fn a_writer_and_a_subscriber_live_through_a_resignation_and_a_kill() {
     let mut expected = Expected::NoStream;
     for n in 0..100 {
         if n == 30 {
-            let leader = ports.world.with(|w| w.leader().expect("settled"));
+            let leader = ports.world.with(|w| w.leader().expect("the cluster is stable"));
             let address = ports.world.with(|w| w.address(leader).clone());
-            ports.cluster_admin().set_priority(&address, -1).await.expect("it answers");
-            ports.cluster_admin().resign(&address).await.expect("it answers");
+            ports.cluster_admin().set_priority(&address, -1).await.expect("the node responds");
+            ports.cluster_admin().resign(&address).await.expect("the node responds");
         }
         if n == 60 {
             ports.world.with(|w| w.leader().into_iter().for_each(|l| w.kill(l)));
@@ -50,7 +50,7 @@ async fn a_writer_and_a_subscriber_live_through_a_resignation_and_a_kill() {
             }
             appended = log.append(&stream, expected, vec![new_event(n)]).await;
         }
-        let last = appended.expect("appended in the end").last;
+        let last = appended.expect("the append eventually succeeds").last;
         assert_eq!(last, Revision(n));
         expected = Expected::Exact(last);
     }
@@ -63,7 +63,11 @@ async fn a_writer_and_a_subscriber_live_through_a_resignation_and_a_kill() {
     assert_eq!(log.read_last(&stream).await.expect("readable").expect("an event").data, json!({ "n": 99 }));
     let (mut next, mut caught_up) = (0, false);
     while next < 100 {
-        match timeout(Duration::from_secs(60), feed.recv()).await.expect("it comes").expect("it never ends") {
+        match timeout(Duration::from_secs(60), feed.recv())
+            .await
+            .expect("a message arrives")
+            .expect("the feed stays open")
+        {
             Feed::Event(event) => {
                 assert_eq!(event.revision, Revision(next), "each event once, in order");
                 next += 1;
@@ -99,7 +103,7 @@ async fn run(seed: u64, polls: u32) -> String {
         let nodes: Vec<Address> = ports.world.with(|w| (0..4).map(|n| w.address(n).clone()).collect());
         for node in &nodes {
             if poll == 20 {
-                admin.resign(node).await.expect("it answers");
+                admin.resign(node).await.expect("the node responds");
             }
             trace += &format!("{:?} {:?}\n", begun.elapsed(), admin.gossip(node).await);
         }
@@ -131,7 +135,7 @@ async fn without_a_quorum_the_store_says_so_within_its_time() {
     let log = ports.event_log();
     let stream = StreamName::from("s");
     sleep(Duration::from_secs(1)).await;
-    let leader = ports.world.with(|w| w.leader().expect("settled"));
+    let leader = ports.world.with(|w| w.leader().expect("the cluster is stable"));
     let others: Vec<NodeIx> = (0..3).filter(|n| *n != leader).collect();
     ports.world.with(|w| others.iter().for_each(|n| w.shutdown(*n)));
     sleep(Duration::from_secs(1)).await;
@@ -164,19 +168,19 @@ async fn an_instance_is_stopped_changed_and_started() {
     let ports = ports(WorldConfig { faults, ..config(13) });
     let fleet = ports.fleet();
     let by_tag = Wanted::Tag { key: "Name".into(), values: vec!["node-4".into()] };
-    let found = fleet.find(&by_tag).await.expect("EC2 answers");
+    let found = fleet.find(&by_tag).await.expect("EC2 responds");
     let id = found[0].id.clone();
     let to = InstanceType::from("m6i.xlarge");
-    assert_eq!(fleet.modify_type(&id, &to).await.expect_err("it runs").class, CallClass::Wait);
-    fleet.stop(&id).await.expect("it runs");
+    assert_eq!(fleet.modify_type(&id, &to).await.expect_err("the instance is running").class, CallClass::Wait);
+    fleet.stop(&id).await.expect("the instance is running");
     sleep(Duration::from_secs(46)).await;
-    fleet.modify_type(&id, &to).await.expect("it is stopped");
+    fleet.modify_type(&id, &to).await.expect("the instance is stopped");
     assert_eq!(fleet.start(&id).await.expect_err("no capacity").class, CallClass::Capacity);
     fleet.start(&id).await.expect("capacity is back");
     sleep(Duration::from_secs(26)).await;
-    let now = fleet.describe(&[id, InstanceId::from("i-00000000")]).await.expect("EC2 answers");
+    let now = fleet.describe(&[id, InstanceId::from("i-00000000")]).await.expect("EC2 responds");
     assert_eq!((now.len(), now[0].state, &now[0].instance_type), (1, InstanceState::Running, &to));
-    let info = fleet.type_info(&InstanceType::from("m7g.large")).await.expect("EC2 answers").expect("offered");
+    let info = fleet.type_info(&InstanceType::from("m7g.large")).await.expect("EC2 responds").expect("offered");
     assert_eq!(info.architectures, ["arm64"]);
     assert_eq!(fleet.type_info(&InstanceType::from("no.such")).await, Ok(None));
     sleep(Duration::from_secs(30)).await;

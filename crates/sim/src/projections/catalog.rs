@@ -28,7 +28,7 @@ pub enum CatalogError {
     #[error("OperationFailed: {0}")]
     OperationFailed(&'static str),
     /// The projection's source cannot be loaded. The real server's handler throws an exception in this case.
-    #[error("its text cannot be loaded: {0}")]
+    #[error("the projection's source cannot be loaded: {0}")]
     NotLoaded(String),
 }
 
@@ -262,7 +262,7 @@ impl Catalog {
             (Status::Faulted, false) => "Faulted",
         };
         let processed = run.map_or(0, Run::processed);
-        #[expect(clippy::cast_precision_loss, reason = "a share in percent")]
+        #[expect(clippy::cast_precision_loss, reason = "a percentage needs little precision")]
         let progress = match (processed, log) {
             (0, _) | (_, 0) if run.is_some() => -1.0,
             _ => entry.passed.min(log) as f32 * 100.0 / log.max(1) as f32,

@@ -75,7 +75,7 @@ impl Script {
     /// # Errors
     /// The engine rejects the source, or the server would reject its definition.
     pub fn load(text: &str) -> Result<Script, Fault> {
-        let engine = |error: rquickjs::Error| Fault(format!("the JavaScript engine cannot be set up: {error}"));
+        let engine = |error: rquickjs::Error| Fault(format!("cannot initialize the JavaScript engine: {error}"));
         let runtime = Runtime::new().map_err(engine)?;
         runtime.set_memory_limit(MEMORY_MAX);
         let steps = Arc::new(AtomicU32::new(0));

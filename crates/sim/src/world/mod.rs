@@ -64,7 +64,7 @@ impl World {
     /// If the configuration has no voter, or lacks an address or a name for a node.
     pub fn new(config: WorldConfig) -> World {
         let count = config.voters + config.replicas;
-        assert!(config.voters > 0, "a world needs a voting node");
+        assert!(config.voters > 0, "a simulated cluster needs at least one voter");
         assert!(
             config.addresses.len() >= count && config.names.len() >= count,
             "each node needs an address and a name"
@@ -603,7 +603,7 @@ impl World {
     }
 
     /// Reads `$all` from the records that node `n` knows to be committed, scanning at most `max_search` of them.
-    #[expect(clippy::too_many_arguments, reason = "one argument for each thing a request says")]
+    #[expect(clippy::too_many_arguments, reason = "one argument per request field")]
     pub fn read_all(
         &self,
         n: NodeIx,

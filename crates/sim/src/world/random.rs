@@ -22,7 +22,7 @@ impl Random {
     }
 
     /// The next 64 bits.
-    #[expect(clippy::should_implement_trait, reason = "no iterator: it never ends and is not consumed in a loop")]
+    #[expect(clippy::should_implement_trait, reason = "the sequence is infinite and is never used as an iterator")]
     pub fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.state;

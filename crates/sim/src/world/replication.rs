@@ -236,7 +236,7 @@ impl World {
             return;
         }
         let Some(c) = self.connections.get(&connection) else { return };
-        assert!(c.leader == frozen || c.replica == frozen, "heartbeats are missed by the two ends only");
+        assert!(c.leader == frozen || c.replica == frozen, "the frozen node must be one end of the connection");
         // The frozen side notices when it resumes, because its events are deferred.
         self.drop_connection(connection);
     }
@@ -388,7 +388,7 @@ impl World {
                 .min(len)
                 .checked_sub(1)
                 .is_none_or(|last| { self.nodes[n].log.get(last).is_some_and(|s| Arc::ptr_eq(s, &self.truth[last])) }),
-            "what a quorum has acknowledged stays"
+            "records acknowledged by a quorum must never be lost"
         );
         for at in self.truth.len()..len {
             if let Some(stored) = self.nodes[n].log.get(at) {

@@ -134,11 +134,11 @@ fn a_follower(w: &World) -> NodeIx {
 
 fn change_type(w: &mut World, n: NodeIx) {
     let id = w.instance_of(n).clone();
-    w.stop_instances(std::slice::from_ref(&id)).expect("it runs");
-    w.pass_until(120.0, |w| w.nodes[n].machine.state == InstanceState::Stopped).expect("it stops");
-    w.modify_instance_type(&id, &InstanceType::from("m6i.xlarge")).expect("it is stopped");
-    w.start_instances(&[id]).expect("it is stopped");
-    w.pass_until(120.0, |w| w.reachability(n) == Reachability::Answers).expect("it boots");
+    w.stop_instances(std::slice::from_ref(&id)).expect("the instance is running");
+    w.pass_until(120.0, |w| w.nodes[n].machine.state == InstanceState::Stopped).expect("the instance stops");
+    w.modify_instance_type(&id, &InstanceType::from("m6i.xlarge")).expect("the instance is stopped");
+    w.start_instances(&[id]).expect("the instance is stopped");
+    w.pass_until(120.0, |w| w.reachability(n) == Reachability::Answers).expect("the node boots");
 }
 
 /// Runs a mix of writes and failures, and traces every node's view every 50 ms.
@@ -174,16 +174,16 @@ fn won_again(version: &str, priority: i32, load: u64) -> usize {
         let mut w =
             World::new(WorldConfig { version: version.to_owned(), load_bytes_per_second: load, ..config(seed) });
         w.pass(7.0 + seed as f64 * 0.013);
-        let l = w.leader().expect("settled");
+        let l = w.leader().expect("the cluster is stable");
         w.set_priority(l, priority);
         w.resign(l);
-        let took = w.pass_until(30.0, |w| w.elections() == 1).expect("somebody wins");
+        let took = w.pass_until(30.0, |w| w.elections() == 1).expect("a leader is elected");
         assert!(
             took >= Duration::from_millis(50) && took < Duration::from_secs(5),
             "seed {seed}: new leader after {took:?}"
         );
         let again = w.leader() == Some(l);
-        let settled = w.pass_until(30.0, World::is_settled).expect("all agree in the end");
+        let settled = w.pass_until(30.0, World::is_settled).expect("the views converge");
         assert!(settled < Duration::from_secs(15), "seed {seed}: settled after {settled:?}");
         w.pass(20.0);
         assert!(w.elections() == 1 && w.is_settled(), "seed {seed}: {} elections\n{}", w.elections(), w.roles());
@@ -212,10 +212,10 @@ fn resigning_takes_as_long_as_recorded_and_views_contradict_each_other_meanwhile
     for seed in 0..200 {
         let mut w = World::new(config(seed));
         w.pass(7.0 + seed as f64 * 0.013);
-        let l = w.leader().expect("settled");
+        let l = w.leader().expect("the cluster is stable");
         w.set_priority(l, -1);
         w.resign(l);
-        leader.push(w.pass_until(30.0, |w| w.elections() == 1).expect("somebody wins"));
+        leader.push(w.pass_until(30.0, |w| w.elections() == 1).expect("a leader is elected"));
         let two = |w: &World| {
             let leaders = |v: &View| v.members.iter().filter(|m| m.is_alive && m.state == NodeState::Leader).count();
             (0..4).any(|n| leaders(&w.view(n)) != 1)
@@ -256,17 +256,17 @@ fn a_follower_that_comes_back_under_load_fetches_what_it_missed() {
         let n = a_follower(&w);
         let before = w.nodes[n].log.end();
         change_type(&mut w, n);
-        let missed = w.nodes[w.leader().expect("it stays")].log.end() - before;
+        let missed = w.nodes[w.leader().expect("the leader is unchanged")].log.end() - before;
         assert!(!w.live(n) && w.own_state(n) == NodeState::Initializing);
-        w.pass_until(5.0, |w| w.own_state(n) == NodeState::CatchingUp).expect("it is behind");
+        w.pass_until(5.0, |w| w.own_state(n) == NodeState::CatchingUp).expect("the node is catching up");
         assert!(!w.live(n));
-        let took = w.pass_until(60.0, |w| w.own_state(n) == NodeState::Follower).expect("it arrives");
+        let took = w.pass_until(60.0, |w| w.own_state(n) == NodeState::Follower).expect("the node becomes a follower");
         assert!(
             took > seconds(missed as f64 / 60e6) && took < seconds(missed as f64 / 40e6 + 3.0),
             "{missed} bytes took {took:?}"
         );
         assert!(w.live(n));
-        let l = w.leader().expect("it stays");
+        let l = w.leader().expect("the leader is unchanged");
         let sent = w
             .replication(l)
             .into_iter()
@@ -289,9 +289,9 @@ fn a_replica_says_it_is_ready_at_once_and_a_node_without_data_refills() {
     assert_eq!((first.epoch, first.writer), (-1, 0));
     w.pass_until(5.0, |w| w.own_state(3) == NodeState::ReadOnlyReplica).expect("subscribed");
     assert!(w.live(3), "a replica is live as soon as it is subscribed");
-    assert!(w.nodes[3].log.end() < 100_000_000, "it is far behind");
-    w.pass_until(30.0, |w| w.nodes[3].log.end() >= 400_000_000).expect("it refills");
-    let l = w.leader().expect("settled");
+    assert!(w.nodes[3].log.end() < 100_000_000, "the replica is far behind");
+    w.pass_until(30.0, |w| w.nodes[3].log.end() >= 400_000_000).expect("the replica catches up");
+    let l = w.leader().expect("the cluster is stable");
     let subscriptions = w.replication(l);
     let sent = subscriptions.iter().find(|s| s.endpoint.host == "10.0.0.4").expect("subscribed").total_bytes_sent;
     assert!(sent >= 400_000_000, "the leader sent {sent}");
@@ -301,7 +301,7 @@ fn a_replica_says_it_is_ready_at_once_and_a_node_without_data_refills() {
 #[test]
 fn expectations_and_repeats() {
     let mut w = World::new(config(5));
-    let l = w.leader().expect("settled");
+    let l = w.leader().expect("the cluster is stable");
     let done = |o: &WriteOutcome| {
         let WriteOutcome::Done { last_revision, position } = o else { panic!("{o:?}") };
         (*last_revision, *position)
@@ -381,7 +381,7 @@ fn expectations_and_repeats() {
 fn without_a_quorum_writes_time_out_and_then_are_not_taken() {
     let mut w = World::new(config(9));
     w.pass(3.0);
-    let l = w.leader().expect("settled");
+    let l = w.leader().expect("the cluster is stable");
     let others: Vec<NodeIx> = voters(&w).filter(|n| *n != l).collect();
     others.iter().for_each(|n| w.shutdown(*n));
     w.pass(0.7);
@@ -391,7 +391,7 @@ fn without_a_quorum_writes_time_out_and_then_are_not_taken() {
     assert!(took >= seconds(2.0) && took < seconds(3.1), "{took:?}");
     w.resign(l);
     w.pass(1.5);
-    assert_eq!(w.own_state(l), NodeState::Unknown, "it retired after three seconds");
+    assert_eq!(w.own_state(l), NodeState::Unknown, "the leader steps down after three seconds");
     assert_eq!(w.append_one(l, "s", ExpectedRevision::NoStream, 2), WriteOutcome::NotHandled(NotHandled::NotReady));
     assert_eq!(w.read_stream(l, false, "s", StreamStart::Start, Direction::Forwards, 1), ReadOutcome::NoStream);
     assert_eq!(
@@ -404,7 +404,7 @@ fn without_a_quorum_writes_time_out_and_then_are_not_taken() {
     };
     let took =
         w.pass_until(10.0, |w| matches!(w.writes[&id].outcome(), Some(WriteOutcome::TimedOut("Forwarding timeout"))));
-    assert!(took.expect("it ends") > seconds(4.2));
+    assert!(took.expect("the write times out") > seconds(4.2));
     assert!(w.live(l) && w.live(3), "health is sticky");
     // Writes succeed again once one voter returns.
     let generation = w.nodes[others[0]].generation;
@@ -419,10 +419,10 @@ fn a_leader_that_is_stopped_costs_one_election_and_comes_back_as_a_follower() {
     for seed in 0..20 {
         let mut w = World::new(config(seed));
         w.pass(3.0);
-        let l = w.leader().expect("settled");
+        let l = w.leader().expect("the cluster is stable");
         let id = w.process_id(l);
         change_type(&mut w, l);
-        w.pass_until(30.0, World::is_settled).expect("settled");
+        w.pass_until(30.0, World::is_settled).expect("the cluster is stable");
         assert_eq!(w.elections(), 1, "seed {seed}");
         assert!(w.leader() != Some(l) && w.process_id(l) != id);
         assert_eq!(w.describe_instances(&[w.instance_of(l).clone()]).expect("known")[0].instance_type.0, "m6i.xlarge");
@@ -440,15 +440,15 @@ fn clusters_of_other_sizes_live_too() {
             ..config(size as u64)
         });
         w.pass(5.0);
-        let l = w.leader().expect("settled");
+        let l = w.leader().expect("the cluster is stable");
         w.resign(l);
-        w.pass_until(10.0, |w| w.elections() == 1).expect("somebody leads again");
-        w.pass_until(20.0, World::is_settled).expect("all agree");
-        let l = w.leader().expect("settled");
+        w.pass_until(10.0, |w| w.elections() == 1).expect("a leader is elected");
+        w.pass_until(20.0, World::is_settled).expect("the views converge");
+        let l = w.leader().expect("the cluster is stable");
         w.kill(l);
         w.pass(1.0);
-        w.pass_until(60.0, World::is_settled).expect("all agree");
-        let l = w.leader().expect("settled");
+        w.pass_until(60.0, World::is_settled).expect("the views converge");
+        let l = w.leader().expect("the cluster is stable");
         assert!(matches!(w.append_one(l, "s", ExpectedRevision::NoStream, 1), WriteOutcome::Done { .. }));
     }
 }
@@ -460,8 +460,8 @@ fn the_dead_are_remembered_for_half_an_hour() {
     let n = a_follower(&w);
     w.shutdown(n);
     w.pass(30.0);
-    let l = w.leader().expect("a follower is not missed");
-    let dead = w.view(l).member(w.address(n)).cloned().expect("still remembered");
+    let l = w.leader().expect("the leader survives the loss of one follower");
+    let dead = w.view(l).member(w.address(n)).cloned().expect("the dead member is still listed");
     assert!(!dead.is_alive && matches!(dead.state, NodeState::Follower | NodeState::ShuttingDown));
     w.pass(1790.0);
     assert_eq!(w.view(l).members.len(), 3);
@@ -472,7 +472,7 @@ fn an_ex_leader_cuts_its_tail_with_an_extra_start_or_two() {
     for (version, starts) in [("23.10.5.0", 2), ("26.1.0.0", 3)] {
         let mut w = World::new(WorldConfig { version: version.to_owned(), ..config(6) });
         w.pass(3.0);
-        let l = w.leader().expect("settled");
+        let l = w.leader().expect("the cluster is stable");
         let others: Vec<NodeIx> = voters(&w).filter(|n| *n != l).collect();
         others.iter().for_each(|n| w.shutdown(*n));
         w.pass(0.7);
@@ -483,7 +483,7 @@ fn an_ex_leader_cuts_its_tail_with_an_extra_start_or_two() {
             let generation = w.nodes[n].generation;
             w.supervise(n, generation);
         }
-        w.pass_until(30.0, |w| w.leader().is_some()).expect("the others go on");
+        w.pass_until(30.0, |w| w.leader().is_some()).expect("the other voters elect a leader");
         let before = w.nodes[l].generation;
         w.supervise(l, before);
         w.pass_until(60.0, World::is_settled).expect("it rejoins");
@@ -572,16 +572,16 @@ fn nothing_acknowledged_is_lost_whatever_happens() {
         w.pass(1.0);
         assert!(acknowledged.len() > 300, "seed {seed}: only {} writes", acknowledged.len());
         let truth: BTreeSet<u128> = w.committed().iter().map(|r| r.id.as_u128()).collect();
-        assert!(acknowledged.iter().all(|id| truth.contains(id)), "seed {seed}: an acknowledged write is gone");
+        assert!(acknowledged.iter().all(|id| truth.contains(id)), "seed {seed}: an acknowledged write was lost");
         for node in &w.nodes {
             let same = node.log.records().iter().zip(&w.truth).take_while(|(a, b)| Arc::ptr_eq(a, b)).count();
             assert!(
                 same + 20 > w.truth.len() && same >= node.committed.min(w.truth.len()),
-                "seed {seed}: logs part at {same}"
+                "seed {seed}: logs diverge at {same}"
             );
         }
     }
-    assert!(exits > 0, "no ex-leader had to cut its log");
+    assert!(exits > 0, "no former leader had to truncate its log");
 }
 
 #[test]
@@ -639,13 +639,13 @@ fn a_node_follows_the_instance_of_another_ec2() {
     let first = w.process_id(1);
     w.follow_instance(1, &seen);
     w.pass(5.0);
-    assert_eq!((w.instance_of(1), w.process_id(1)), (&seen.id, first), "a first look changes nothing");
+    assert_eq!((w.instance_of(1), w.process_id(1)), (&seen.id, first), "the first observation changes nothing");
 
     seen.state = InstanceState::Stopped;
     w.follow_instance(1, &seen);
     assert_eq!(w.reachability(1), Reachability::Refused);
     w.pass(60.0);
-    assert_eq!(w.reachability(1), Reachability::Refused, "no supervisor starts what has no machine");
+    assert_eq!(w.reachability(1), Reachability::Refused, "a process cannot restart while its instance is stopped");
     seen.state = InstanceState::Pending;
     w.follow_instance(1, &seen);
     seen.state = InstanceState::Running;

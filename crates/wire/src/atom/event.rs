@@ -17,7 +17,7 @@ pub(super) async fn event(
 ) -> Response {
     let asked = Asked { node, headers, uri, methods: PAGE };
     let outcome = if stream == ALL {
-        let sentence = "the simulated nodes have of $all over HTTP the pages alone: filter over gRPC";
+        let sentence = "the simulated nodes serve only unfiltered pages of $all over HTTP; use gRPC to filter";
         Err(Refusal::NotHere(StatusCode::NOT_IMPLEMENTED, sentence))
     } else {
         numbered(&number).and_then(|number| shown(&asked, &stream, number, true))
@@ -59,7 +59,7 @@ fn shown(asked: &Asked, stream: &str, number: Option<u64>, resolves: bool) -> Re
         Format::Description => {
             return Err(Refusal::NotHere(
                 StatusCode::NOT_ACCEPTABLE,
-                "the simulated nodes show an event in application/json and application/vnd.eventstore.atom+json",
+                "the simulated nodes serve an event only as application/json and application/vnd.eventstore.atom+json",
             ));
         }
     };

@@ -128,6 +128,10 @@ mod tests {
             let value: serde_json::Value = serde_json::from_str(text).unwrap();
             assert_eq!(indented(text), serde_json::to_string_pretty(&value).unwrap(), "{text}");
         }
-        assert_eq!(indented(r#"{"z":1.10,"a":2}"#), "{\n  \"z\": 1.10,\n  \"a\": 2\n}", "order and digits stay");
+        assert_eq!(
+            indented(r#"{"z":1.10,"a":2}"#),
+            "{\n  \"z\": 1.10,\n  \"a\": 2\n}",
+            "key order and digits are preserved"
+        );
     }
 }
