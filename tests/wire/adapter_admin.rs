@@ -88,7 +88,7 @@ fn healthy(what: &str) -> Response<Body> {
 }
 
 #[tokio::test]
-async fn credentials_go_where_they_belong_and_nowhere_else() {
+async fn credentials_are_sent_only_to_endpoints_that_need_them() {
     let (node, seen) = serve(healthy).await;
     let admin = admin();
     let view = admin.gossip(&node).await.unwrap();
@@ -117,7 +117,7 @@ async fn credentials_go_where_they_belong_and_nowhere_else() {
 }
 
 #[tokio::test]
-async fn a_node_says_on_which_disk_its_database_lies_where_it_can_tell() {
+async fn database_disk_is_read_from_stats_when_reported() {
     fn stats(recorded: &str) -> Response<Body> {
         let recorded: serde_json::Value = serde_json::from_str(recorded).unwrap();
         json(&recorded["body"].to_string())
@@ -150,7 +150,7 @@ async fn a_node_says_on_which_disk_its_database_lies_where_it_can_tell() {
 
 /// A missing start time is not an error. An unavailable node is, so that the caller retries.
 #[tokio::test]
-async fn a_node_that_does_not_say_when_its_process_began() {
+async fn missing_process_start_time_is_not_an_error() {
     let nothing: [fn(&str) -> Response<Body>; 8] = [
         |_| status(401),
         |_| status(403),
@@ -170,7 +170,7 @@ async fn a_node_that_does_not_say_when_its_process_began() {
 }
 
 #[tokio::test]
-async fn where_the_admin_routes_are_off_grpc_does_it() {
+async fn admin_calls_fall_back_to_grpc_when_http_routes_are_disabled() {
     let (node, seen) = serve(|what| match what {
         "POST /event_store.client.operations.Operations/SetNodePriority" => grpc_with_trailers(0),
         "POST /event_store.client.operations.Operations/ResignNode" => grpc(0, ""),
@@ -189,7 +189,7 @@ async fn where_the_admin_routes_are_off_grpc_does_it() {
 }
 
 #[tokio::test]
-async fn refusals_by_either_door() {
+async fn http_and_grpc_errors_map_to_status_codes() {
     let (node, _) = serve(|what| match what {
         "POST /event_store.client.operations.Operations/ResignNode" => grpc(7, "Access Denied"),
         "POST /event_store.client.operations.Operations/SetNodePriority" => grpc_with_trailers(16),
@@ -242,7 +242,7 @@ async fn a_frozen_node_times_out() {
 }
 
 #[tokio::test]
-async fn a_server_that_speaks_no_http_is_something_else() {
+async fn non_http_server_is_reported_as_another_error() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let node = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     tokio::spawn(async move {
@@ -256,7 +256,7 @@ async fn a_server_that_speaks_no_http_is_something_else() {
 
 /// Without this diagnosis, the errors would be "received corrupt message" and "invalid HTTP version".
 #[tokio::test]
-async fn a_node_that_is_called_the_wrong_way_round_is_named_with_the_key_to_set() {
+async fn tls_mismatch_error_names_the_setting_to_change() {
     let (plain, _) = serve(healthy).await;
     let certificates = Certificates::make(&[vec!["127.0.0.1".to_owned()]]).unwrap();
     let secure = {
@@ -287,7 +287,7 @@ async fn a_node_that_is_called_the_wrong_way_round_is_named_with_the_key_to_set(
 }
 
 #[tokio::test]
-async fn an_answer_without_an_end_is_held_no_further_than_any_node_speaks() {
+async fn endless_response_is_cut_off_at_the_size_limit() {
     let (node, _) = serve(|_| {
         let endless = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(vec![b' '; 1 << 20]));
         Response::builder().body(Body::from_stream(endless)).unwrap()
@@ -309,7 +309,7 @@ async fn names_resolve() {
 }
 
 #[test]
-fn a_bad_ca_file_says_so() {
+fn missing_ca_file_is_named_in_the_error() {
     let config = AdminConfig { tls: true, ca_file: Some("/no/such/ca.pem".into()), credentials: None };
     let error = HttpAdmin::new(config).unwrap_err();
     assert!(error.to_string().contains("/no/such/ca.pem"), "{error}");

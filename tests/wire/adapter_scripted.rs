@@ -178,17 +178,17 @@ fn event(id: Uuid) -> NewEvent {
 
 /// Threads are counted per process, so the test runs in a child process.
 #[test]
-fn scripted_answers_in_a_process_of_their_own() {
+fn scripted_responses_in_a_child_process() {
     let tests = std::env::current_exe().expect("this binary");
-    let run = Command::new(tests).args(["--ignored", "--exact", "adapter_scripted::scripted_answers"]).output();
+    let run = Command::new(tests).args(["--ignored", "--exact", "adapter_scripted::scripted_responses"]).output();
     let run = run.expect("it starts");
-    let said = String::from_utf8_lossy(&run.stdout);
-    assert!(run.status.success() && said.contains("1 passed"), "{said}");
+    let output_text = String::from_utf8_lossy(&run.stdout);
+    assert!(run.status.success() && output_text.contains("1 passed"), "{output_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by the test above"]
-async fn scripted_answers() {
+async fn scripted_responses() {
     let script = Script::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -170,7 +170,7 @@ async fn read_back_ends_in_time_where_events_are_large() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn read_back_goes_over_pages() {
+async fn read_back_spans_pages() {
     let store = store().await;
     let (log, s) = (&store.log, stream("busy"));
     log.append(&stream("clusterUpdate-old"), Expected::NoStream, vec![event(1)]).await.unwrap();
@@ -185,7 +185,7 @@ async fn read_back_goes_over_pages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metadata_keeps_what_it_held() {
+async fn setting_max_count_preserves_other_metadata() {
     let store = store().await;
     let (log, s, meta) = (&store.log, stream("updateWorker-w"), stream("$$updateWorker-w"));
     assert!(log.set_max_count(&s, 1).await.unwrap());
@@ -204,7 +204,7 @@ async fn metadata_keeps_what_it_held() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_has_no_gap_and_nothing_twice_while_leaders_come_and_go() {
+async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
     let store = store().await;
     let s = stream("clusterUpdate-a");
     store.log.append(&stream("other"), Expected::NoStream, vec![event(99)]).await.unwrap();
@@ -258,7 +258,7 @@ async fn a_subscription_has_no_gap_and_nothing_twice_while_leaders_come_and_go()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_resigns_or_dies_is_left_within_the_budget() {
+async fn appends_return_within_the_timeout_during_failover() {
     let store = store().await;
     let s = stream("clusterUpdate-a");
     store.log.append(&s, Expected::NoStream, vec![event(0)]).await.unwrap();
@@ -294,7 +294,7 @@ async fn a_leader_that_resigns_or_dies_is_left_within_the_budget() {
 
 /// This happens after an update has moved leadership away from the configured node.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_is_one_address_is_followed_from_there_to_its_leader() {
+async fn single_address_connection_is_redirected_to_the_leader() {
     let store = store().await;
     let leader = store.leader();
     let follower = store.world.with(|w| w.address((leader + 1) % 3).clone());
@@ -309,7 +309,7 @@ async fn a_store_that_is_one_address_is_followed_from_there_to_its_leader() {
 
 /// The connection string names a single node for discovery, and that node then stops responding.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_one_node_that_the_connection_string_names_is_needed_once() {
+async fn discovery_node_is_needed_only_for_the_first_connection() {
     let store = store().await;
     let leader = store.leader();
     let named = store.world.with(|w| w.address(leader).clone());
@@ -323,7 +323,7 @@ async fn the_one_node_that_the_connection_string_names_is_needed_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_nothing_is_claimed_and_every_node_is_read() {
+async fn without_a_quorum_appends_fail_and_local_reads_work() {
     let store = store().await;
     let s = stream("clusterUpdate-a");
     store.log.append(&s, Expected::NoStream, vec![event(0), event(1)]).await.unwrap();

@@ -40,7 +40,7 @@ fn titles(feed: &Value) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_is_followed_by_its_links() {
+async fn stream_can_be_paged_by_its_links() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
     let http = client();
     let at = |path: &str| cluster.http(cluster.leader(), path);
@@ -107,7 +107,7 @@ async fn a_stream_is_followed_by_its_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_have_metadata_and_end() {
+async fn streams_support_metadata_and_deletion() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
     let http = client();
     let at = |path: &str| cluster.http(cluster.leader(), path);
@@ -135,7 +135,7 @@ async fn streams_have_metadata_and_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_is_said() {
+async fn invalid_requests_get_an_error_message() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
     let http = client();
     let at = |path: &str| cluster.http(cluster.leader(), path);
@@ -144,7 +144,7 @@ async fn what_is_wrong_is_said() {
     };
     let typed = ("content-type", "application/json");
     let named = ("es-eventtype", "t");
-    for (headers, body, status, sentence) in [
+    for (headers, body, status, message_text) in [
         (&[("content-type", EVENTS)][..], "[]", 400, "Write request body invalid."),
         (&[("content-type", EVENTS)], "{", 400, "Write request body invalid."),
         (&[("content-type", EVENTS)], r#"[{"eventType":"t","data":{}}]"#, 400, "Empty eventId provided."),
@@ -160,7 +160,7 @@ async fn what_is_wrong_is_said() {
         let response = sent(post(headers, body)).await;
         assert_eq!(response.status(), status, "{headers:?}");
         let text = response.text().await.expect("a body");
-        assert!(text.starts_with(sentence), "{headers:?}: {text}");
+        assert!(text.starts_with(message_text), "{headers:?}: {text}");
     }
     let large = format!("\"{}\"", "x".repeat(1_100_000));
     let large = post(&[typed, named, ("es-eventid", "00000000-0000-4000-8000-000000000002")], &large);
@@ -188,7 +188,7 @@ async fn what_is_wrong_is_said() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_have_the_rights_that_they_have_elsewhere() {
+async fn stream_permissions_apply_over_http() {
     let (cluster, ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
     let ca = reqwest::Certificate::from_pem(ca.as_bytes()).expect("a certificate");
     let http = reqwest::Client::builder().timeout(PATIENCE).tls_built_in_root_certs(false).add_root_certificate(ca);

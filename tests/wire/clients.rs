@@ -114,7 +114,7 @@ async fn the_rust_client_appends_and_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rust_client_follows() {
+async fn the_rust_client_subscribes() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let client = client(&cluster.voters());
     client
@@ -213,7 +213,7 @@ async fn the_rust_client_finds_the_new_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_process_takes_its_connections_with_it() {
+async fn killing_a_process_resets_its_connections() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let node = cluster.follower();
     let at = (cluster.addresses[node].host.clone(), cluster.addresses[node].port);
@@ -253,7 +253,7 @@ async fn a_killed_process_takes_its_connections_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_process_says_nothing() {
+async fn frozen_process_does_not_respond() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let node = cluster.follower();
     let http = reqwest::Client::new();
@@ -277,7 +277,7 @@ async fn a_frozen_process_says_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn http_says_what_the_world_knows() {
+async fn http_endpoints_reflect_the_simulated_state() {
     let cluster = Cluster::start(config("26.1.0")).await;
     let node = cluster.leader();
     let get = async |path: &str| {
@@ -316,7 +316,7 @@ async fn http_says_what_the_world_knows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_taken_port_is_named() {
+async fn port_in_use_is_named_in_the_error() {
     let taken = config("23.10.5.0");
     let _holder =
         std::net::TcpListener::bind((taken.addresses[2].host.as_str(), taken.addresses[2].port)).expect("a listener");

@@ -27,23 +27,23 @@ use crate::support::free_addresses;
 const TARGET: &str = "m6i.xlarge";
 
 /// The polling interval. It is shorter than a failed start attempt, so the test observes each one.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum age of the data that a worker serves.
-const AS_NEW: Duration = Duration::from_secs(2);
+const MAX_STALENESS: Duration = Duration::from_secs(2);
 
 /// How long the test observes a problem that does not resolve itself.
 const WATCHED_FOR: Duration = Duration::from_secs(5 * 60);
 
 /// The deadline for an alert.
-const CALLED_WITHIN: Duration = Duration::from_secs(30);
+const ALERT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The deadline for an alert about an unresponsive event store or worker. `status` shows such a problem immediately,
 /// but the alert is sent only after a minute.
-const CALLED_IF_UNHEARD_WITHIN: Duration = Duration::from_secs(90);
+const UNRESPONSIVE_ALERT_DEADLINE: Duration = Duration::from_secs(90);
 
 /// The faults that need an operator's attention, at least temporarily.
-const NEED_A_PERSON: [&str; 10] = [
+const NEED_ATTENTION: [&str; 10] = [
     "capacity-both-ways",
     "credentials-expire",
     "foreign-stop",
@@ -63,20 +63,20 @@ fn configured() -> Config {
 
 /// The parts of a diagnosis that all outputs must agree on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Said {
+struct Diagnosis {
     node: Option<String>,
     code: String,
     remedy: Option<String>,
 }
 
-impl Said {
-    fn by_status(account: &Account) -> Option<Self> {
+impl Diagnosis {
+    fn from_status(account: &Account) -> Option<Self> {
         let trouble = account.trouble.as_ref()?;
         let node = trouble.node.as_ref().map(ToString::to_string);
         Some(Self { node, code: trouble.why.code.clone(), remedy: trouble.why.remedy.clone() })
     }
 
-    fn by_json(trouble: &Value) -> Option<Self> {
+    fn from_json(trouble: &Value) -> Option<Self> {
         let text = |field: &str| trouble[field].as_str().map(str::to_owned);
         Some(Self { node: text("node"), code: text("code")?, remedy: text("remedy") })
     }
@@ -94,20 +94,20 @@ async fn status(rig: &Rig) -> (Revision, Account) {
 }
 
 /// A notification channel that immediately compares each alert with `status`.
-struct Called {
+struct CheckingChannel {
     rig: Rig,
     heard: Arc<Mutex<Vec<Message>>>,
 }
 
 #[async_trait]
-impl Receiver for Called {
+impl Receiver for CheckingChannel {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         if message.moment == "needsPerson" {
             let (_, account) = status(&self.rig).await;
-            let said = Said::by_status(&account).unwrap_or_else(|| panic!("{}\n{account}", message.text));
+            let diagnosis = Diagnosis::from_status(&account).unwrap_or_else(|| panic!("{}\n{account}", message.text));
             let told = (message.code.clone().unwrap(), message.remedy.clone());
-            assert_eq!(told, (said.code, said.remedy), "{}\n{account}", message.text);
-            let names_it = said.node.is_none_or(|node| message.subject.contains(&node) || message.down.is_empty());
+            assert_eq!(told, (diagnosis.code, diagnosis.remedy), "{}\n{account}", message.text);
+            let names_it = diagnosis.node.is_none_or(|node| message.subject.contains(&node) || message.down.is_empty());
             assert!(names_it, "{}\n{}\n{account}", message.subject, message.text);
         }
         self.heard.lock().unwrap().push(message.clone());
@@ -121,7 +121,7 @@ fn notifier(rig: &Rig, worker: &Worker, heard: &Arc<Mutex<Vec<Message>>>) -> Not
         name: "ann".into(),
         clusters: BTreeSet::new(),
         on: Occasion::ALL.into(),
-        receiver: Arc::new(Called { rig: rig.share(), heard: heard.clone() }),
+        receiver: Arc::new(CheckingChannel { rig: rig.share(), heard: heard.clone() }),
     };
     Notifier {
         writer: worker.writer.clone(),
@@ -153,31 +153,37 @@ impl Page {
     /// Lists the places where the page, the metrics or the report disagree with `status`.
     async fn contradicts(&self, rig: &Rig, account: &Account) -> Vec<String> {
         let mut wrong = Vec::new();
-        let mut is_so = |is_so: bool, found: &str| {
-            if !is_so {
+        let mut check = |check: bool, found: &str| {
+            if !check {
                 wrong.push(found.to_owned());
             }
         };
-        let said = Said::by_status(account);
+        let diagnosis = Diagnosis::from_status(account);
         let clusters: Value = serde_json::from_str(&self.get("/api/clusters").await).unwrap();
         let cluster = &clusters["clusters"][0];
-        is_so(Said::by_json(&cluster["update"]["trouble"]) == said, &format!("the page: {}", cluster["update"]));
+        check(
+            Diagnosis::from_json(&cluster["update"]["trouble"]) == diagnosis,
+            &format!("the page: {}", cluster["update"]),
+        );
         let down = cluster["outOfService"].as_array().unwrap();
-        is_so(down.iter().all(|down| down["comesBack"] == said.is_none()), &format!("the page: {down:?}"));
+        check(down.iter().all(|down| down["comesBack"] == diagnosis.is_none()), &format!("the page: {down:?}"));
 
         let metrics = self.get("/metrics").await;
         let is_parked = metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"} 1\n");
         let is_told = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
         let series: Vec<&str> = metrics.lines().filter(is_told).collect();
-        let wanted = said.iter().map(|Said { node, code, .. }| {
+        let wanted = diagnosis.iter().map(|Diagnosis { node, code, .. }| {
             let node = node.as_deref().unwrap_or_default();
             format!("esdb_rollout_trouble{{cluster=\"prod\",node=\"{node}\",code=\"{code}\"}} 1")
         });
-        is_so(is_parked == said.is_some() && series == wanted.collect::<Vec<_>>(), &format!("the metrics: {series:?}"));
+        check(
+            is_parked == diagnosis.is_some() && series == wanted.collect::<Vec<_>>(),
+            &format!("the metrics: {series:?}"),
+        );
         if let Some(trouble) = &account.trouble {
             let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
             for part in [Some(&trouble.title), trouble.why.remedy.as_ref()].into_iter().flatten() {
-                is_so(report.contains(&part.to_lowercase()), &format!("the report lacks: {part}"));
+                check(report.contains(&part.to_lowercase()), &format!("the report lacks: {part}"));
             }
         }
         wrong
@@ -218,7 +224,7 @@ impl Application {
 
 /// Runs an update with a fault until it finishes or a problem has lasted for [`WATCHED_FOR`]. Returns whether it needed
 /// an operator.
-async fn play(name: &str) -> bool {
+async fn run_with_fault(name: &str) -> bool {
     let mut config = WorldConfig { load_bytes_per_second: 50_000, initial_log_bytes: 10_000_000, ..world(31) };
     if name.starts_with("store-") {
         // The event store recovers when the current node does. Slow the start, so that an alert is due before then.
@@ -229,10 +235,10 @@ async fn play(name: &str) -> bool {
     let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
     let worker = beside(rig.worker(0), &configured(), at, Access::new(at, None).unwrap());
     let page = Page { at, client: reqwest::Client::new() };
-    let calls = Arc::new(Mutex::new(Vec::new()));
+    let alerts = Arc::new(Mutex::new(Vec::new()));
     let (_end, ending) = watch::channel(false);
     let (_stop, stopped) = watch::channel(Stop::No);
-    let telling = tokio::spawn(notifier(&rig, &worker, &calls).run(ending));
+    let notifying = tokio::spawn(notifier(&rig, &worker, &alerts).run(ending));
     rig.append(request(TARGET).into(), 1).await;
     let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
     let application = Application::default();
@@ -242,9 +248,9 @@ async fn play(name: &str) -> bool {
     let mut before: Option<Account> = None;
     let mut since = rig.clock.now();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let before_that = status(&rig).await;
-        tokio::time::sleep(AS_NEW).await;
+        tokio::time::sleep(MAX_STALENESS).await;
         let (revision, account) = status(&rig).await;
         let wrong = page.contradicts(&rig, &account).await;
         let (after, still) = status(&rig).await;
@@ -257,7 +263,7 @@ async fn play(name: &str) -> bool {
             break;
         }
         let now = rig.clock.now();
-        let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", calls.lock().unwrap());
+        let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", alerts.lock().unwrap());
         if let Some(before) = before.filter(|before| before.trouble.is_some()) {
             // Retries do not clear the problem. It lasts until the node is back, or until the event store recovers if
             // that was the cause.
@@ -279,8 +285,8 @@ async fn play(name: &str) -> bool {
             needed = true;
             let lasted = now.since(since);
             let is_told = |message: &Message| message.moment == "needsPerson";
-            let within = if trouble.is_heard() { CALLED_IF_UNHEARD_WITHIN } else { CALLED_WITHIN };
-            assert!(lasted < within || calls.lock().unwrap().iter().any(is_told), "{}", shown());
+            let within = if trouble.is_heard() { UNRESPONSIVE_ALERT_DEADLINE } else { ALERT_DEADLINE };
+            assert!(lasted < within || alerts.lock().unwrap().iter().any(is_told), "{}", shown());
             assert!(!trouble.title.is_empty());
             if lasted > WATCHED_FOR {
                 break;
@@ -288,20 +294,20 @@ async fn play(name: &str) -> bool {
         }
         before = Some(account);
     }
-    telling.abort();
+    notifying.abort();
     working.abort();
     writing.abort();
-    let told = calls.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
-    assert_eq!(told, needed, "{name}: {:?}", calls.lock().unwrap());
+    let told = alerts.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
+    assert_eq!(told, needed, "{name}: {:?}", alerts.lock().unwrap());
     if ["store-lost", "store-hangs"].contains(&name) {
         let report = read(&page.get(&format!("/api/updates/{}/report", rig.update)).await);
-        tells_the_outage(&report, application.longest_wait());
+        assert_reports_outage(&report, application.longest_wait());
     }
     needed
 }
 
 /// Asserts that the report shows the write gap that the application experienced.
-fn tells_the_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
+fn assert_reports_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
     let (_, told) = report.split_once("the store took no writes in time from ").unwrap_or_else(|| panic!("{report}"));
     let (told, _) = told.split_once(" utc").unwrap();
     let day = from.strftime("%Y-%m-%d");
@@ -312,32 +318,32 @@ fn tells_the_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_who_tell_of_a_trouble_say_the_same_for_as_long_as_it_lasts() {
+async fn all_outputs_agree_on_a_problem_while_it_lasts() {
     let mut needed = BTreeSet::new();
     for (name, _) in Fault::NAMES {
-        if play(name).await {
+        if run_with_fault(name).await {
             needed.insert(*name);
         }
     }
-    assert_eq!(needed, BTreeSet::from(NEED_A_PERSON));
+    assert_eq!(needed, BTreeSet::from(NEED_ATTENTION));
 }
 
 /// The worker never runs long enough to act on a healthy node, and its supervisor restarts it silently.
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_ends_again_and_again_is_told_of_and_a_person_is_called() {
+async fn crash_looping_worker_is_reported_and_alerted() {
     for lives in [7, 11] {
         let rig = Rig::new(world(32));
-        let calls = Arc::new(Mutex::new(Vec::new()));
+        let alerts = Arc::new(Mutex::new(Vec::new()));
         rig.append(request(TARGET).into(), 1).await;
         let mut told = Vec::new();
         for number in 0..60 {
             let worker = rig.worker(number);
             let (_end, ending) = watch::channel(false);
             let (_stop, stopped) = watch::channel(Stop::No);
-            let telling = tokio::spawn(notifier(&rig, &worker, &calls).run(ending));
+            let notifying = tokio::spawn(notifier(&rig, &worker, &alerts).run(ending));
             let working = tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped));
             tokio::time::sleep(Duration::from_secs(lives)).await;
-            telling.abort();
+            notifying.abort();
             working.abort();
             let (_, account) = status(&rig).await;
             told.push(account.trouble.map(|trouble| trouble.why.code));
@@ -347,12 +353,12 @@ async fn a_worker_that_ends_again_and_again_is_told_of_and_a_person_is_called() 
         assert!(told.iter().all(|told| told.is_none() || *told == code), "lives {lives} s: {told:?}");
         let (_, account) = status(&rig).await;
         assert!(account.to_string().contains("worker w1 was started "), "{account}");
-        let calls = calls.lock().unwrap();
-        let called = calls.iter().filter(|message| message.moment == "needsPerson");
+        let alerts = alerts.lock().unwrap();
+        let called = alerts.iter().filter(|message| message.moment == "needsPerson");
         assert_eq!(
             called.map(|message| message.code.clone()).collect::<Vec<_>>(),
             [code],
-            "lives {lives} s: {calls:#?}"
+            "lives {lives} s: {alerts:#?}"
         );
     }
 }

@@ -85,16 +85,16 @@ impl Node {
 fn a_server_is_upgraded_once_however_often_its_script_runs() {
     let Some(node) = Node::new() else { return };
     let upgrade = |id, version| node.run(id, "upgrade-server.sh", &[("VERSION", version)]);
-    let (done, said) = upgrade("a", "24.10.14; reboot");
-    assert!(!done && node.read("log").is_empty(), "{said}");
+    let (done, output_text) = upgrade("a", "24.10.14; reboot");
+    assert!(!done && node.read("log").is_empty(), "{output_text}");
     // If the script cannot check whether the command was already sent, it does not send it.
     fs::write(node.path("refused"), "list-commands").unwrap();
-    let (done, said) = upgrade("a", "24.10.14");
-    assert!(!done && node.read("log").is_empty(), "{said}");
+    let (done, output_text) = upgrade("a", "24.10.14");
+    assert!(!done && node.read("log").is_empty(), "{output_text}");
     fs::write(node.path("refused"), "").unwrap();
 
-    let (done, said) = upgrade("a", "24.10.14");
-    assert!(done, "{said}");
+    let (done, output_text) = upgrade("a", "24.10.14");
+    assert!(done, "{output_text}");
     let install = "apt-get -qq --allow-change-held-packages -o Dpkg::Options::=--force-confold install \
                    eventstoredb-ee=24.10.14";
     let steps = format!(
@@ -107,21 +107,24 @@ fn a_server_is_upgraded_once_however_often_its_script_runs() {
     assert_eq!((upgrade("b", "24.10.14").0, node.read("log")), (true, steps.repeat(2)), "another run");
 
     fs::write(node.path("etc/eventstore/eventstore.conf"), "ExtTcpPort: 1113\n").unwrap();
-    let (done, said) = upgrade("c", "24.10.14");
-    assert!(!done && said.starts_with("ExtTcpPort: 1113\nthe new server does not start with these"), "{said}");
+    let (done, output_text) = upgrade("c", "24.10.14");
+    assert!(
+        !done && output_text.starts_with("ExtTcpPort: 1113\nthe new server does not start with these"),
+        "{output_text}"
+    );
     assert_eq!(node.read("log"), steps.repeat(2));
 }
 
 #[test]
-fn a_setting_with_which_the_server_does_not_start_is_taken_back() {
+fn setting_that_prevents_startup_is_rolled_back() {
     let Some(node) = Node::new() else { return };
     let change = |id, name| node.run(id, "change-setting.sh", &[("SETTING", name), ("VALUE", "9")]);
-    let (done, said) = change("a", "chunkInitialReaderCount");
+    let (done, output_text) = change("a", "chunkInitialReaderCount");
     let changed = "Db: /data\nchunkInitialReaderCount: 9\n";
-    assert_eq!((done, node.read("etc/eventstore/eventstore.conf").as_str()), (true, changed), "{said}");
-    let (done, said) = change("b", "Nonsense");
-    assert_eq!((done, node.read("etc/eventstore/eventstore.conf").as_str()), (false, changed), "{said}");
-    assert!(said.contains("did not start with Nonsense: 9"), "{said}");
+    assert_eq!((done, node.read("etc/eventstore/eventstore.conf").as_str()), (true, changed), "{output_text}");
+    let (done, output_text) = change("b", "Nonsense");
+    assert_eq!((done, node.read("etc/eventstore/eventstore.conf").as_str()), (false, changed), "{output_text}");
+    assert!(output_text.contains("did not start with Nonsense: 9"), "{output_text}");
     assert!(node.read("log").ends_with("systemctl restart eventstore\n"), "{}", node.read("log"));
 }
 
@@ -129,10 +132,10 @@ fn a_setting_with_which_the_server_does_not_start_is_taken_back() {
 fn patches_that_take_too_long_are_cancelled() {
     let Some(node) = Node::new() else { return };
     let patched = "AWS-RunPatchBaseline {'Operation': ['Install'], 'RebootOption': ['RebootIfNeeded']}\n";
-    let (done, said) = node.run("a", "ssm-patch.sh", &[]);
-    assert_eq!((done, node.read("log")), (true, patched.to_owned()), "{said}");
-    let (done, said) = node.run("late", "ssm-patch.sh", &[]);
-    assert_eq!((done, node.read("log")), (false, format!("{patched}{patched}cancelled command-1\n")), "{said}");
+    let (done, output_text) = node.run("a", "ssm-patch.sh", &[]);
+    assert_eq!((done, node.read("log")), (true, patched.to_owned()), "{output_text}");
+    let (done, output_text) = node.run("late", "ssm-patch.sh", &[]);
+    assert_eq!((done, node.read("log")), (false, format!("{patched}{patched}cancelled command-1\n")), "{output_text}");
 }
 
 #[test]

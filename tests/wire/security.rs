@@ -194,7 +194,7 @@ fn client(ca: &str) -> reqwest::Client {
 }
 
 #[tokio::test]
-async fn each_caller_gets_over_grpc_what_was_recorded() {
+async fn grpc_authorization_matches_the_recording() {
     const STREAM: &str = "clusterUpdate-95aa05cd-180d-4c86-bd47-2025b645afed";
     const CATEGORY: &str = "$ce-clusterUpdate";
     const ANYBODY_READS: &str = r#"{"$acl":{"$r":"$all"}}"#;
@@ -289,7 +289,7 @@ fn keys(body: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn each_caller_gets_over_http_what_was_recorded() {
+async fn http_authorization_matches_the_recording() {
     let (cluster, ca) = secure().await;
     cluster.until("a live follower", |w| (0..4).all(|n| w.live(n))).await;
     let http = client(&ca);
@@ -384,7 +384,7 @@ async fn each_caller_gets_over_http_what_was_recorded() {
 
 /// Checks each user's permissions on each kind of node, with default and with hardened server options.
 #[tokio::test]
-async fn each_user_may_what_was_recorded() {
+async fn permissions_match_the_recording_on_default_and_hardened_servers() {
     let as_recorded = Hardening { gossip_for_users_alone: true, no_admin_page: true, no_gossip_on_http: false };
     for (options, hardening) in [("default", Hardening::default()), ("hardened", as_recorded)] {
         let (cluster, ca) = hardened(hardening).await;
@@ -429,7 +429,7 @@ async fn each_user_may_what_was_recorded() {
 
 /// A batch append to a stream without write permission gets an error response, and the call continues.
 #[tokio::test]
-async fn a_batch_append_without_the_right_is_answered_and_the_next_one_taken() {
+async fn denied_batch_append_does_not_end_the_call() {
     let (cluster, ca) = secure().await;
     let leader = channel(&cluster, &ca, cluster.leader()).await;
     let batch = |stream: &str, id: u128| {
@@ -469,7 +469,7 @@ async fn a_batch_append_without_the_right_is_answered_and_the_next_one_taken() {
 
 /// A client that does not trust the CA, or does not use TLS, cannot connect.
 #[tokio::test]
-async fn a_client_without_the_ca_or_without_tls_gets_nothing() {
+async fn client_without_the_ca_or_tls_cannot_connect() {
     let (cluster, ca) = secure().await;
     let other = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
     let error = client(&other.1).get(cluster.https(0, "/gossip")).send().await.expect_err("another CA");

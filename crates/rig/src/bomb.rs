@@ -32,7 +32,7 @@ impl Bomb {
         Arc::new(Self { count: AtomicUsize::new(0), at, when, gone: Notify::new() })
     }
 
-    async fn goes_off(&self) {
+    async fn crash(&self) {
         self.gone.notify_one();
         std::future::pending::<()>().await;
     }
@@ -51,14 +51,14 @@ impl Tap for Bomb {
         }
         let number = self.count.fetch_add(1, Ordering::SeqCst);
         if number == self.at && self.when == When::Before {
-            self.goes_off().await;
+            self.crash().await;
         }
         number
     }
 
     async fn after(&self, number: usize) {
         if number == self.at {
-            self.goes_off().await;
+            self.crash().await;
         }
     }
 }

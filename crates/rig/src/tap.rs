@@ -79,11 +79,11 @@ pub struct Tapped<T: ?Sized> {
 }
 
 impl<T: ?Sized> Tapped<T> {
-    async fn tell<A>(&self, kind: Kind, to: &str, call: impl Future<Output = A>) -> A {
+    async fn intercept<A>(&self, kind: Kind, to: &str, call: impl Future<Output = A>) -> A {
         let number = self.tap.before(kind, to).await;
-        let answer = call.await;
+        let response = call.await;
         self.tap.after(number).await;
-        answer
+        response
     }
 }
 
@@ -114,99 +114,99 @@ impl EventLog for Tapped<dyn EventLog> {
         if self.tap.denies(Kind::Append, s.as_str()) {
             return Err(AppendError::Denied { stream: s.clone(), found: "access denied".into() });
         }
-        let answer = self.tell(Kind::Append, s.as_str(), self.inner.append(s, e, v)).await;
+        let response = self.intercept(Kind::Append, s.as_str(), self.inner.append(s, e, v)).await;
         if self.tap.loses_answers(s.as_str()) {
             return Err(AppendError::Unknown { stream: s.clone(), found: "no response".into() });
         }
-        answer
+        response
     }
     async fn read(&self, s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
         denied(&*self.tap, s)?;
-        let found = self.tell(Kind::Read, s.as_str(), self.inner.read(s, from, max)).await;
+        let found = self.intercept(Kind::Read, s.as_str(), self.inner.read(s, from, max)).await;
         if self.tap.hides(s.as_str()) { Ok(vec![]) } else { found }
     }
     async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
         denied(&*self.tap, s)?;
-        self.tell(Kind::Read, s.as_str(), self.inner.read_last(s)).await
+        self.intercept(Kind::Read, s.as_str(), self.inner.read_last(s)).await
     }
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         denied(&*self.tap, &StreamName::from("$all"))?;
-        self.tell(Kind::Read, "$all", self.inner.end_of_log()).await
+        self.intercept(Kind::Read, "$all", self.inner.end_of_log()).await
     }
     async fn read_back(&self, p: &[&str], max: usize, look: usize) -> Result<(Vec<StoredEvent>, usize), ReadError> {
         denied(&*self.tap, &StreamName::from("$all"))?;
-        self.tell(Kind::Read, "$all", self.inner.read_back(p, max, look)).await
+        self.intercept(Kind::Read, "$all", self.inner.read_back(p, max, look)).await
     }
     async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
-        self.tell(Kind::Subscribe, p.first().unwrap_or(&"$all"), self.inner.subscribe(from, p)).await
+        self.intercept(Kind::Subscribe, p.first().unwrap_or(&"$all"), self.inner.subscribe(from, p)).await
     }
     async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {
-        self.tell(Kind::Read, s.as_str(), self.inner.set_max_count(s, n)).await
+        self.intercept(Kind::Read, s.as_str(), self.inner.set_max_count(s, n)).await
     }
     async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.tell(Kind::Read, "$all", self.inner.let_read_all(user)).await
+        self.intercept(Kind::Read, "$all", self.inner.let_read_all(user)).await
     }
     async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
         if self.tap.is_away(s.as_str()) {
             return vec![];
         }
-        self.tell(Kind::Read, s.as_str(), self.inner.read_everywhere(s)).await
+        self.intercept(Kind::Read, s.as_str(), self.inner.read_everywhere(s)).await
     }
     async fn probe(&self) -> StoreProbe {
         if self.tap.is_away("gossip") {
             return StoreProbe { voters: 3, answered: 0, leader_reported: false };
         }
-        self.tell(Kind::Read, "gossip", self.inner.probe()).await
+        self.intercept(Kind::Read, "gossip", self.inner.probe()).await
     }
 }
 
 #[async_trait]
 impl ClusterAdmin for Tapped<dyn ClusterAdmin> {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.gossip(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.gossip(n)).await
     }
     async fn live(&self, n: &Address) -> Result<bool, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.live(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.live(n)).await
     }
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.cluster_size(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.cluster_size(n)).await
     }
     async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.replication(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.replication(n)).await
     }
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.scavenge(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.scavenge(n)).await
     }
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
-        self.tell(Kind::NodeChange, &n.host, self.inner.start_scavenge(n, how, sync_only)).await
+        self.intercept(Kind::NodeChange, &n.host, self.inner.start_scavenge(n, how, sync_only)).await
     }
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
-        self.tell(Kind::NodeChange, &n.host, self.inner.stop_scavenge(n, id)).await
+        self.intercept(Kind::NodeChange, &n.host, self.inner.stop_scavenge(n, id)).await
     }
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.scavenged(n, id)).await
+        self.intercept(Kind::Node, &n.host, self.inner.scavenged(n, id)).await
     }
     async fn projections(&self, n: &Address) -> Result<BTreeMap<String, String>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.projections(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.projections(n)).await
     }
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
-        let said = self.tell(Kind::Node, &n.host, self.inner.process_start(n)).await?;
-        Ok(said.filter(|_| !self.tap.hides_processes()))
+        let reported = self.intercept(Kind::Node, &n.host, self.inner.process_start(n)).await?;
+        Ok(reported.filter(|_| !self.tap.hides_processes()))
     }
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.disk(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.disk(n)).await
     }
     async fn usage(&self, n: &Address) -> Result<Option<Usage>, NodeError> {
-        self.tell(Kind::Node, &n.host, self.inner.usage(n)).await
+        self.intercept(Kind::Node, &n.host, self.inner.usage(n)).await
     }
     async fn set_priority(&self, n: &Address, p: i32) -> Result<(), NodeError> {
-        self.tell(Kind::NodeChange, &n.host, self.inner.set_priority(n, p)).await
+        self.intercept(Kind::NodeChange, &n.host, self.inner.set_priority(n, p)).await
     }
     async fn resign(&self, n: &Address) -> Result<(), NodeError> {
-        self.tell(Kind::NodeChange, &n.host, self.inner.resign(n)).await
+        self.intercept(Kind::NodeChange, &n.host, self.inner.resign(n)).await
     }
     async fn resolve(&self, h: &str) -> Result<Vec<IpAddr>, NodeError> {
-        self.tell(Kind::Node, h, self.inner.resolve(h)).await
+        self.intercept(Kind::Node, h, self.inner.resolve(h)).await
     }
 }
 
@@ -216,43 +216,43 @@ impl Fleet for Tapped<dyn Fleet> {
         self.tap.own_instance()
     }
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        self.tell(Kind::Ec2, "", self.inner.describe(ids)).await
+        self.intercept(Kind::Ec2, "", self.inner.describe(ids)).await
     }
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        self.tell(Kind::Ec2, "", self.inner.find(w)).await
+        self.intercept(Kind::Ec2, "", self.inner.find(w)).await
     }
     async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
-        self.tell(Kind::Ec2, &t.0, self.inner.type_info(t)).await
+        self.intercept(Kind::Ec2, &t.0, self.inner.type_info(t)).await
     }
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        self.tell(Kind::Ec2, "", self.inner.inspect(instances)).await
+        self.intercept(Kind::Ec2, "", self.inner.inspect(instances)).await
     }
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &id.0, self.inner.stop(id)).await
+        self.intercept(Kind::Ec2Change, &id.0, self.inner.stop(id)).await
     }
     async fn modify_type(&self, id: &InstanceId, to: &InstanceType) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &id.0, self.inner.modify_type(id, to)).await
+        self.intercept(Kind::Ec2Change, &id.0, self.inner.modify_type(id, to)).await
     }
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &id.0, self.inner.start(id)).await
+        self.intercept(Kind::Ec2Change, &id.0, self.inner.start(id)).await
     }
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &id.0, self.inner.reboot(id)).await
+        self.intercept(Kind::Ec2Change, &id.0, self.inner.reboot(id)).await
     }
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &id.0, self.inner.tag(id, value)).await
+        self.intercept(Kind::Ec2Change, &id.0, self.inner.tag(id, value)).await
     }
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &id.0, self.inner.untag(id, value)).await
+        self.intercept(Kind::Ec2Change, &id.0, self.inner.untag(id, value)).await
     }
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, &place.instance.0, self.inner.reserve(place)).await
+        self.intercept(Kind::Ec2Change, &place.instance.0, self.inner.reserve(place)).await
     }
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
-        self.tell(Kind::Ec2, "", self.inner.reserved(update)).await
+        self.intercept(Kind::Ec2, "", self.inner.reserved(update)).await
     }
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
-        self.tell(Kind::Ec2Change, id, self.inner.cancel_reservation(id)).await
+        self.intercept(Kind::Ec2Change, id, self.inner.cancel_reservation(id)).await
     }
 }
 

@@ -2,13 +2,13 @@
 
 use tonic::{Request, Response, Status};
 
+use super::convert::structured;
 use super::node::Node;
 use super::proto::gossip::{ClusterInfo, EndPoint, MemberInfo, gossip_server, member_info::VNodeState};
 use super::proto::operations::{
     ScavengeResp, SetNodePriorityReq, StartScavengeReq, StopScavengeReq, operations_server,
 };
 use super::proto::server_features::{SupportedMethod, SupportedMethods, server_features_server};
-use super::terms::structured;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 
 /// The methods that ServerFeatures advertises, as (service, method, features). Services that the simulator does not
@@ -100,18 +100,18 @@ impl server_features_server::ServerFeatures for Node {
     }
 }
 
-fn no_such_work(what: &str) -> Status {
+fn unsupported(what: &str) -> Status {
     Status::unimplemented(format!("the simulated cluster does not support {what}"))
 }
 
 #[tonic::async_trait]
 impl operations_server::Operations for Node {
     async fn start_scavenge(&self, _: Request<StartScavengeReq>) -> Result<Response<ScavengeResp>, Status> {
-        Err(no_such_work("scavenging over gRPC"))
+        Err(unsupported("scavenging over gRPC"))
     }
 
     async fn stop_scavenge(&self, _: Request<StopScavengeReq>) -> Result<Response<ScavengeResp>, Status> {
-        Err(no_such_work("scavenging over gRPC"))
+        Err(unsupported("scavenging over gRPC"))
     }
 
     async fn shutdown(&self, _: Request<()>) -> Result<Response<()>, Status> {
@@ -120,7 +120,7 @@ impl operations_server::Operations for Node {
     }
 
     async fn merge_indexes(&self, _: Request<()>) -> Result<Response<()>, Status> {
-        Err(no_such_work("merging indexes"))
+        Err(unsupported("merging indexes"))
     }
 
     async fn resign_node(&self, _: Request<()>) -> Result<Response<()>, Status> {
@@ -135,6 +135,6 @@ impl operations_server::Operations for Node {
     }
 
     async fn restart_persistent_subscriptions(&self, _: Request<()>) -> Result<Response<()>, Status> {
-        Err(no_such_work("persistent subscriptions"))
+        Err(unsupported("persistent subscriptions"))
     }
 }

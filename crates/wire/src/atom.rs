@@ -18,7 +18,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::headers::{answer, other_method};
+use super::headers::{build_response, other_method};
 use super::node::{MAX_APPEND_SIZE, Node};
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled, ProposedEvent, Write, WriteOutcome};
 
@@ -33,9 +33,9 @@ const ALL_PAGE: &str = "GET, GET, OPTIONS";
 const INCOMING: &str = "POST, OPTIONS";
 const OF_METADATA: &str = "POST, GET, OPTIONS";
 /// The `Cache-Control` value of responses that must not be cached.
-const FRESH: &str = "max-age=0, no-cache, must-revalidate";
+const NO_CACHE: &str = "max-age=0, no-cache, must-revalidate";
 /// The `Cache-Control` value of immutable responses, which may be cached for a year.
-const FOREVER: &str = "max-age=31536000, private";
+const IMMUTABLE: &str = "max-age=31536000, private";
 
 /// The routes below `/streams`.
 pub(super) fn router() -> Router<Node> {
@@ -54,21 +54,21 @@ pub(super) fn router() -> Router<Node> {
 }
 
 /// An error or redirect response.
-enum Refusal {
+enum Rejection {
     /// 400 with a message.
     Bad(String),
     /// A status without a body.
     Plain(StatusCode),
     /// A redirect to another node or URL.
-    Elsewhere(StatusCode, String),
+    Redirect(StatusCode, String),
     /// A failed expected-version check, with the stream's current version (−1 if it has no events).
     WrongVersion(i64),
     /// A feature that the simulator does not implement.
-    NotHere(StatusCode, &'static str),
+    NotSimulated(StatusCode, &'static str),
 }
 
 /// The request context that the handlers share.
-struct Asked {
+struct RequestContext {
     node: Node,
     headers: HeaderMap,
     uri: Uri,
@@ -76,7 +76,7 @@ struct Asked {
     methods: &'static str,
 }
 
-impl Asked {
+impl RequestContext {
     /// Returns the header `ES-{name}`. From 25.0, `Kurrent-{name}` takes precedence.
     fn header(&self, name: &str) -> Option<&str> {
         let newer = self.node.version.at_least(25, 0).then(|| self.headers.get(format!("kurrent-{name}"))).flatten();
@@ -88,12 +88,12 @@ impl Asked {
         if self.node.version.at_least(25, 0) { "Kurrent" } else { "ES" }
     }
 
-    fn malformed(&self, name: &str) -> Refusal {
-        Refusal::Bad(format!("{}-{name} header in wrong format.", self.prefix()))
+    fn malformed(&self, name: &str) -> Rejection {
+        Rejection::Bad(format!("{}-{name} header in wrong format.", self.prefix()))
     }
 
     /// Parses a boolean header.
-    fn flag(&self, name: &str, default: bool) -> Result<bool, Refusal> {
+    fn flag(&self, name: &str, default: bool) -> Result<bool, Rejection> {
         match self.header(&name.to_ascii_lowercase()) {
             None => Ok(default),
             Some(v) if v.eq_ignore_ascii_case("true") => Ok(true),
@@ -102,12 +102,12 @@ impl Asked {
         }
     }
 
-    fn requires_leader(&self) -> Result<bool, Refusal> {
+    fn requires_leader(&self) -> Result<bool, Rejection> {
         let old = self.headers.get("es-requiremaster").is_some_and(|v| v.as_bytes().eq_ignore_ascii_case(b"true"));
         Ok(self.flag("RequireLeader", false)? || old)
     }
 
-    fn expected(&self) -> Result<ExpectedRevision, Refusal> {
+    fn expected(&self) -> Result<ExpectedRevision, Rejection> {
         let Some(given) = self.header("expectedversion") else { return Ok(ExpectedRevision::Any) };
         match given.parse::<i64>() {
             Ok(-1) => Ok(ExpectedRevision::NoStream),
@@ -132,32 +132,32 @@ impl Asked {
     }
 
     /// Returns the response of a node that cannot handle the request.
-    fn not_handled(&self, why: NotHandled) -> Refusal {
+    fn not_handled(&self, why: NotHandled) -> Rejection {
         match why {
-            NotHandled::NotReady => Refusal::Plain(StatusCode::SERVICE_UNAVAILABLE),
-            NotHandled::NoLeaderInfo => Refusal::Plain(StatusCode::INTERNAL_SERVER_ERROR),
+            NotHandled::NotReady => Rejection::Plain(StatusCode::SERVICE_UNAVAILABLE),
+            NotHandled::NoLeaderInfo => Rejection::Plain(StatusCode::INTERNAL_SERVER_ERROR),
             NotHandled::NotLeader(leader) => {
                 let (scheme, path) = (if self.node.security.is_some() { "https" } else { "http" }, &self.uri);
                 let path = path.path_and_query().map_or("/", |p| p.as_str());
-                Refusal::Elsewhere(StatusCode::TEMPORARY_REDIRECT, format!("{scheme}://{leader}{path}"))
+                Rejection::Redirect(StatusCode::TEMPORARY_REDIRECT, format!("{scheme}://{leader}{path}"))
             }
         }
     }
 
-    fn refuse(&self, refusal: Refusal) -> Response {
+    fn reject(&self, rejection: Rejection) -> Response {
         let say = |status, content_type, body: String| {
-            answer(&self.node.version, status, Some(self.methods), Some(content_type), body)
+            build_response(&self.node.version, status, Some(self.methods), Some(content_type), body)
         };
-        match refusal {
-            Refusal::Bad(sentence) => say(StatusCode::BAD_REQUEST, "text/plain", sentence),
-            Refusal::Plain(status) => say(status, TEXT, String::new()),
-            Refusal::NotHere(status, sentence) => say(status, TEXT, sentence.to_owned()),
-            Refusal::Elsewhere(status, location) => {
+        match rejection {
+            Rejection::Bad(message) => say(StatusCode::BAD_REQUEST, "text/plain", message),
+            Rejection::Plain(status) => say(status, TEXT, String::new()),
+            Rejection::NotSimulated(status, message) => say(status, TEXT, message.to_owned()),
+            Rejection::Redirect(status, location) => {
                 let mut response = say(status, TEXT, String::new());
                 put(&mut response, LOCATION, &location);
                 response
             }
-            Refusal::WrongVersion(current) => {
+            Rejection::WrongVersion(current) => {
                 let mut response = say(StatusCode::BAD_REQUEST, TEXT, String::new());
                 put(&mut response, HeaderName::from_static("es-currentversion"), &current.to_string());
                 if self.node.version.at_least(25, 0) {
@@ -172,9 +172,16 @@ impl Asked {
     fn found(&self, content_type: &'static str, tag: Option<String>, cache: &str, body: String) -> Response {
         let known = self.headers.get(IF_NONE_MATCH).and_then(|t| t.to_str().ok());
         if tag.is_some() && tag.as_deref() == known {
-            return answer(&self.node.version, StatusCode::NOT_MODIFIED, Some(self.methods), Some(TEXT), Body::empty());
+            return build_response(
+                &self.node.version,
+                StatusCode::NOT_MODIFIED,
+                Some(self.methods),
+                Some(TEXT),
+                Body::empty(),
+            );
         }
-        let mut response = answer(&self.node.version, StatusCode::OK, Some(self.methods), Some(content_type), body);
+        let mut response =
+            build_response(&self.node.version, StatusCode::OK, Some(self.methods), Some(content_type), body);
         put(&mut response, CACHE_CONTROL, cache);
         put(&mut response, VARY, "Accept");
         if let Some(tag) = tag {
@@ -183,8 +190,8 @@ impl Asked {
         response
     }
 
-    fn respond(&self, outcome: Result<Response, Refusal>) -> Response {
-        outcome.unwrap_or_else(|refusal| self.refuse(refusal))
+    fn respond(&self, outcome: Result<Response, Rejection>) -> Response {
+        outcome.unwrap_or_else(|rejection| self.reject(rejection))
     }
 }
 
@@ -211,13 +218,14 @@ async fn append(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let asked = Asked { node, headers, uri, methods: STREAM };
-    let id = asked.header("eventid").map(|id| Uuid::parse_str(id).map_err(|_| asked.malformed("EventId"))).transpose();
+    let context = RequestContext { node, headers, uri, methods: STREAM };
+    let id =
+        context.header("eventid").map(|id| Uuid::parse_str(id).map_err(|_| context.malformed("EventId"))).transpose();
     let outcome = match id {
-        Ok(id) => write(&asked, &stream, id, None, &body).await,
-        Err(refusal) => Err(refusal),
+        Ok(id) => write(&context, &stream, id, None, &body).await,
+        Err(rejection) => Err(rejection),
     };
-    asked.respond(outcome)
+    context.respond(outcome)
 }
 
 async fn append_incoming(
@@ -227,12 +235,12 @@ async fn append_incoming(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let asked = Asked { node, headers, uri, methods: INCOMING };
+    let context = RequestContext { node, headers, uri, methods: INCOMING };
     let outcome = match Uuid::parse_str(&id) {
-        Ok(id) => write(&asked, &stream, Some(id), None, &body).await,
-        Err(_) => Err(Refusal::Bad("Invalid request. Unable to parse guid".to_owned())),
+        Ok(id) => write(&context, &stream, Some(id), None, &body).await,
+        Err(_) => Err(Rejection::Bad("Invalid request. Unable to parse guid".to_owned())),
     };
-    asked.respond(outcome)
+    context.respond(outcome)
 }
 
 async fn append_metadata(
@@ -242,36 +250,36 @@ async fn append_metadata(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let asked = Asked { node, headers, uri, methods: OF_METADATA };
-    let outcome = match asked.header("eventid").map(Uuid::parse_str).transpose() {
-        Ok(id) => write(&asked, &format!("$${stream}"), id, Some(METADATA), &body).await,
-        Err(_) => Err(asked.malformed("EventId")),
+    let context = RequestContext { node, headers, uri, methods: OF_METADATA };
+    let outcome = match context.header("eventid").map(Uuid::parse_str).transpose() {
+        Ok(id) => write(&context, &format!("$${stream}"), id, Some(METADATA), &body).await,
+        Err(_) => Err(context.malformed("EventId")),
     };
-    asked.respond(outcome)
+    context.respond(outcome)
 }
 
 /// Appends the events of a request.
 async fn write(
-    asked: &Asked,
+    context: &RequestContext,
     stream: &str,
     id: Option<Uuid>,
     event_type: Option<&str>,
     body: &Bytes,
-) -> Result<Response, Refusal> {
-    let media = media_type(asked.headers.get(CONTENT_TYPE));
+) -> Result<Response, Rejection> {
+    let media = media_type(context.headers.get(CONTENT_TYPE));
     let events = match media.as_deref() {
-        Some("application/vnd.eventstore.events+json") => json::events(body).map_err(Refusal::Bad)?,
+        Some("application/vnd.eventstore.events+json") => json::events(body).map_err(Rejection::Bad)?,
         Some(single @ ("application/json" | "application/octet-stream")) => {
             let is_json = single == "application/json";
-            match (event_type.or_else(|| asked.header("eventtype")), id) {
+            match (event_type.or_else(|| context.header("eventtype")), id) {
                 (None, _) => {
-                    let header = asked.prefix();
-                    return Err(Refusal::Bad(format!(
+                    let header = context.prefix();
+                    return Err(Rejection::Bad(format!(
                         "Must include an event type with the request either in body or as {header}-EventType header."
                     )));
                 }
                 // Without an event id, redirect to a URL that contains one, so that retries are idempotent.
-                (Some(_), None) => return Err(incoming(asked, stream)),
+                (Some(_), None) => return Err(incoming(context, stream)),
                 (Some(event_type), Some(id)) => {
                     let event_type = event_type.to_owned();
                     vec![ProposedEvent { id, event_type, is_json, data: body.to_vec(), metadata: Vec::new() }]
@@ -279,65 +287,66 @@ async fn write(
             }
         }
         _ => {
-            return Err(Refusal::NotHere(
+            return Err(Rejection::NotSimulated(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 "the simulated nodes accept only application/json, application/octet-stream and application/vnd.eventstore.events+json",
             ));
         }
     };
     if events.is_empty() {
-        return Err(Refusal::Bad("Write request body invalid.".to_owned()));
+        return Err(Rejection::Bad("Write request body invalid.".to_owned()));
     }
     let size: usize = events.iter().map(|e| e.data.len() + e.metadata.len()).sum();
     if size > MAX_APPEND_SIZE as usize {
-        return Err(Refusal::Plain(StatusCode::PAYLOAD_TOO_LARGE));
+        return Err(Rejection::Plain(StatusCode::PAYLOAD_TOO_LARGE));
     }
     let count = events.len() as u64;
-    let last = written(asked, stream, Write::Append(events)).await?;
+    let last = written(context, stream, Write::Append(events)).await?;
     // `Location` points to the first event, including for a repeated append.
     let first = last.map_or(0, |last| (last + 1).saturating_sub(count));
-    let mut response = answer(&asked.node.version, StatusCode::CREATED, Some(asked.methods), Some(TEXT), Body::empty());
-    put(&mut response, LOCATION, &format!("{}/{first}", asked.stream_url(stream)));
+    let mut response =
+        build_response(&context.node.version, StatusCode::CREATED, Some(context.methods), Some(TEXT), Body::empty());
+    put(&mut response, LOCATION, &format!("{}/{first}", context.stream_url(stream)));
     Ok(response)
 }
 
 /// Redirects a request that has no event id to a URL with a generated one.
 #[expect(clippy::disallowed_methods, reason = "the server generates an id for an event that has none")]
-fn incoming(asked: &Asked, stream: &str) -> Refusal {
-    let at = format!("{}/incoming/{}", asked.stream_url(stream), Uuid::new_v4());
-    Refusal::Elsewhere(StatusCode::TEMPORARY_REDIRECT, at)
+fn incoming(context: &RequestContext, stream: &str) -> Rejection {
+    let at = format!("{}/incoming/{}", context.stream_url(stream), Uuid::new_v4());
+    Rejection::Redirect(StatusCode::TEMPORARY_REDIRECT, at)
 }
 
 /// Performs a write and returns the revision of the last event.
-async fn written(asked: &Asked, stream: &str, write: Write) -> Result<Option<u64>, Refusal> {
-    let expected = asked.expected()?;
-    let requires_leader = asked.requires_leader()?;
-    let node = &asked.node;
+async fn written(context: &RequestContext, stream: &str, write: Write) -> Result<Option<u64>, Rejection> {
+    let expected = context.expected()?;
+    let requires_leader = context.requires_leader()?;
+    let node = &context.node;
     let replica = node.world.with(|w| node.n >= w.config().voters);
     // A read-only replica forwards only the system user's writes, so it forwards none in a secure cluster.
     let forwards = node.security.is_none() || !replica;
     match node.world.write(node.n, requires_leader || !forwards, stream, expected, write).await {
         WriteOutcome::Done { last_revision, .. } => Ok(last_revision),
         WriteOutcome::WrongExpectedVersion { current } => {
-            Err(Refusal::WrongVersion(current.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX))))
+            Err(Rejection::WrongVersion(current.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX))))
         }
-        WriteOutcome::StreamDeleted => Err(Refusal::Plain(StatusCode::GONE)),
-        WriteOutcome::TooLarge => Err(Refusal::Plain(StatusCode::PAYLOAD_TOO_LARGE)),
-        WriteOutcome::NotHandled(why) => Err(asked.not_handled(why)),
-        WriteOutcome::TimedOut(_) => Err(Refusal::Plain(StatusCode::INTERNAL_SERVER_ERROR)),
+        WriteOutcome::StreamDeleted => Err(Rejection::Plain(StatusCode::GONE)),
+        WriteOutcome::TooLarge => Err(Rejection::Plain(StatusCode::PAYLOAD_TOO_LARGE)),
+        WriteOutcome::NotHandled(why) => Err(context.not_handled(why)),
+        WriteOutcome::TimedOut(_) => Err(Rejection::Plain(StatusCode::INTERNAL_SERVER_ERROR)),
     }
 }
 
 async fn remove(State(node): State<Node>, Path(stream): Path<String>, uri: Uri, headers: HeaderMap) -> Response {
-    let asked = Asked { node, headers, uri, methods: STREAM };
+    let context = RequestContext { node, headers, uri, methods: STREAM };
     let outcome = async {
-        let write = if asked.flag("HardDelete", false)? { Write::Tombstone } else { Write::Delete };
-        written(&asked, &stream, write).await?;
+        let write = if context.flag("HardDelete", false)? { Write::Tombstone } else { Write::Delete };
+        written(&context, &stream, write).await?;
         let status = StatusCode::NO_CONTENT;
-        Ok(answer(&asked.node.version, status, Some(asked.methods), Some(TEXT), Body::empty()))
+        Ok(build_response(&context.node.version, status, Some(context.methods), Some(TEXT), Body::empty()))
     };
     let outcome = outcome.await;
-    asked.respond(outcome)
+    context.respond(outcome)
 }
 
 /// The response formats.
@@ -352,7 +361,7 @@ enum Format {
 }
 
 impl Format {
-    fn of(headers: &HeaderMap) -> Result<Format, Refusal> {
+    fn of(headers: &HeaderMap) -> Result<Format, Rejection> {
         let Some(accept) = headers.get(ACCEPT).and_then(|a| a.to_str().ok()) else { return Ok(Format::Description) };
         let known =
             accept.split(',').find_map(|one| match media_type(HeaderValue::from_str(one).ok().as_ref())?.as_str() {
@@ -361,7 +370,7 @@ impl Format {
                 "application/vnd.eventstore.streamdesc+json" | "*/*" => Some(Format::Description),
                 _ => None,
             });
-        known.ok_or(Refusal::NotHere(
+        known.ok_or(Rejection::NotSimulated(
             StatusCode::NOT_ACCEPTABLE,
             "the simulated nodes respond only in application/json and application/vnd.eventstore.atom+json",
         ))

@@ -10,6 +10,7 @@ use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use prost::Message;
 use tonic::{Code, Status, Streaming};
 
+use super::convert::{position, proposed, stream_identifier, stream_name};
 use super::node::{MAX_APPEND_SIZE, Node};
 use super::proto::event_store::client::{
     BadRequest, MaximumAppendSizeExceeded, StreamDeleted, StreamIdentifier, Timeout, Uuid as WireUuid,
@@ -17,11 +18,10 @@ use super::proto::event_store::client::{
 };
 use super::proto::google::rpc;
 use super::proto::streams::batch_append_req::options::{DeadlineOption, ExpectedStreamPosition};
-use super::proto::streams::batch_append_resp::{Result as Answer, Success, success};
+use super::proto::streams::batch_append_resp::{Result as AppendResult, Success, success};
 use super::proto::streams::{BatchAppendReq, BatchAppendResp, batch_append_req};
 use super::status;
-use super::terms::{position, proposed, stream_identifier, stream_name};
-use super::users::{Caller, Right};
+use super::users::{Caller, Permission};
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled, ProposedEvent, Write, WriteOutcome};
 
 /// The response stream of one call.
@@ -49,8 +49,8 @@ pub(super) fn batch_append(
     requires_leader: bool,
     requests: Streaming<BatchAppendReq>,
 ) -> Responses {
-    let (answers, responses) = mpsc::channel(16);
-    let call = Call { node, caller, requires_leader, parts: BTreeMap::new(), pending: FuturesOrdered::new(), answers };
+    let (replies, responses) = mpsc::channel(16);
+    let call = Call { node, caller, requires_leader, parts: BTreeMap::new(), pending: FuturesOrdered::new(), replies };
     // The response stream drives the work, so closing the connection cancels it.
     let work = call.run(requests).into_stream().filter_map(|()| std::future::ready(None));
     Box::pin(futures::stream::select(responses, work))
@@ -63,14 +63,14 @@ struct Call {
     parts: BTreeMap<Vec<u8>, Part>,
     /// Appends in progress. Their responses are sent in log order.
     pending: FuturesOrdered<Pending>,
-    answers: mpsc::Sender<Result<BatchAppendResp, Status>>,
+    replies: mpsc::Sender<Result<BatchAppendResp, Status>>,
 }
 
 impl Call {
     async fn run(mut self, mut requests: Streaming<BatchAppendReq>) {
         let mut open = true;
         loop {
-            let answer = tokio::select! {
+            let reply = tokio::select! {
                 request = requests.message(), if open => match request {
                     Ok(Some(request)) => self.request(request),
                     Ok(None) => {
@@ -79,12 +79,12 @@ impl Call {
                     }
                     Err(error) => Some(Err(error)),
                 },
-                Some(answer) = self.pending.next() => Some(answer),
+                Some(reply) = self.pending.next() => Some(reply),
                 else => return,
             };
-            let Some(answer) = answer else { continue };
-            let last = answer.is_err();
-            if self.answers.send(answer).await.is_err() || last {
+            let Some(reply) = reply else { continue };
+            let last = reply.is_err();
+            if self.replies.send(reply).await.is_err() || last {
                 return;
             }
         }
@@ -93,9 +93,9 @@ impl Call {
     /// Handles one message, and returns the response if it is available immediately.
     fn request(&mut self, request: BatchAppendReq) -> Option<Result<BatchAppendResp, Status>> {
         let Some(id) = request.correlation_id else {
-            let answer = bad_request("Value cannot be null. (Parameter 'dto')");
+            let reply = bad_request("Value cannot be null. (Parameter 'dto')");
             let stream_identifier = request.options.and_then(|o| o.stream_identifier);
-            return Some(Ok(BatchAppendResp { result: Some(answer), stream_identifier, ..BatchAppendResp::default() }));
+            return Some(Ok(BatchAppendResp { result: Some(reply), stream_identifier, ..BatchAppendResp::default() }));
         };
         let key = id.encode_to_vec();
         if let Some(options) = request.options {
@@ -123,15 +123,15 @@ impl Call {
             return None;
         }
         let part = self.parts.remove(&key)?;
-        if !self.node.may(&self.caller, Right::Write, &part.stream) {
+        if !self.node.may(&self.caller, Permission::Write, &part.stream) {
             let what = detail("event_store.client.AccessDenied", &());
-            let answer = error(Code::PermissionDenied, "AccessDenied", what);
-            return Some(Ok(response(id, Some(stream_identifier(&part.stream)), answer)));
+            let reply = error(Code::PermissionDenied, "AccessDenied", what);
+            return Some(Ok(response(id, Some(stream_identifier(&part.stream)), reply)));
         }
         let mut append = append(self.node.clone(), self.requires_leader, id, part).boxed();
         // Poll once now, so that appends reach the log in request order.
-        if let Some(answer) = (&mut append).now_or_never() {
-            return Some(answer);
+        if let Some(reply) = (&mut append).now_or_never() {
+            return Some(reply);
         }
         self.pending.push_back(append);
         None
@@ -178,9 +178,9 @@ async fn append(node: Node, requires_leader: bool, id: WireUuid, part: Part) -> 
         let write = node.world.write(node.n, requires_leader, &stream, expected, Write::Append(events));
         tokio::time::timeout(deadline, write).await.ok()
     };
-    let answer = match outcome {
+    let reply = match outcome {
         None | Some(WriteOutcome::TimedOut(_)) => timeout(),
-        Some(WriteOutcome::Done { last_revision, position: at }) => Answer::Success(Success {
+        Some(WriteOutcome::Done { last_revision, position: at }) => AppendResult::Success(Success {
             current_revision_option: Some(match last_revision {
                 Some(n) => success::CurrentRevisionOption::CurrentRevision(n),
                 None => success::CurrentRevisionOption::NoStream(()),
@@ -208,14 +208,14 @@ async fn append(node: Node, requires_leader: bool, id: WireUuid, part: Part) -> 
             return Err(status::not_handled(&why));
         }
     };
-    Ok(response(id, Some(stream_identifier(&stream)), answer))
+    Ok(response(id, Some(stream_identifier(&stream)), reply))
 }
 
-fn response(id: WireUuid, stream: Option<StreamIdentifier>, answer: Answer) -> BatchAppendResp {
+fn response(id: WireUuid, stream: Option<StreamIdentifier>, reply: AppendResult) -> BatchAppendResp {
     // The recorded servers do not echo the expected position.
     BatchAppendResp {
         correlation_id: Some(id),
-        result: Some(answer),
+        result: Some(reply),
         stream_identifier: stream,
         expected_stream_position: None,
     }
@@ -237,13 +237,13 @@ fn wrong_expected(expected: ExpectedRevision, current: Option<u64>) -> WrongExpe
     }
 }
 
-fn bad_request(message: &str) -> Answer {
+fn bad_request(message: &str) -> AppendResult {
     let what = detail("event_store.client.BadRequest", &BadRequest { message: message.to_owned() });
     error(Code::InvalidArgument, "BadRequest", what)
 }
 
-fn error(code: Code, message: &str, details: prost_types::Any) -> Answer {
-    Answer::Error(rpc::Status { code: i32::from(code), message: message.to_owned(), details: Some(details) })
+fn error(code: Code, message: &str, details: prost_types::Any) -> AppendResult {
+    AppendResult::Error(rpc::Status { code: i32::from(code), message: message.to_owned(), details: Some(details) })
 }
 
 fn detail(name: &str, message: &impl Message) -> prost_types::Any {

@@ -366,7 +366,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_know_wildcards() {
+    fn filters_support_wildcards() {
         for (pattern, given, expected) in
             [("a*c", "abbc", true), ("a?c", "abc", true), ("a?c", "ac", false), ("", "a", false), ("*", "", true)]
         {

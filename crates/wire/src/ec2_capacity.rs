@@ -30,7 +30,7 @@ fn reservation(r: &Reservation) -> String {
 }
 
 pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
-    let says = |name: &str, only: &str| match parameters.get(name) {
+    let require_value = |name: &str, only: &str| match parameters.get(name) {
         Some(value) if value != only => {
             Err(fault("InvalidParameterValue", format!("the simulated EC2 supports only {only} for {name}")))
         }
@@ -45,7 +45,7 @@ pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<Strin
         ("TagSpecifications.1.ResourceType", "capacity-reservation"),
         ("TagSpecifications.1.Tag.1.Key", FENCE_TAG),
     ] {
-        says(name, only)?;
+        require_value(name, only)?;
     }
     let until = required(parameters, "EndDate")?;
     let until = until.parse().map_err(|e| fault("InvalidParameterValue", format!("EndDate {until}: {e}")))?;

@@ -16,7 +16,7 @@ const NEWER_ALLOWED_HEADERS: &str = "Content-Type, X-Requested-With, X-Forwarded
     ES-RequireLeader, ES-HardDelete, ES-ResolveLinkTos";
 
 /// Builds a response with the headers that the server always sends.
-pub(super) fn answer(
+pub(super) fn build_response(
     version: &Version,
     status: StatusCode,
     methods: Option<&'static str>,
@@ -51,7 +51,7 @@ pub(super) fn answer(
 
 pub(super) fn other_method(node: &Node, method: &Method, methods: &'static str) -> Response {
     let status = if method == Method::OPTIONS { StatusCode::OK } else { StatusCode::METHOD_NOT_ALLOWED };
-    answer(&node.version, status, Some(methods), None, Body::empty())
+    build_response(&node.version, status, Some(methods), None, Body::empty())
 }
 
 /// Builds the server's 404 response.
@@ -59,5 +59,5 @@ pub(super) fn not_found(version: &Version) -> Response {
     if version.at_least(25, 0) {
         return StatusCode::NOT_FOUND.into_response();
     }
-    answer(version, StatusCode::NOT_FOUND, None, None, Body::empty())
+    build_response(version, StatusCode::NOT_FOUND, None, None, Body::empty())
 }

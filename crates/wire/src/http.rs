@@ -12,7 +12,7 @@ use tonic::Status;
 use uuid::Uuid;
 
 use super::atom;
-use super::headers::{answer, not_found, other_method};
+use super::headers::{build_response, not_found, other_method};
 use super::node::{Node, Version};
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 use esdb_rollout_core::domain::ids::Address;
@@ -23,7 +23,7 @@ const SCAVENGE: &str = "DELETE, OPTIONS";
 const NAMED_SCAVENGE: &str = "DELETE, GET, OPTIONS";
 const JSON: &str = "application/json; charset=utf-8";
 const XML: &str = "application/xml; charset=utf-8";
-const FRESH: &str = "max-age=0, no-cache, must-revalidate";
+const NO_CACHE: &str = "max-age=0, no-cache, must-revalidate";
 /// The client TCP port that nodes up to 23.10 announce.
 const CLIENT_TCP_PORT: u16 = 1113;
 
@@ -52,7 +52,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/admin/scavenge/last", get(last_scavenge).delete(stop_last_scavenge).fallback(route_get(SCAVENGE)))
         .route("/admin/scavenge/:id", delete(stop_scavenge).fallback(route_get(SCAVENGE)))
         .route("/admin/shutdown", post(shutdown).fallback(route_get(POST)))
-        .fallback(nothing_here)
+        .fallback(unknown_route)
         .with_state(node)
         .layer(axum::middleware::map_response(server_name))
 }
@@ -67,7 +67,7 @@ async fn user(State(node): State<Node>, Path(login): Path<String>) -> Response {
         }
         None => {
             let body = serde_json::json!({ "data": null, "success": false, "error": "NotFound" }).to_string();
-            answer(&node.version, StatusCode::NOT_FOUND, Some(GET), Some(JSON), body)
+            build_response(&node.version, StatusCode::NOT_FOUND, Some(GET), Some(JSON), body)
         }
     }
 }
@@ -81,7 +81,7 @@ fn json(version: &Version, methods: &'static str, cache: Option<&'static str>, b
     let text = match serde_json::to_string_pretty(body) {
         Ok(text) => text,
         Err(error) => {
-            return answer(
+            return build_response(
                 version,
                 StatusCode::INTERNAL_SERVER_ERROR,
                 Some(methods),
@@ -90,7 +90,7 @@ fn json(version: &Version, methods: &'static str, cache: Option<&'static str>, b
             );
         }
     };
-    let mut response = answer(version, StatusCode::OK, Some(methods), Some(JSON), text);
+    let mut response = build_response(version, StatusCode::OK, Some(methods), Some(JSON), text);
     if let Some(cache) = cache {
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(cache));
         response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
@@ -102,14 +102,14 @@ async fn no_method() -> StatusCode {
     StatusCode::METHOD_NOT_ALLOWED
 }
 
-async fn nothing_here(State(node): State<Node>, uri: Uri, headers: HeaderMap) -> Response {
+async fn unknown_route(State(node): State<Node>, uri: Uri, headers: HeaderMap) -> Response {
     let grpc = headers.get(CONTENT_TYPE).is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
     if grpc {
         let method = uri.path().trim_start_matches('/');
-        let sentence = format!(
+        let message = format!(
             "the simulated cluster does not implement {method}; it serves Streams, Gossip, ServerFeatures, and parts of Operations and Projections"
         );
-        return Status::unimplemented(sentence).into_http().map(Body::new);
+        return Status::unimplemented(message).into_http().map(Body::new);
     }
     not_found(&node.version)
 }
@@ -265,12 +265,13 @@ async fn gossip(State(node): State<Node>, headers: HeaderMap) -> Response {
     let accepts = headers.get(ACCEPT).and_then(|a| a.to_str().ok()).unwrap_or_default();
     if ["application/xml", "text/xml"].contains(&accepts) {
         let content_type = if accepts == "text/xml" { "text/xml; charset=utf-8" } else { XML };
-        let mut response = answer(&node.version, StatusCode::OK, Some(GET), Some(content_type), gossip_xml(&body));
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(FRESH));
+        let mut response =
+            build_response(&node.version, StatusCode::OK, Some(GET), Some(content_type), gossip_xml(&body));
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(NO_CACHE));
         response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
         return response;
     }
-    json(&node.version, GET, Some(FRESH), &body)
+    json(&node.version, GET, Some(NO_CACHE), &body)
 }
 
 #[derive(Serialize)]
@@ -442,9 +443,9 @@ async fn priority(State(node): State<Node>, Path(priority): Path<String>) -> Res
     match priority.parse() {
         Ok(priority) => {
             node.world.with(|w| w.set_priority(node.n, priority));
-            answer(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
+            build_response(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
         }
-        Err(_) => answer(
+        Err(_) => build_response(
             &node.version,
             StatusCode::BAD_REQUEST,
             Some(POST),
@@ -456,14 +457,14 @@ async fn priority(State(node): State<Node>, Path(priority): Path<String>) -> Res
 
 async fn resign(State(node): State<Node>) -> Response {
     node.world.with(|w| w.resign(node.n));
-    answer(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
+    build_response(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
 }
 
 async fn current_scavenge(State(node): State<Node>) -> Response {
     let id = node.world.with(|w| w.facts().scavenges.get(&node.n).cloned());
     let link = id.as_ref().map(|id| format!("/admin/scavenge/{id}")).unwrap_or_default();
     let found = format!("ScavengeId: {}, ScavengeLink: {link}", id.unwrap_or_default());
-    answer(&node.version, StatusCode::OK, Some(NAMED_SCAVENGE), Some("text/plain; charset=utf-8"), found)
+    build_response(&node.version, StatusCode::OK, Some(NAMED_SCAVENGE), Some("text/plain; charset=utf-8"), found)
 }
 
 /// From 25.0 the real server reports the last scavenge here. The simulator does not.
@@ -504,10 +505,10 @@ async fn stop_last_scavenge(node: State<Node>) -> Response {
 }
 
 fn text(node: &Node, status: StatusCode, body: impl Into<Body>) -> Response {
-    answer(&node.version, status, Some(POST), Some("text/plain; charset=utf-8"), body)
+    build_response(&node.version, status, Some(POST), Some("text/plain; charset=utf-8"), body)
 }
 
 async fn shutdown(State(node): State<Node>) -> Response {
     node.world.with(|w| w.shutdown(node.n));
-    answer(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
+    build_response(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
 }

@@ -4,13 +4,14 @@
 mod admin;
 mod atom;
 mod batch;
+mod convert;
 mod ec2;
 mod ec2_capacity;
 mod ec2_facts;
 mod ec2_query;
 mod headers;
 mod http;
-mod life;
+mod listener;
 mod node;
 #[cfg(feature = "projections")]
 mod projections;
@@ -19,7 +20,6 @@ mod read;
 mod security;
 mod status;
 mod streams;
-mod terms;
 mod tls;
 mod users;
 
@@ -39,7 +39,7 @@ use tokio::task::JoinSet;
 pub use self::security::{ADMINS, Hardening, OPS, Security, User};
 pub use self::tls::Certificates;
 
-use self::life::{Life, stop_asked};
+use self::listener::{NodeListener, shutdown_requested};
 use self::node::{Node, Version};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_sim::model::Reachability;
@@ -104,15 +104,15 @@ pub async fn serve_with(
     ec2: Option<SocketAddr>,
     options: impl Into<Options>,
 ) -> io::Result<WireCluster> {
-    let listener = life::bind(ec2.unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into()))?;
+    let listener = listener::bind(ec2.unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into()))?;
     let ec2 = listener.local_addr()?;
     let mut cluster = serve_nodes(world.clone(), options).await?;
     cluster.ec2 = Some(ec2);
-    let life = Life::begin(listener, None, ec2::router(world));
+    let server = NodeListener::begin(listener, None, ec2::router(world));
     let mut stopped = cluster.stop.subscribe();
     cluster.tasks.spawn(async move {
-        stop_asked(&mut stopped).await;
-        life.end().await;
+        shutdown_requested(&mut stopped).await;
+        server.end().await;
     });
     Ok(cluster)
 }
@@ -131,7 +131,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
     for n in 0..world.with(|w| w.node_count()) {
         let address = world.with(|w| w.address(n).clone());
         let at = listens_at(&address).await?;
-        nodes.push((n, at, life::bind(at)?));
+        nodes.push((n, at, listener::bind(at)?));
     }
 
     #[cfg(feature = "projections")]
@@ -151,7 +151,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
         };
         // Report a missing certificate now, rather than in the background task.
         node.tls()?;
-        tasks.spawn(follow(node, at, listener, stopped.clone()));
+        tasks.spawn(run_node(node, at, listener, stopped.clone()));
     }
     Ok(WireCluster { ec2: None, stop, tasks })
 }
@@ -174,13 +174,14 @@ impl WireCluster {
 }
 
 /// Serves one node, across restarts of its process, until the cluster is shut down.
-async fn follow(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: watch::Receiver<bool>) {
+async fn run_node(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: watch::Receiver<bool>) {
     let mut spare = Some(listener);
-    let mut life: Option<(u64, Life)> = None;
+    let mut server: Option<(u64, NodeListener)> = None;
     loop {
         let (version, reachability, generation) =
             node.world.with(|w| (w.version(), w.reachability(node.n), w.process_generation(node.n)));
-        if let Some((_, old)) = life.take_if(|(lived, _)| *lived != generation || reachability == Reachability::Refused)
+        if let Some((_, old)) = server
+            .take_if(|(served_generation, _)| *served_generation != generation || reachability == Reachability::Refused)
         {
             old.end().await;
         }
@@ -188,11 +189,11 @@ async fn follow(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: 
         if reachability == Reachability::Refused {
             spare = None;
         } else {
-            if life.is_none() {
-                let bound = spare.take().map_or_else(|| life::bind(at), Ok);
+            if server.is_none() {
+                let bound = spare.take().map_or_else(|| listener::bind(at), Ok);
                 match bound.and_then(|listener| Ok((listener, node.tls()?))) {
                     Ok((listener, tls)) => {
-                        life = Some((generation, Life::begin(listener, tls, router(node.clone()))));
+                        server = Some((generation, NodeListener::begin(listener, tls, router(node.clone()))));
                     }
                     Err(error) => {
                         tracing::error!(%error, node = node.n, "cannot restart the node's listener; retrying");
@@ -200,18 +201,18 @@ async fn follow(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: 
                     }
                 }
             }
-            if let Some((_, life)) = &life {
-                life.freeze(reachability == Reachability::Silent);
+            if let Some((_, server)) = &server {
+                server.freeze(reachability == Reachability::Silent);
             }
         }
         tokio::select! {
             _ = node.world.changed(version) => {}
             () = tokio::time::sleep(retry.unwrap_or_default()), if retry.is_some() => {}
-            () = stop_asked(&mut stopped) => break,
+            () = shutdown_requested(&mut stopped) => break,
         }
     }
-    if let Some((_, life)) = life {
-        life.end().await;
+    if let Some((_, server)) = server {
+        server.end().await;
     }
 }
 
@@ -237,11 +238,11 @@ fn router(node: Node) -> Router {
             ServerFeaturesServer::new(node.clone()),
         )
         .layer(axum::middleware::from_fn_with_state(node.clone(), users::guard))
-        .layer(axum::middleware::from_fn_with_state(node, while_it_lives))
+        .layer(axum::middleware::from_fn_with_state(node, drop_response_after_exit))
 }
 
 /// Withholds the response if the process exited during the request, so that the client sees only the connection reset.
-async fn while_it_lives(State(node): State<Node>, request: Request, next: Next) -> Response {
+async fn drop_response_after_exit(State(node): State<Node>, request: Request, next: Next) -> Response {
     let generation = node.generation();
     let response = next.run(request).await;
     if node.generation() != generation {

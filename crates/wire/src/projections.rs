@@ -17,7 +17,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use super::life::stop_asked;
+use super::listener::shutdown_requested;
 use super::node::{Node, Shared};
 use super::proto::projections::create_req::options::Mode;
 use super::proto::projections::statistics_req::options::Mode as Which;
@@ -34,7 +34,7 @@ use esdb_rollout_sim::projections::{Catalog, CatalogError, Emission, Statistics}
 use esdb_rollout_sim::world::SimWorld;
 
 /// The delay before retrying a write that the leader did not accept.
-const WRITE_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Catalog> {
@@ -68,7 +68,7 @@ impl Shared {
         };
         tokio::select! {
             () = work => {}
-            () = stop_asked(&mut stopped) => {}
+            () = shutdown_requested(&mut stopped) => {}
         }
     }
 }
@@ -96,7 +96,7 @@ async fn write(world: &SimWorld, Emission { id, event }: Emission) {
                 WriteOutcome::NotHandled(_) | WriteOutcome::TimedOut(_) => {}
             }
         }
-        tokio::time::sleep(WRITE_AGAIN_AFTER).await;
+        tokio::time::sleep(WRITE_RETRY_DELAY).await;
     }
 }
 
@@ -203,25 +203,25 @@ impl projections_server::Projections for Node {
     type StatisticsStream = BoxStream<'static, Result<StatisticsResp, Status>>;
 
     async fn create(&self, request: Request<CreateReq>) -> Result<Response<CreateResp>, Status> {
-        let asked = options(request.into_inner().options)?;
-        let Some(Mode::Continuous(continuous)) = asked.mode else {
+        let given = options(request.into_inner().options)?;
+        let Some(Mode::Continuous(continuous)) = given.mode else {
             return Err(Status::unimplemented("the simulated cluster supports only continuous projections"));
         };
         if continuous.track_emitted_streams {
             return Err(Status::unimplemented("the simulated cluster does not track emitted streams"));
         }
         let emit = continuous.emit_enabled;
-        self.manage(continuous.name, |catalog, name| catalog.create(name, &asked.query, emit)).await?;
+        self.manage(continuous.name, |catalog, name| catalog.create(name, &given.query, emit)).await?;
         Ok(Response::new(CreateResp {}))
     }
 
     async fn update(&self, request: Request<UpdateReq>) -> Result<Response<UpdateResp>, Status> {
-        let asked = options(request.into_inner().options)?;
-        let emit = match asked.emit_option {
+        let given = options(request.into_inner().options)?;
+        let emit = match given.emit_option {
             Some(EmitOption::EmitEnabled(emit)) => Some(emit),
             Some(EmitOption::NoEmitOptions(())) | None => None,
         };
-        self.manage(asked.name, |catalog, name| catalog.update(name, &asked.query, emit)).await?;
+        self.manage(given.name, |catalog, name| catalog.update(name, &given.query, emit)).await?;
         Ok(Response::new(UpdateResp {}))
     }
 
@@ -248,8 +248,8 @@ impl projections_server::Projections for Node {
     }
 
     async fn disable(&self, request: Request<DisableReq>) -> Result<Response<DisableResp>, Status> {
-        let asked = options(request.into_inner().options)?;
-        self.manage(asked.name, |catalog, name| catalog.disable(name, asked.write_checkpoint)).await?;
+        let given = options(request.into_inner().options)?;
+        self.manage(given.name, |catalog, name| catalog.disable(name, given.write_checkpoint)).await?;
         Ok(Response::new(DisableResp {}))
     }
 
@@ -264,18 +264,18 @@ impl projections_server::Projections for Node {
     }
 
     async fn state(&self, request: Request<StateReq>) -> Result<Response<StateResp>, Status> {
-        let asked = options(request.into_inner().options)?;
+        let given = options(request.into_inner().options)?;
         self.leads().await;
-        let found = self.projections.current(&self.world).state(&asked.name, &asked.partition);
-        let found = found.map_err(|error| unexpected(self, &asked.name, "ProjectionState", &error))?;
+        let found = self.projections.current(&self.world).state(&given.name, &given.partition);
+        let found = found.map_err(|error| unexpected(self, &given.name, "ProjectionState", &error))?;
         Ok(Response::new(StateResp { state: Some(value(found)) }))
     }
 
     async fn result(&self, request: Request<ResultReq>) -> Result<Response<ResultResp>, Status> {
-        let asked = options(request.into_inner().options)?;
+        let given = options(request.into_inner().options)?;
         self.leads().await;
-        let found = self.projections.current(&self.world).result(&asked.name, &asked.partition);
-        let found = found.map_err(|error| unexpected(self, &asked.name, "ProjectionResult", &error))?;
+        let found = self.projections.current(&self.world).result(&given.name, &given.partition);
+        let found = found.map_err(|error| unexpected(self, &given.name, "ProjectionResult", &error))?;
         Ok(Response::new(ResultResp { result: Some(value(found)) }))
     }
 

@@ -7,6 +7,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tonic::Status;
 use uuid::Uuid;
 
+use super::convert::{stream_identifier, stream_name, structured, text};
 use super::node::Node;
 use super::proto::streams::read_req::options::{
     AllOptions, CountOption, FilterOption, FilterOptions, ReadDirection, StreamOption, StreamOptions, all_options,
@@ -18,8 +19,7 @@ use super::proto::streams::read_resp::{
 };
 use super::proto::streams::{ReadResp, read_req};
 use super::status;
-use super::terms::{stream_identifier, stream_name, structured, text};
-use super::users::{ALL, Caller, Right};
+use super::users::{ALL, Caller, Permission};
 use esdb_rollout_sim::model::{
     AllStart, Direction, Filter, NotHandled, Reachability, ReadOutcome, Record, StreamStart,
 };
@@ -44,9 +44,9 @@ pub(super) fn read(
 ) -> Result<Responses, Status> {
     match &options.stream_option {
         Some(StreamOption::Stream(stream)) => {
-            node.authorize(caller, Right::Read, &stream_name(stream.stream_identifier.clone())?)?;
+            node.authorize(caller, Permission::Read, &stream_name(stream.stream_identifier.clone())?)?;
         }
-        Some(StreamOption::All(_)) => node.authorize(caller, Right::Read, ALL)?,
+        Some(StreamOption::All(_)) => node.authorize(caller, Permission::Read, ALL)?,
         None => {}
     }
     let form = Form::of(node, &options)?;
@@ -479,7 +479,7 @@ struct Subscription {
 }
 
 /// The result of reading one page.
-enum Look {
+enum ReadStep {
     /// Messages to send; there may be more.
     More(Vec<ReadResp>),
     /// The messages up to the current end of the log. `exists` is false if there is no such stream.
@@ -555,9 +555,9 @@ impl Subscription {
     fn advance(&mut self) -> Result<Vec<ReadResp>, Status> {
         loop {
             match self.read_page()? {
-                Look::More(messages) if messages.is_empty() => {}
-                Look::More(messages) => return Ok(messages),
-                Look::End { mut messages, exists } => {
+                ReadStep::More(messages) if messages.is_empty() => {}
+                ReadStep::More(messages) => return Ok(messages),
+                ReadStep::End { mut messages, exists } => {
                     if !self.live && (exists || self.node.version.at_least(24, 10)) {
                         self.live = true;
                         self.requires_leader = false;
@@ -572,12 +572,16 @@ impl Subscription {
     }
 
     /// Handles a node that cannot serve reads: a live subscription waits, and one that is catching up fails.
-    fn paused(&self, why: &NotHandled) -> Result<Look, Status> {
-        if self.live { Ok(Look::End { messages: Vec::new(), exists: false }) } else { Err(status::not_handled(why)) }
+    fn paused(&self, why: &NotHandled) -> Result<ReadStep, Status> {
+        if self.live {
+            Ok(ReadStep::End { messages: Vec::new(), exists: false })
+        } else {
+            Err(status::not_handled(why))
+        }
     }
 
     /// Reads one page and records the world's version.
-    fn read_page(&mut self) -> Result<Look, Status> {
+    fn read_page(&mut self) -> Result<ReadStep, Status> {
         let (n, requires_leader, limit) = (self.node.n, self.requires_leader, PAGE as usize);
         match &mut self.source {
             Source::Stream { name, next } => {
@@ -603,9 +607,9 @@ impl Subscription {
                         let read_to = page.records.last().map(|r| r.revision);
                         *next = read_to.map_or(*next, |r| (r + 1).max(*next));
                         let more = page.records.len() == limit && read_to < Some(page.last);
-                        Ok(if more { Look::More(messages) } else { Look::End { messages, exists: true } })
+                        Ok(if more { ReadStep::More(messages) } else { ReadStep::End { messages, exists: true } })
                     }
-                    ReadOutcome::NoStream => Ok(Look::End { messages: Vec::new(), exists: false }),
+                    ReadOutcome::NoStream => Ok(ReadStep::End { messages: Vec::new(), exists: false }),
                     ReadOutcome::StreamDeleted => Err(status::stream_deleted(name)),
                     ReadOutcome::NotHandled(why) => self.paused(&why),
                 }
@@ -642,7 +646,7 @@ impl Subscription {
                     None => records.iter().map(|r| self.form.event(&self.node, r)).collect(),
                     Some(window) => window.messages(&records, start, self.live, |r| self.form.event(&self.node, r)),
                 };
-                Ok(if page.end { Look::End { messages, exists: true } } else { Look::More(messages) })
+                Ok(if page.end { ReadStep::End { messages, exists: true } } else { ReadStep::More(messages) })
             }
         }
     }
@@ -694,7 +698,7 @@ mod tests {
     use super::excluded;
 
     #[test]
-    fn an_exclusion_is_told_from_other_expressions() {
+    fn only_a_lone_negative_lookahead_is_an_exclusion() {
         for (regex, inside) in [
             (r"^(?!(\$.+$|Config\d+$))", Some(r"^(?:(\$.+$|Config\d+$))")),
             (r"^(?!a\)b)", Some(r"^(?:a\)b)")),

@@ -2,14 +2,14 @@
 
 use tonic::{Request, Response, Status, Streaming};
 
+use super::convert::{proposed, stream_name};
 use super::node::{MAX_APPEND_SIZE, Node};
 use super::proto::event_store::client::StreamIdentifier;
 use super::proto::streams::{
     AppendReq, AppendResp, BatchAppendReq, DeleteReq, DeleteResp, ReadReq, TombstoneReq, TombstoneResp, append_req,
     append_resp, delete_req, delete_resp, streams_server, tombstone_req, tombstone_resp,
 };
-use super::terms::{proposed, stream_name};
-use super::users::{Caller, Right};
+use super::users::{Caller, Permission};
 use super::{batch, read, status};
 use esdb_rollout_sim::model::{ExpectedRevision, Write, WriteOutcome};
 
@@ -50,7 +50,7 @@ impl streams_server::Streams for Node {
             return Err(status::not_valid("ProposedMessage", "AppendReq.Options"));
         };
         let stream = stream_name(options.stream_identifier)?;
-        self.authorize(&caller, Right::Write, &stream)?;
+        self.authorize(&caller, Permission::Write, &stream)?;
         let expected = expected!(append_req::options::ExpectedStreamRevision, options.expected_stream_revision)?;
 
         let mut events = Vec::new();
@@ -127,7 +127,7 @@ impl Node {
         write: Write,
     ) -> Result<u64, Status> {
         let stream = stream_name(stream)?;
-        self.authorize(caller, Right::Delete, &stream)?;
+        self.authorize(caller, Permission::Delete, &stream)?;
         match self.world.write(self.n, requires_leader, &stream, expected, write).await {
             WriteOutcome::Done { position, .. } => Ok(position),
             WriteOutcome::WrongExpectedVersion { current } => {

@@ -68,7 +68,7 @@ impl Caller {
 
 /// A permission on a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Right {
+pub(super) enum Permission {
     Read,
     Write,
     Delete,
@@ -76,7 +76,7 @@ pub(super) enum Right {
 
 /// The access level that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Need {
+enum Access {
     /// None. Credentials are not even checked.
     Nothing,
     /// Credentials are optional, but must be valid if present.
@@ -88,19 +88,19 @@ enum Need {
     /// A member of `$admins`.
     Admin,
     /// A permission on a stream.
-    Stream(Right, String),
+    Stream(Permission, String),
     /// Like [`Self::Operator`], but enforced by the projection manager, which returns a different error.
     ProjectionOwner,
 }
 
 impl Node {
     /// Fails unless the caller has this permission on the stream.
-    pub(super) fn authorize(&self, caller: &Caller, right: Right, stream: &str) -> Result<(), Status> {
-        if self.may(caller, right, stream) { Ok(()) } else { Err(status::access_denied()) }
+    pub(super) fn authorize(&self, caller: &Caller, permission: Permission, stream: &str) -> Result<(), Status> {
+        if self.may(caller, permission, stream) { Ok(()) } else { Err(status::access_denied()) }
     }
 
     /// Returns whether the caller has this permission on the stream.
-    pub(super) fn may(&self, caller: &Caller, right: Right, stream: &str) -> bool {
+    pub(super) fn may(&self, caller: &Caller, permission: Permission, stream: &str) -> bool {
         let user = match caller {
             Caller::System => return true,
             Caller::Anonymous => return false,
@@ -110,12 +110,12 @@ impl Node {
             return true;
         }
         // Access to a metadata stream is governed by the metadata permissions of the stream that it describes.
-        let (subject, key) = match (stream.strip_prefix("$$"), right) {
-            (Some(subject), Right::Read) => (subject, "$mr"),
-            (Some(subject), Right::Write | Right::Delete) => (subject, "$mw"),
-            (None, Right::Read) => (stream, "$r"),
-            (None, Right::Write) => (stream, "$w"),
-            (None, Right::Delete) => (stream, "$d"),
+        let (subject, key) = match (stream.strip_prefix("$$"), permission) {
+            (Some(subject), Permission::Read) => (subject, "$mr"),
+            (Some(subject), Permission::Write | Permission::Delete) => (subject, "$mw"),
+            (None, Permission::Read) => (stream, "$r"),
+            (None, Permission::Write) => (stream, "$w"),
+            (None, Permission::Delete) => (stream, "$d"),
         };
         match self.roles(subject, key) {
             Some(roles) => roles.iter().any(|role| role == EVERYBODY || user.is(role)),
@@ -157,43 +157,43 @@ pub(super) async fn guard(State(node): State<Node>, mut request: Request, next: 
     };
     let grpc = request.headers().get(CONTENT_TYPE).is_some_and(|t| t.as_bytes().starts_with(b"application/grpc"));
     let path = request.uri().path();
-    if !grpc && is_off(security.hardening, path) {
+    if !grpc && is_disabled(security.hardening, path) {
         return not_found(&node.version);
     }
-    let need = match grpc {
-        true => need_of_call(path),
-        false => need_of(&node.version, request.method(), path),
+    let access = match grpc {
+        true => grpc_access(path),
+        false => http_access(&node.version, request.method(), path),
     };
     let names_members = matches!(path, "/gossip" | "/event_store.client.gossip.Gossip/Read");
-    let need = if names_members && security.hardening.gossip_for_users_alone { Need::Known } else { need };
-    if need == Need::Nothing {
+    let access = if names_members && security.hardening.gossip_for_users_alone { Access::Known } else { access };
+    if access == Access::Nothing {
         request.extensions_mut().insert(Caller::Anonymous);
         return next.run(request).await;
     }
     let Some(caller) = authenticate(&security.users, request.headers()) else {
-        return if grpc { call_refused(Status::unauthenticated("Unauthenticated")) } else { unauthorized(true) };
+        return if grpc { grpc_error(Status::unauthenticated("Unauthenticated")) } else { unauthorized(true) };
     };
-    let may = match &need {
-        Need::Nothing | Need::Anyone => true,
-        Need::Known => caller.is_known(),
-        Need::Operator => caller.may_operate(),
-        Need::Admin => caller.is_admin(),
-        Need::Stream(right, stream) => node.may(&caller, *right, stream),
-        Need::ProjectionOwner if caller.is_known() && !caller.may_operate() => {
+    let may = match &access {
+        Access::Nothing | Access::Anyone => true,
+        Access::Known => caller.is_known(),
+        Access::Operator => caller.may_operate(),
+        Access::Admin => caller.is_admin(),
+        Access::Stream(permission, stream) => node.may(&caller, *permission, stream),
+        Access::ProjectionOwner if caller.is_known() && !caller.may_operate() => {
             let text = "Envelope callback expected Updated, received NotAuthorized instead";
-            return call_refused(Status::new(Code::Unknown, text));
+            return grpc_error(Status::new(Code::Unknown, text));
         }
-        Need::ProjectionOwner => caller.is_known(),
+        Access::ProjectionOwner => caller.is_known(),
     };
     if !may {
-        return if grpc { call_refused(status::access_denied()) } else { unauthorized(false) };
+        return if grpc { grpc_error(status::access_denied()) } else { unauthorized(false) };
     }
     request.extensions_mut().insert(caller);
     next.run(request).await
 }
 
 /// Returns whether the hardening options disable this path for all callers.
-fn is_off(hardening: Hardening, path: &str) -> bool {
+fn is_disabled(hardening: Hardening, path: &str) -> bool {
     (hardening.no_admin_page && path.starts_with("/admin/")) || (hardening.no_gossip_on_http && path == "/gossip")
 }
 
@@ -210,49 +210,49 @@ fn authenticate(users: &[Arc<User>], headers: &HeaderMap) -> Option<Caller> {
 }
 
 /// Returns the access level that an HTTP request requires.
-fn need_of(version: &Version, method: &Method, path: &str) -> Need {
+fn http_access(version: &Version, method: &Method, path: &str) -> Access {
     let mut parts = path.split('/').skip(1);
     match (parts.next().unwrap_or_default(), parts.next()) {
-        ("health", _) => Need::Nothing,
-        _ if method == Method::OPTIONS => Need::Anyone,
-        ("info", Some("options")) | ("admin", _) => Need::Operator,
-        ("stats", _) if version.at_least(23, 0) => Need::Known,
-        ("" | "gossip" | "info" | "ping" | "web" | "stats" | "projections", _) => Need::Anyone,
+        ("health", _) => Access::Nothing,
+        _ if method == Method::OPTIONS => Access::Anyone,
+        ("info", Some("options")) | ("admin", _) => Access::Operator,
+        ("stats", _) if version.at_least(23, 0) => Access::Known,
+        ("" | "gossip" | "info" | "ping" | "web" | "stats" | "projections", _) => Access::Anyone,
         ("streams", Some(stream)) => {
             let stream = percent_encoding::percent_decode_str(stream).decode_utf8_lossy().into_owned();
             let stream = if parts.next() == Some("metadata") { format!("$${stream}") } else { stream };
-            let right = match *method {
-                Method::GET | Method::HEAD => Right::Read,
-                Method::DELETE => Right::Delete,
-                _ => Right::Write,
+            let permission = match *method {
+                Method::GET | Method::HEAD => Permission::Read,
+                Method::DELETE => Permission::Delete,
+                _ => Permission::Write,
             };
-            Need::Stream(right, stream)
+            Access::Stream(permission, stream)
         }
-        ("users", _) => Need::Admin,
-        _ => Need::Known,
+        ("users", _) => Access::Admin,
+        _ => Access::Known,
     }
 }
 
 /// Returns the access level that a gRPC call requires. The Streams service checks stream permissions itself.
-fn need_of_call(path: &str) -> Need {
+fn grpc_access(path: &str) -> Access {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
     match (service.strip_prefix("event_store.client.").unwrap_or(service), method) {
         ("gossip.Gossip" | "server_features.ServerFeatures" | "streams.Streams" | "monitoring.Monitoring", _) => {
-            Need::Anyone
+            Access::Anyone
         }
-        ("operations.Operations", _) => Need::Operator,
-        ("projections.Projections", "State" | "Result" | "Statistics") => Need::Known,
-        ("projections.Projections", "Delete" | "RestartSubsystem") => Need::Operator,
-        ("projections.Projections", _) => Need::ProjectionOwner,
-        ("persistent_subscriptions.PersistentSubscriptions", "Read" | "GetInfo" | "List") => Need::Known,
-        ("persistent_subscriptions.PersistentSubscriptions", _) => Need::Operator,
-        ("users.Users", "Details" | "ChangePassword") => Need::Known,
-        ("users.Users", _) => Need::Admin,
-        _ => Need::Known,
+        ("operations.Operations", _) => Access::Operator,
+        ("projections.Projections", "State" | "Result" | "Statistics") => Access::Known,
+        ("projections.Projections", "Delete" | "RestartSubsystem") => Access::Operator,
+        ("projections.Projections", _) => Access::ProjectionOwner,
+        ("persistent_subscriptions.PersistentSubscriptions", "Read" | "GetInfo" | "List") => Access::Known,
+        ("persistent_subscriptions.PersistentSubscriptions", _) => Access::Operator,
+        ("users.Users", "Details" | "ChangePassword") => Access::Known,
+        ("users.Users", _) => Access::Admin,
+        _ => Access::Known,
     }
 }
 
-fn call_refused(status: Status) -> Response {
+fn grpc_error(status: Status) -> Response {
     status.into_http().map(Body::new)
 }
 

@@ -106,7 +106,7 @@ fn shown_batch(response: BatchAppendResp) -> Value {
 }
 
 #[tokio::test]
-async fn batch_appends_answer_as_recorded() {
+async fn batch_appends_match_the_recording() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let nodes = Nodes::of(&cluster).await;
     for recording in BATCH_APPEND.lines() {

@@ -35,7 +35,7 @@ fn told(file: &File) -> String {
 }
 
 #[test]
-fn each_recorded_line_is_told() {
+fn differences_from_the_recordings_are_documented() {
     let kept = std::fs::read_to_string(page()).expect("docs/simulator.md");
     let (before, _) = kept.split_once(BEGIN).expect("the marker before the tables");
     let made = FILES.iter().fold(format!("{before}{BEGIN}"), |text, file| text + &told(file));
@@ -87,13 +87,13 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
 ];
 
 #[tokio::test]
-async fn what_is_not_simulated_says_so() {
+async fn unsimulated_features_fail_clearly_and_are_documented() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
     let page = std::fs::read_to_string(page()).expect("docs/simulator.md");
     let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
     for call in CALLS {
-        let sentence = services::not_implemented(&http, &cluster, &format!("/event_store.client.{call}")).await;
-        assert!(sentence.starts_with("the simulated cluster "), "{call}: {sentence}");
+        let message_text = services::not_implemented(&http, &cluster, &format!("/event_store.client.{call}")).await;
+        assert!(message_text.starts_with("the simulated cluster "), "{call}: {message_text}");
         let (service, method) = call.split_once('/').expect("a method");
         let service = service.rsplit('.').next().unwrap_or_default();
         assert!(
@@ -105,8 +105,8 @@ async fn what_is_not_simulated_says_so() {
         let request = http.request(method.parse().expect("a method"), cluster.http(cluster.leader(), path));
         let response = request.header("accept", *accept).send().await.expect("a response");
         assert_eq!(response.status().as_u16(), *status, "{path}");
-        let sentence = response.text().await.expect("a body");
-        assert!(*status == 404 || sentence.starts_with("the simulated "), "{path}: {sentence}");
+        let message_text = response.text().await.expect("a body");
+        assert!(*status == 404 || message_text.starts_with("the simulated "), "{path}: {message_text}");
         assert!(page.contains(&format!("`{path}`")), "{path} is not documented");
     }
     cluster.wire.shutdown().await;

@@ -44,12 +44,12 @@ fn asked([leader, follower, replica]: [usize; 3], case: &str) -> usize {
 }
 
 #[tokio::test]
-async fn http_answers_as_recorded() {
+async fn http_responses_match_the_recording() {
     replay(&HTTP, "23.10.5.0", "127.0.1", [1, 2, 4]).await;
 }
 
 #[tokio::test]
-async fn http_of_a_newer_server_answers_as_recorded() {
+async fn http_responses_of_26_1_match_the_recording() {
     replay(&HTTP_26_1, "26.1.0-prerelease", "127.0.2", [2, 1, 4]).await;
 }
 
@@ -80,8 +80,11 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         let response = request.send().await.unwrap_or_else(|e| panic!("{case}: {e}"));
         if let Some(excuse) = file.excuse(&recording) {
             let status = response.status().as_u16().to_string();
-            let sentence = response.text().await.expect("an error message");
-            assert!(excuse.starts_with(&status) && sentence.contains("last scavenge"), "{case}: {status} {sentence}");
+            let message_text = response.text().await.expect("an error message");
+            assert!(
+                excuse.starts_with(&status) && message_text.contains("last scavenge"),
+                "{case}: {status} {message_text}"
+            );
             continue;
         }
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");

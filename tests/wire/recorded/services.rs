@@ -113,8 +113,8 @@ pub async fn is_not_implemented(http: &reqwest::Client, cluster: &Cluster, recor
     let service = method.split('/').next().unwrap_or_default();
     let package = recorded::package(service);
     let excuse = GRPC.excuse(recording).expect("an excuse");
-    let sentence = not_implemented(http, cluster, &format!("/event_store.client.{package}.{method}")).await;
-    assert!(sentence.contains(service), "{sentence}");
+    let message_text = not_implemented(http, cluster, &format!("/event_store.client.{package}.{method}")).await;
+    assert!(message_text.contains(service), "{message_text}");
     assert!(excuse.contains("UNIMPLEMENTED"), "{excuse}");
 }
 

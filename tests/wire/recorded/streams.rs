@@ -247,7 +247,7 @@ fn proposed(recorded: &Value) -> append_req::ProposedMessage {
 
 /// Appends the events that a recorded read of `$all` returned. On the real cluster, the server or its projections had
 /// written them; the simulator writes none itself.
-async fn write_what_was_there(client: &mut StreamsClient<Channel>, recording: &Recording) {
+async fn append_preexisting_events(client: &mut StreamsClient<Channel>, recording: &Recording) {
     let events = recording["out"].as_array().expect("events");
     for event in events.iter().map(|e| &e["event"]["event"]) {
         let revision: usize = event["stream_revision"].as_str().unwrap_or("0").parse().expect("a revision");
@@ -290,7 +290,7 @@ fn summary(messages: &[Value], recording: &Recording) -> Value {
 }
 
 #[tokio::test]
-async fn calls_answer_as_recorded() {
+async fn grpc_responses_match_the_recording() {
     let cluster = Cluster::start(config("23.10.5.0")).await;
     let nodes = Nodes::of(&cluster).await;
     let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
@@ -302,7 +302,7 @@ async fn calls_answer_as_recorded() {
         .collect();
     let first = all.iter().find(|r| r["case"] == "read $all forwards 2").expect("what was first in the log");
     let mut leader = StreamsClient::new(nodes.leader.clone());
-    write_what_was_there(&mut leader, first).await;
+    append_preexisting_events(&mut leader, first).await;
     let filler = json!({"metadata": {"type": "t", "content-type": "application/json"}, "data": "{}"});
     append(&mut leader, "others", vec![proposed(&filler); BETWEEN]).await;
     for recording in &all {
@@ -337,7 +337,7 @@ async fn calls_answer_as_recorded() {
             }
             "Streams/Read" => {
                 if case == "read $all backwards 1" {
-                    write_what_was_there(&mut client, recording).await;
+                    append_preexisting_events(&mut client, recording).await;
                 }
                 // Other nodes learn of a write slightly later than the leader.
                 cluster.until("replication to all nodes", crate::support::all_know_all).await;

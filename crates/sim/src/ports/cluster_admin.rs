@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use async_trait::async_trait;
 
-use super::{NODE_TIMEOUT, SimPorts, Unreached};
+use super::{NODE_TIMEOUT, SimPorts, Unreachable};
 use crate::model::NodeIx;
 use crate::world::World;
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
@@ -24,100 +24,104 @@ impl SimPorts {
         })
     }
 
-    async fn ask<T>(
+    async fn call_node<T>(
         &self,
         node: &Address,
         what: &str,
         f: impl FnOnce(&mut World, NodeIx) -> T,
     ) -> Result<T, NodeError> {
         let n = self.index(node, what)?;
-        self.reach(n, NODE_TIMEOUT).await.map_err(|why| unanswered(node, &why))?;
+        self.reach(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
         Ok(self.world.with(|w| f(w, n)))
     }
 }
 
-fn unanswered(node: &Address, why: &Unreached) -> NodeError {
+fn node_error(node: &Address, why: &Unreachable) -> NodeError {
     match why {
-        Unreached::Refused => NodeError::Refused { node: node.clone() },
-        Unreached::Silent => NodeError::TimedOut { node: node.clone(), after_ms: 3000 },
+        Unreachable::Refused => NodeError::Refused { node: node.clone() },
+        Unreachable::Silent => NodeError::TimedOut { node: node.clone(), after_ms: 3000 },
     }
 }
 
 #[async_trait]
 impl ClusterAdmin for SimPorts {
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
-        self.ask(node, "GET /gossip", |w, n| w.view(n)).await
+        self.call_node(node, "GET /gossip", |w, n| w.view(n)).await
     }
 
     async fn live(&self, node: &Address) -> Result<bool, NodeError> {
-        self.ask(node, "GET /health/live", |w, n| w.live(n)).await
+        self.call_node(node, "GET /health/live", |w, n| w.live(n)).await
     }
 
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
-        self.ask(node, "GET /info/options", |w, _| u32::try_from(w.config().voters).ok()).await
+        self.call_node(node, "GET /info/options", |w, _| u32::try_from(w.config().voters).ok()).await
     }
 
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.ask(node, "GET /stats/replication", |w, n| w.replication(n)).await
+        self.call_node(node, "GET /stats/replication", |w, n| w.replication(n)).await
     }
 
     async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
-        self.ask(node, "GET /admin/scavenge/current", |w, n| w.facts().scavenges.get(&n).cloned()).await
+        self.call_node(node, "GET /admin/scavenge/current", |w, n| w.facts().scavenges.get(&n).cloned()).await
     }
 
     async fn start_scavenge(&self, node: &Address, how: &Scavenge, _sync_only: bool) -> Result<String, NodeError> {
         let (what, throttle) = ("POST /admin/scavenge", how.throttle_percent.unwrap_or(100));
-        let id = self.ask(node, what, |w, n| w.start_scavenge(n, throttle)).await?;
+        let id = self.call_node(node, what, |w, n| w.start_scavenge(n, throttle)).await?;
         id.ok_or_else(|| NodeError::Status { node: node.clone(), what: what.to_owned(), status: 400 })
     }
 
     async fn stop_scavenge(&self, node: &Address, id: &str) -> Result<(), NodeError> {
         let what = "DELETE /admin/scavenge";
-        let is_its = self.ask(node, what, |w, n| w.stop_scavenge(n, id)).await?;
-        is_its.then_some(()).ok_or_else(|| NodeError::Status { node: node.clone(), what: what.to_owned(), status: 404 })
+        let is_running = self.call_node(node, what, |w, n| w.stop_scavenge(n, id)).await?;
+        is_running.then_some(()).ok_or_else(|| NodeError::Status {
+            node: node.clone(),
+            what: what.to_owned(),
+            status: 404,
+        })
     }
 
     async fn scavenged(&self, node: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
-        self.ask(node, "Streams/Read", |w, n| w.scavenged(n, id)).await
+        self.call_node(node, "Streams/Read", |w, n| w.scavenged(n, id)).await
     }
 
     async fn projections(&self, leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
         if !self.world.with(|w| w.runs_projections()) {
             return Ok(BTreeMap::new());
         }
-        self.ask(leader, "Statistics", |w, n| w.projections(n)).await
+        self.call_node(leader, "Statistics", |w, n| w.projections(n)).await
     }
 
     async fn process_start(&self, node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         let n = self.index(node, "GET /stats")?;
         // Skip the simulated latency. This call runs concurrently with others, and drawing a random number here would
         // change their latencies.
-        self.answers(n, NODE_TIMEOUT).await.map_err(|why| unanswered(node, &why))?;
+        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
         Ok(Some(self.world.with(|w| w.process_start(n))))
     }
 
     async fn disk(&self, node: &Address) -> Result<Option<Disk>, NodeError> {
         let n = self.index(node, "GET /stats")?;
-        self.answers(n, NODE_TIMEOUT).await.map_err(|why| unanswered(node, &why))?;
+        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
         Ok(self.world.with(|w| w.disk(n)))
     }
 
     async fn usage(&self, node: &Address) -> Result<Option<Usage>, NodeError> {
         let n = self.index(node, "GET /stats")?;
-        self.answers(n, NODE_TIMEOUT).await.map_err(|why| unanswered(node, &why))?;
+        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
         Ok(self.world.with(|w| w.usage(n)))
     }
 
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError> {
-        self.ask(node, "POST /admin/node/priority", |w, n| w.set_priority(n, priority)).await
+        self.call_node(node, "POST /admin/node/priority", |w, n| w.set_priority(n, priority)).await
     }
 
     async fn resign(&self, node: &Address) -> Result<(), NodeError> {
-        self.ask(node, "POST /admin/node/resign", |w, n| w.resign(n)).await
+        self.call_node(node, "POST /admin/node/resign", |w, n| w.resign(n)).await
     }
 
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
-        self.travel().await;
+        self.simulate_latency().await;
         if let Ok(ip) = host.parse() {
             return Ok(vec![ip]);
         }

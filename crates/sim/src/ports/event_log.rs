@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
-use super::{NODE_TIMEOUT, SimPorts, Unreached, WINDOW};
+use super::{NODE_TIMEOUT, SimPorts, Unreachable, WINDOW};
 use crate::model::{
     AllStart, Direction, ExpectedRevision, NodeIx, NotHandled, ProposedEvent, Reachability, ReadOutcome, Record,
     StreamPage, StreamStart, Write, WriteOutcome,
@@ -30,14 +30,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The total timeout of an event store call, including retries.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The target of the next attempt.
 enum Next {
     /// Send the request to this node.
-    Ask(NodeIx),
+    Node(NodeIx),
     /// Discover the leader first.
-    Find,
+    Discover,
 }
 
 impl SimPorts {
@@ -56,39 +56,39 @@ impl SimPorts {
 
     /// Queries all nodes concurrently and returns those that respond. A stopped instance drops packets, so the call
     /// then waits for the full timeout.
-    async fn answering(&self) -> Vec<NodeIx> {
-        self.travel().await;
-        let answers = || {
+    async fn responding_nodes(&self) -> Vec<NodeIx> {
+        self.simulate_latency().await;
+        let responds = || {
             self.world.with(|w| {
                 let all: Vec<NodeIx> = (0..w.node_count()).collect();
-                let swallows = |n: &NodeIx| {
+                let drops_packets = |n: &NodeIx| {
                     w.instance_state(*n) != InstanceState::Running || w.reachability(*n) == Reachability::Silent
                 };
-                let waits = all.iter().any(swallows);
-                let answering: Vec<NodeIx> =
+                let waits = all.iter().any(drops_packets);
+                let responding_nodes: Vec<NodeIx> =
                     all.into_iter().filter(|n| w.reachability(*n) == Reachability::Answers).collect();
-                (answering, waits)
+                (responding_nodes, waits)
             })
         };
-        let (first, waits) = answers();
+        let (first, waits) = responds();
         if !waits {
             return first;
         }
         sleep(PROBE_TIMEOUT).await;
-        answers().0.into_iter().chain(first).collect::<BTreeSet<_>>().into_iter().collect()
+        responds().0.into_iter().chain(first).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Backs off after a node declined a request, and returns the target of the next attempt.
     async fn after(&self, why: &NotHandled) -> Next {
         match why {
             NotHandled::NotLeader(leader) => {
-                sleep(PAUSE / 5).await;
+                sleep(RETRY_DELAY / 5).await;
                 let known = self.world.with(|w| (0..w.node_count()).find(|&n| w.address(n) == leader));
-                known.map_or(Next::Find, Next::Ask)
+                known.map_or(Next::Discover, Next::Node)
             }
             NotHandled::NotReady | NotHandled::NoLeaderInfo => {
-                sleep(PAUSE).await;
-                Next::Find
+                sleep(RETRY_DELAY).await;
+                Next::Discover
             }
         }
     }
@@ -102,16 +102,16 @@ impl SimPorts {
         let until = Instant::now() + STORE_TIMEOUT;
         let mut found = "no node responds".to_owned();
         let tries = async {
-            let mut next = Next::Find;
+            let mut next = Next::Discover;
             loop {
                 let leader = match next {
-                    Next::Ask(n) => Some(n),
-                    Next::Find => self.find_leader().await,
+                    Next::Node(n) => Some(n),
+                    Next::Discover => self.find_leader().await,
                 };
                 let Some(n) = leader else {
                     found = "no leader is known".to_owned();
-                    sleep(PAUSE).await;
-                    next = Next::Find;
+                    sleep(RETRY_DELAY).await;
+                    next = Next::Discover;
                     continue;
                 };
                 match self.reach(n, NODE_TIMEOUT).await {
@@ -129,16 +129,16 @@ impl SimPorts {
                             next = self.after(&why).await;
                         }
                     },
-                    Err(unreached) => {
-                        found = unreached_text(&unreached).to_owned();
-                        sleep(PAUSE / 2).await;
-                        next = Next::Find;
+                    Err(unreachable) => {
+                        found = describe_unreachable(&unreachable).to_owned();
+                        sleep(RETRY_DELAY / 2).await;
+                        next = Next::Discover;
                     }
                 }
             }
         };
         match timeout_at(until, tries).await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) => Err(ReadError::Unavailable { what: what.to_owned(), found }),
         }
     }
@@ -155,29 +155,29 @@ impl SimPorts {
         // Set once an attempt with an unknown outcome has been sent.
         let mut sent = false;
         let tries = async {
-            let mut next = Next::Find;
+            let mut next = Next::Discover;
             loop {
                 let leader = match next {
-                    Next::Ask(n) => Some(n),
-                    Next::Find => self.find_leader().await,
+                    Next::Node(n) => Some(n),
+                    Next::Discover => self.find_leader().await,
                 };
                 let Some(n) = leader else {
                     found = "no leader is known".to_owned();
-                    sleep(PAUSE).await;
-                    next = Next::Find;
+                    sleep(RETRY_DELAY).await;
+                    next = Next::Discover;
                     continue;
                 };
-                if let Err(unreached) = self.reach(n, NODE_TIMEOUT).await {
-                    found = unreached_text(&unreached).to_owned();
-                    sleep(PAUSE / 2).await;
-                    next = Next::Find;
+                if let Err(unreachable) = self.reach(n, NODE_TIMEOUT).await {
+                    found = describe_unreachable(&unreachable).to_owned();
+                    sleep(RETRY_DELAY / 2).await;
+                    next = Next::Discover;
                     continue;
                 }
                 let before = sent;
                 sent = true;
                 let outcome = self.world.write(n, true, stream.as_str(), expected, Write::Append(events.clone())).await;
                 // Latency of the response. A caller that times out now never learns the outcome.
-                self.travel().await;
+                self.simulate_latency().await;
                 match outcome {
                     WriteOutcome::Done { last_revision: Some(last), .. } => {
                         return Ok(Appended { last: Revision(last) });
@@ -207,13 +207,13 @@ impl SimPorts {
                     }
                     WriteOutcome::TimedOut(why) => {
                         found = format!("Operation timed out: {why}");
-                        next = Next::Find;
+                        next = Next::Discover;
                     }
                 }
             }
         };
         match timeout_at(until, tries).await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(_) if sent => Err(AppendError::Unknown { stream: stream.clone(), found }),
             Err(_) => Err(AppendError::Unavailable { stream: stream.clone(), found }),
         }
@@ -272,10 +272,10 @@ impl SimPorts {
     }
 }
 
-fn unreached_text(why: &Unreached) -> &'static str {
+fn describe_unreachable(why: &Unreachable) -> &'static str {
     match why {
-        Unreached::Refused => "the leader refused the connection",
-        Unreached::Silent => "the leader did not respond",
+        Unreachable::Refused => "the leader refused the connection",
+        Unreachable::Silent => "the leader did not respond",
     }
 }
 
@@ -404,7 +404,7 @@ impl EventLog for SimPorts {
     async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead> {
         let mut all = Vec::new();
         let voters = self.world.with(|w| w.config().voters);
-        for n in self.answering().await.into_iter().filter(|n| *n < voters) {
+        for n in self.responding_nodes().await.into_iter().filter(|n| *n < voters) {
             let (node, outcome) = self.world.with(|w| {
                 let page =
                     w.read_stream(n, false, stream.as_str(), StreamStart::Start, Direction::Forwards, usize::MAX);
@@ -422,13 +422,13 @@ impl EventLog for SimPorts {
     }
 
     async fn probe(&self) -> StoreProbe {
-        let answering = self.answering().await;
+        let responding_nodes = self.responding_nodes().await;
         self.world.with(|w| {
             let voters = w.config().voters;
             StoreProbe {
                 voters: u32::try_from(voters).unwrap_or(u32::MAX),
-                answered: answering.iter().map(|n| u32::from(*n < voters)).sum(),
-                leader_reported: answering.iter().any(|n| leader_in(w, &w.view(*n)).is_some()),
+                answered: responding_nodes.iter().map(|n| u32::from(*n < voters)).sum(),
+                leader_reported: responding_nodes.iter().any(|n| leader_in(w, &w.view(*n)).is_some()),
             }
         })
     }

@@ -20,11 +20,11 @@ impl SimPorts {
         call: &str,
         f: impl FnOnce(&mut World) -> Result<T, Ec2Fault>,
     ) -> Result<(T, Option<String>), FleetError> {
-        self.travel().await;
+        self.simulate_latency().await;
         let request_id = Some(self.draw(Random::uuid).to_string());
-        let answer = self.world.with(f);
-        self.travel().await;
-        match answer {
+        let response = self.world.with(f);
+        self.simulate_latency().await;
+        match response {
             Ok(found) => Ok((found, request_id)),
             Err(fault) => Err(FleetError {
                 call: call.to_owned(),
@@ -37,8 +37,8 @@ impl SimPorts {
     }
 
     async fn attribute(&self, id: &InstanceId, name: &str) -> Ec2Answer<String> {
-        let answer = self.ec2("DescribeInstanceAttribute", |w| w.instance_attribute(id, name)).await;
-        answer.map(|(value, _)| value).map_err(Unanswered::from)
+        let response = self.ec2("DescribeInstanceAttribute", |w| w.instance_attribute(id, name)).await;
+        response.map(|(value, _)| value).map_err(Unanswered::from)
     }
 }
 
@@ -69,7 +69,7 @@ impl Fleet for SimPorts {
     }
 
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
-        self.travel().await;
+        self.simulate_latency().await;
         Ok(self.world.with(|w| {
             let mut of_type = w.config().offered_types.iter().filter(|(name, _)| *name == instance_type.0);
             let architecture = of_type.next().map(|(_, architecture)| architecture.clone())?;

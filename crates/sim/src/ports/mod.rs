@@ -30,7 +30,7 @@ pub struct SimPorts {
 }
 
 /// The reason why a node did not respond.
-enum Unreached {
+enum Unreachable {
     Refused,
     Silent,
 }
@@ -65,24 +65,24 @@ impl SimPorts {
         f(&mut self.random.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    async fn travel(&self) {
+    async fn simulate_latency(&self) {
         let latency = self.draw(|r| r.micros(1000, 5000));
         sleep(latency).await;
     }
 
     /// Waits until a node responds or refuses the connection, for at most `within`.
-    async fn reach(&self, n: NodeIx, within: Duration) -> Result<(), Unreached> {
-        self.travel().await;
-        self.answers(n, within).await
+    async fn reach(&self, n: NodeIx, within: Duration) -> Result<(), Unreachable> {
+        self.simulate_latency().await;
+        self.responds(n, within).await
     }
 
     /// Like [`Self::reach`], but without simulated latency.
-    async fn answers(&self, n: NodeIx, within: Duration) -> Result<(), Unreached> {
-        let answer = self.world.until(|w| match w.reachability(n) {
+    async fn responds(&self, n: NodeIx, within: Duration) -> Result<(), Unreachable> {
+        let response = self.world.until(|w| match w.reachability(n) {
             Reachability::Answers => Some(Ok(())),
-            Reachability::Refused => Some(Err(Unreached::Refused)),
+            Reachability::Refused => Some(Err(Unreachable::Refused)),
             Reachability::Silent => None,
         });
-        timeout(within, answer).await.unwrap_or(Err(Unreached::Silent))
+        timeout(within, response).await.unwrap_or(Err(Unreachable::Silent))
     }
 }

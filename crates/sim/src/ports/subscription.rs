@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::event_log::{PAUSE, stored};
+use super::event_log::{RETRY_DELAY, stored};
 use super::{NODE_TIMEOUT, SimPorts, WINDOW};
 use crate::model::{AllStart, Direction, NodeIx, Reachability, ReadOutcome};
 use crate::world::CompiledFilter;
@@ -15,7 +15,7 @@ use esdb_rollout_core::ports::{Feed, Position, StartFrom};
 /// the real client was observed to disconnect after 16 s.
 const KEEPALIVE: Duration = Duration::from_secs(16);
 /// The number of scanned records between checkpoints.
-const LOOKED_EVERY: usize = 500;
+const CHECKPOINT_INTERVAL: usize = 500;
 
 impl SimPorts {
     /// Runs a subscription until its receiver is dropped.
@@ -27,11 +27,11 @@ impl SimPorts {
         let listen = async {
             loop {
                 let Some(n) = self.find_leader().await else {
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 };
                 if self.reach(n, NODE_TIMEOUT).await.is_err() {
-                    sleep(PAUSE).await;
+                    sleep(RETRY_DELAY).await;
                     continue;
                 }
                 match self.feed_from(n, &mut next, &filter, &to).await {
@@ -39,7 +39,7 @@ impl SimPorts {
                         if to.send(Feed::Reconnecting(why)).await.is_err() {
                             return;
                         }
-                        sleep(PAUSE).await;
+                        sleep(RETRY_DELAY).await;
                     }
                     Err(_) => return,
                 }
@@ -63,7 +63,7 @@ impl SimPorts {
         let generation = self.world.with(|w| w.process_generation(n));
         let mut caught_up = false;
         let mut looked = 0;
-        let mut heard = Instant::now();
+        let mut last_response = Instant::now();
         loop {
             let (readable, page) = self.world.with(|w| {
                 let from = AllStart::Position(*next);
@@ -75,7 +75,7 @@ impl SimPorts {
             }
             match (readable.reachability, page) {
                 (Reachability::Refused, _) => return Ok("the connection was refused".to_owned()),
-                (Reachability::Silent, _) if heard.elapsed() >= KEEPALIVE => {
+                (Reachability::Silent, _) if last_response.elapsed() >= KEEPALIVE => {
                     return Ok("the keepalive timed out".to_owned());
                 }
                 (Reachability::Silent, _) => {
@@ -83,17 +83,17 @@ impl SimPorts {
                     let _woken = timeout(Duration::from_secs(1), news).await;
                 }
                 (Reachability::Answers, ReadOutcome::Found(page)) => {
-                    heard = Instant::now();
+                    last_response = Instant::now();
                     let more = !page.end;
                     if !page.records.is_empty() {
-                        self.travel().await;
+                        self.simulate_latency().await;
                     }
                     for record in &page.records {
                         to.send(Feed::Event(stored(record))).await?;
                     }
                     *next = page.next.max(*next);
                     looked += page.looked;
-                    if let Some(last) = page.last.filter(|_| looked >= LOOKED_EVERY) {
+                    if let Some(last) = page.last.filter(|_| looked >= CHECKPOINT_INTERVAL) {
                         looked = 0;
                         to.send(Feed::Looked(Position { commit: last, prepare: last })).await?;
                     }
@@ -105,7 +105,7 @@ impl SimPorts {
                         to.send(Feed::CaughtUp).await?;
                     }
                     news.await;
-                    heard = Instant::now();
+                    last_response = Instant::now();
                 }
                 (Reachability::Answers, ReadOutcome::NotHandled(why)) => return Ok(format!("{why:?}")),
                 (Reachability::Answers, ReadOutcome::NoStream | ReadOutcome::StreamDeleted) => {

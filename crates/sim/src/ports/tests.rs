@@ -27,7 +27,7 @@ fn new_event(n: u64) -> NewEvent {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_and_a_subscriber_live_through_a_resignation_and_a_kill() {
+async fn writer_and_subscriber_survive_a_resignation_and_a_kill() {
     let ports = ports(config(11));
     let log = ports.event_log();
     let stream = StreamName::from("clusterUpdate-1");
@@ -96,7 +96,7 @@ async fn run(seed: u64, polls: u32) -> String {
     let (log, admin) = (ports.event_log(), ports.cluster_admin());
     let stream = StreamName::from("s-1");
     let mut feed = log.subscribe(StartFrom::Beginning, &["s-"]).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut trace = String::new();
     for poll in 0..polls {
         sleep(Duration::from_millis(500)).await;
@@ -105,21 +105,21 @@ async fn run(seed: u64, polls: u32) -> String {
             if poll == 20 {
                 admin.resign(node).await.expect("the node responds");
             }
-            trace += &format!("{:?} {:?}\n", begun.elapsed(), admin.gossip(node).await);
+            trace += &format!("{:?} {:?}\n", started.elapsed(), admin.gossip(node).await);
         }
         if poll % 10 == 0 {
             let expected = Expected::after((poll / 10).checked_sub(1).map(|r| Revision(u64::from(r))));
             trace += &format!("{:?}\n", log.append(&stream, expected, vec![new_event(u64::from(poll))]).await);
         }
         while let Ok(event) = feed.try_recv() {
-            trace += &format!("{:?} {event:?}\n", begun.elapsed());
+            trace += &format!("{:?} {event:?}\n", started.elapsed());
         }
     }
     trace
 }
 
 #[test]
-fn the_same_seed_gives_the_same_answers_at_the_same_times() {
+fn same_seed_gives_the_same_responses_and_timing() {
     let trace = |seed| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
@@ -130,7 +130,7 @@ fn the_same_seed_gives_the_same_answers_at_the_same_times() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_quorum_the_store_says_so_within_its_time() {
+async fn calls_fail_within_the_timeout_without_a_quorum() {
     let ports = ports(config(12));
     let log = ports.event_log();
     let stream = StreamName::from("s");
@@ -139,12 +139,12 @@ async fn without_a_quorum_the_store_says_so_within_its_time() {
     let others: Vec<NodeIx> = (0..3).filter(|n| *n != leader).collect();
     ports.world.with(|w| others.iter().for_each(|n| w.shutdown(*n)));
     sleep(Duration::from_secs(1)).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     assert!(matches!(
         log.append(&stream, Expected::NoStream, vec![new_event(0)]).await,
         Err(AppendError::Unknown { .. })
     ));
-    assert!(begun.elapsed() <= Duration::from_millis(5100), "{:?}", begun.elapsed());
+    assert!(started.elapsed() <= Duration::from_millis(5100), "{:?}", started.elapsed());
     assert!(matches!(
         log.append(&stream, Expected::NoStream, vec![new_event(0)]).await,
         Err(AppendError::Unavailable { .. })
@@ -156,9 +156,9 @@ async fn without_a_quorum_the_store_says_so_within_its_time() {
     assert_eq!(ports.cluster_admin().gossip(&address).await, Err(NodeError::Refused { node: address }));
     ports.world.with(|w| w.freeze(leader));
     let address = ports.world.with(|w| w.address(leader).clone());
-    let begun = Instant::now();
+    let started = Instant::now();
     assert!(matches!(ports.cluster_admin().live(&address).await, Err(NodeError::TimedOut { .. })));
-    assert!(begun.elapsed() >= NODE_TIMEOUT);
+    assert!(started.elapsed() >= NODE_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,15 +82,15 @@ impl Script {
         let counted = Arc::clone(&steps);
         runtime.set_interrupt_handler(Some(Box::new(move || counted.fetch_add(1, Ordering::Relaxed) >= STEPS_MAX)));
         let context = Context::full(&runtime).map_err(engine)?;
-        context.with(|ctx| ctx.eval::<(), _>(RUNTIME).catch(&ctx).map_err(|e| said(&e)))?;
-        context.with(|ctx| ctx.eval::<(), _>(text).catch(&ctx).map_err(|e| said(&e)))?;
+        context.with(|ctx| ctx.eval::<(), _>(RUNTIME).catch(&ctx).map_err(|e| to_fault(&e)))?;
+        context.with(|ctx| ctx.eval::<(), _>(text).catch(&ctx).map_err(|e| to_fault(&e)))?;
         let mut script = Script { context, steps, definition: Definition::default() };
         let definition: String = script.call("loaded", ())?;
         script.definition = serde_json::from_str(&definition).map_err(|e| Fault(e.to_string()))?;
         if script.definition.bi_state {
             return Err(Fault("projections with a shared state are not simulated".to_owned()));
         }
-        accept(&script.definition)?;
+        validate(&script.definition)?;
         Ok(script)
     }
 
@@ -136,13 +136,13 @@ impl Script {
                 let function: Function<'_> = host.get(what)?;
                 function.call::<A, R>(arguments)
             })();
-            called.catch(&ctx).map_err(|e| said(&e))
+            called.catch(&ctx).map_err(|e| to_fault(&e))
         })
     }
 }
 
 /// Extracts the message of an exception, which is the only part that the server reports.
-fn said(error: &CaughtError<'_>) -> Fault {
+fn to_fault(error: &CaughtError<'_>) -> Fault {
     Fault(match error {
         CaughtError::Exception(exception) => match exception.message() {
             Some(message) if message == "interrupted" => "Projection script took too long to execute".to_owned(),
@@ -157,7 +157,7 @@ fn said(error: &CaughtError<'_>) -> Fault {
 }
 
 /// Rejects the definitions that the server's `ReaderStrategy.Create` rejects.
-fn accept(d: &Definition) -> Result<(), Fault> {
+fn validate(d: &Definition) -> Result<(), Fault> {
     let sources = usize::from(d.all) + usize::from(d.category.is_some()) + usize::from(!d.streams.is_empty());
     let refusals = [
         (sources == 0, "None of streams and categories are specified"),

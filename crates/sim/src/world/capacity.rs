@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::parts::Machine;
 use super::state::World;
+use super::types::Machine;
 use crate::model::{Ec2Fault, fault};
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
@@ -46,7 +46,7 @@ impl World {
     }
 
     /// Counts the pending and running instances of this type in this zone.
-    fn taking(&self, instance_type: &str, zone: &str) -> usize {
+    fn instances_using(&self, instance_type: &str, zone: &str) -> usize {
         let takes = |m: &&Machine| {
             let runs = matches!(m.state, InstanceState::Pending | InstanceState::Running);
             runs && m.instance_type == instance_type && m.zone == zone
@@ -57,7 +57,7 @@ impl World {
     /// Counts the unused reservations for this type in this zone.
     pub fn free_places(&self, instance_type: &str, zone: &str) -> usize {
         let reserved = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
-        reserved.saturating_sub(self.taking(instance_type, zone))
+        reserved.saturating_sub(self.instances_using(instance_type, zone))
     }
 
     /// Returns whether a type has no unreserved capacity.
@@ -82,7 +82,7 @@ impl World {
     ) -> Result<String, Ec2Fault> {
         self.throttle()?;
         self.authorize("CreateCapacityReservation")?;
-        self.refuse("CreateCapacityReservation")?;
+        self.inject_call_faults("CreateCapacityReservation")?;
         if let Some(made) = self.capacity.reserved.iter().find(|r| r.token == token) {
             return Ok(made.id.clone());
         }
@@ -95,8 +95,8 @@ impl World {
         }
         // A reservation that a running instance uses immediately needs no additional capacity.
         let places = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
-        if places >= self.taking(instance_type, zone) {
-            self.has_room(instance_type, zone)?;
+        if places >= self.instances_using(instance_type, zone) {
+            self.check_capacity(instance_type, zone)?;
         }
         let id = format!("cr-{:017x}", 1 + self.capacity.reserved.len());
         self.capacity.reserved.push(Reserved {
@@ -118,7 +118,7 @@ impl World {
         for r in self.active() {
             let alike = |f: &&Reservation| f.instance_type.0 == r.instance_type && f.zone.as_ref() == Some(&r.zone);
             // Instances use the oldest reservations first.
-            let is_free = found.iter().filter(alike).count() >= self.taking(&r.instance_type, &r.zone);
+            let is_free = found.iter().filter(alike).count() >= self.instances_using(&r.instance_type, &r.zone);
             let instance_type = r.instance_type.as_str().into();
             found.push(Reservation::new(r.id.clone(), instance_type, Some(r.zone.clone()), is_free, r.tag.clone()));
         }
@@ -129,7 +129,7 @@ impl World {
     pub fn describe_reservations(&mut self) -> Result<Vec<Reservation>, Ec2Fault> {
         self.throttle()?;
         self.authorize("DescribeCapacityReservations")?;
-        self.refuse("DescribeCapacityReservations")?;
+        self.inject_call_faults("DescribeCapacityReservations")?;
         Ok(self.reservations())
     }
 
@@ -137,7 +137,7 @@ impl World {
     pub fn cancel_reservation(&mut self, id: &str) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize("CancelCapacityReservation")?;
-        self.refuse("CancelCapacityReservation")?;
+        self.inject_call_faults("CancelCapacityReservation")?;
         let Some(reserved) = self.capacity.reserved.iter_mut().find(|r| r.id == id) else {
             let message = format!("The capacity reservation '{id}' does not exist");
             return Err(fault("InvalidCapacityReservationId.NotFound", message));

@@ -1,8 +1,8 @@
 //! The disk that holds a node's database: a dedicated volume, or the root disk if that volume is not mounted.
 
-use super::node::Life;
-use super::parts::Volume;
+use super::node::Phase;
 use super::state::World;
+use super::types::Volume;
 use crate::model::NodeIx;
 use esdb_rollout_core::domain::disk::Disk;
 
@@ -13,7 +13,7 @@ const ROOT: (u64, u64) = (8 * GB, 2 * GB);
 
 impl Default for Volume {
     fn default() -> Self {
-        Self { size: (500 * GB, 0), told: true, unmounted: None }
+        Self { size: (500 * GB, 0), reported: true, unmounted: None }
     }
 }
 
@@ -24,7 +24,7 @@ impl World {
         let (mount, (total, others)) =
             if node.volume.unmounted.is_some() { ("/", ROOT) } else { ("/var/lib/eventstore", node.volume.size) };
         let available = total.saturating_sub(others + node.log.end());
-        Disk::new(mount, total, available).filter(|_| node.volume.told)
+        Disk::new(mount, total, available).filter(|_| node.volume.reported)
     }
 
     /// Sets the size of a node's volume and the space that other files use, both in bytes.
@@ -34,13 +34,13 @@ impl World {
 
     /// Removes the disk from a node's `/stats`.
     pub fn hide_disk(&mut self, n: NodeIx) {
-        self.nodes[n].volume.told = false;
+        self.nodes[n].volume.reported = false;
     }
 
     /// Unmounts a node's volume, so that its next process finds an empty directory on the root disk. Like
     /// [`World::lose_data`], this has no effect while a process runs or if acknowledged data would be lost.
     pub fn unmount(&mut self, n: NodeIx) {
-        if self.nodes[n].life == Life::Off && self.nodes[n].volume.unmounted.is_none() && self.may_lose_data(n) {
+        if self.nodes[n].phase == Phase::Off && self.nodes[n].volume.unmounted.is_none() && self.may_lose_data(n) {
             let node = &mut self.nodes[n];
             node.volume.unmounted = Some((std::mem::take(&mut node.log), std::mem::take(&mut node.committed)));
         }
@@ -48,7 +48,7 @@ impl World {
 
     /// Mounts the volume again with its previous contents. The conditions of [`World::unmount`] apply.
     pub fn mount(&mut self, n: NodeIx) {
-        if self.nodes[n].life == Life::Off && self.may_lose_data(n) {
+        if self.nodes[n].phase == Phase::Off && self.may_lose_data(n) {
             let node = &mut self.nodes[n];
             if let Some(found) = node.volume.unmounted.take() {
                 (node.log, node.committed) = found;

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::facts::InstanceFacts;
-use super::parts::{Event, Machine, StateChange, instance_id};
 use super::state::World;
+use super::types::{Event, Machine, StateChange, instance_id};
 use crate::model::{Ec2Fault, Fault, NodeIx, WorldConfig, fault};
 use esdb_rollout_core::domain::ec2::lacks_capacity;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
@@ -120,8 +120,8 @@ impl World {
     /// id and `InvalidInstanceID.Malformed` for an invalid one.
     pub fn describe_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<Instance>, Ec2Fault> {
         self.throttle()?;
-        self.refuse("DescribeInstances")?;
-        let here = (0..self.nodes.len()).filter(|n| !self.abroad.contains(n));
+        self.inject_call_faults("DescribeInstances")?;
+        let here = (0..self.nodes.len()).filter(|n| !self.other_region.contains(n));
         let nodes: Vec<NodeIx> = if ids.is_empty() { here.collect() } else { self.machines(ids)? };
         if nodes.iter().any(|n| self.impaired.contains(&self.nodes[*n].machine.zone)) {
             return Err(fault("InternalError", "An internal error has occurred."));
@@ -131,12 +131,12 @@ impl World {
 
     /// Moves a node to another region, so that EC2 in this region no longer knows its instance.
     pub fn move_abroad(&mut self, n: NodeIx) {
-        self.abroad.insert(n);
+        self.other_region.insert(n);
     }
 
     /// Returns whether a node is in another region.
     pub fn is_abroad(&self, n: NodeIx) -> bool {
-        self.abroad.contains(&n)
+        self.other_region.contains(&n)
     }
 
     /// Sets whether a zone is impaired. While it is, any `DescribeInstances` call that includes an instance in it fails.
@@ -162,7 +162,7 @@ impl World {
     pub fn stop_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<StateChange>, Ec2Fault> {
         self.throttle()?;
         self.authorize_on("StopInstances", ids)?;
-        self.refuse("StopInstances")?;
+        self.inject_call_faults("StopInstances")?;
         let nodes = self.machines(ids)?;
         for &n in &nodes {
             let m = &self.nodes[n].machine;
@@ -185,7 +185,7 @@ impl World {
     pub fn start_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<StateChange>, Ec2Fault> {
         self.throttle()?;
         self.authorize_on("StartInstances", ids)?;
-        self.refuse("StartInstances")?;
+        self.inject_call_faults("StartInstances")?;
         let nodes = self.machines(ids)?;
         for &n in &nodes {
             let m = &self.nodes[n].machine;
@@ -207,7 +207,7 @@ impl World {
         self.throttle()?;
         self.authorize_on("ModifyInstanceAttribute", std::slice::from_ref(id))?;
         self.authorize_type(to)?;
-        self.refuse("ModifyInstanceAttribute")?;
+        self.inject_call_faults("ModifyInstanceAttribute")?;
         let n = self.machine(id)?;
         let Some(wanted) = architecture(&self.config, &to.0).map(str::to_owned) else {
             return Err(fault("InvalidParameterValue", format!("Invalid value '{to}' for InstanceType.")));
@@ -235,7 +235,7 @@ impl World {
     /// `RebootInstances`. The instance stays `running` and the server process restarts.
     pub fn reboot_instance(&mut self, id: &InstanceId) -> Result<(), Ec2Fault> {
         self.throttle()?;
-        self.refuse("RebootInstances")?;
+        self.inject_call_faults("RebootInstances")?;
         let n = self.machine(id)?;
         let m = &self.nodes[n].machine;
         if m.state != InstanceState::Running {
@@ -254,7 +254,7 @@ impl World {
     pub fn create_tags(&mut self, ids: &[InstanceId], tags: &[(String, String)]) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize_on("CreateTags", ids)?;
-        self.refuse("CreateTags")?;
+        self.inject_call_faults("CreateTags")?;
         for n in self.machines(ids)? {
             self.facts.instances[n].details.tags.extend(tags.iter().cloned());
         }
@@ -266,7 +266,7 @@ impl World {
     pub fn delete_tags(&mut self, ids: &[InstanceId], tags: &[(String, Option<String>)]) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize_on("DeleteTags", ids)?;
-        self.refuse("DeleteTags")?;
+        self.inject_call_faults("DeleteTags")?;
         for n in self.machines(ids)? {
             let there = &mut self.facts.instances[n].details.tags;
             for (key, value) in tags {
@@ -330,18 +330,18 @@ impl World {
     }
 
     /// Injects [`Fault::CredentialsExpire`] and [`Fault::CallFails`] into a call.
-    pub(super) fn refuse(&mut self, action: &str) -> Result<(), Ec2Fault> {
+    pub(super) fn inject_call_faults(&mut self, action: &str) -> Result<(), Ec2Fault> {
         for (at, known) in self.config.faults.iter().enumerate() {
             if let Fault::CredentialsExpire { for_ } = known
-                && self.begun[at].is_some_and(|since| self.now < since + *for_)
+                && self.fault_started[at].is_some_and(|since| self.now < since + *for_)
             {
                 return Err(fault("RequestExpired", start_message("RequestExpired", "", "")));
             }
             if let Fault::CallFails { action: of, code, times } = known
                 && of == action
-                && self.played[at] < *times
+                && self.injected[at] < *times
             {
-                self.played[at] += 1;
+                self.injected[at] += 1;
                 return Err(fault(code, format!("The call {action} was not carried out ({code}).")));
             }
         }
@@ -349,10 +349,10 @@ impl World {
     }
 
     /// Records the start time of the first matching fault, unless it has already started.
-    fn begin(&mut self, which: impl Fn(&Fault) -> bool) {
+    fn start_fault_period(&mut self, which: impl Fn(&Fault) -> bool) {
         let now = self.now;
         if let Some(at) = self.config.faults.iter().position(which) {
-            self.begun[at].get_or_insert(now);
+            self.fault_started[at].get_or_insert(now);
         }
     }
 
@@ -363,7 +363,7 @@ impl World {
         self.nodes
             .iter()
             .position(|n| n.machine.id == *id)
-            .filter(|n| !self.abroad.contains(n))
+            .filter(|n| !self.other_region.contains(n))
             .ok_or_else(|| fault("InvalidInstanceID.NotFound", format!("The instance ID '{id}' does not exist")))
     }
 
@@ -372,16 +372,16 @@ impl World {
     }
 
     fn start_fails(&mut self, n: NodeIx) -> Result<(), Ec2Fault> {
-        self.begin(|f| matches!(f, Fault::EveryStartFails { .. }));
+        self.start_fault_period(|f| matches!(f, Fault::EveryStartFails { .. }));
         let m = &self.nodes[n].machine;
         let (wanted, zone) = (m.instance_type.clone(), m.zone.clone());
         // An unused reservation guarantees capacity, even if the type is otherwise sold out.
-        let is_held = self.free_places(&wanted, &zone) > 0;
-        self.fails_to_start(&wanted, &zone, |code| !(is_held && lacks_capacity(code)))
+        let is_reserved = self.free_places(&wanted, &zone) > 0;
+        self.fails_to_start(&wanted, &zone, |code| !(is_reserved && lacks_capacity(code)))
     }
 
     /// Checks that there is unreserved capacity for one more instance.
-    pub(super) fn has_room(&mut self, wanted: &str, zone: &str) -> Result<(), Ec2Fault> {
+    pub(super) fn check_capacity(&mut self, wanted: &str, zone: &str) -> Result<(), Ec2Fault> {
         self.fails_to_start(wanted, zone, lacks_capacity)
     }
 
@@ -394,21 +394,21 @@ impl World {
         for (at, known) in self.config.faults.iter().enumerate() {
             let of_type = if let Fault::StartFails { instance_type, code, times } = known
                 && *instance_type == wanted
-                && (*times == u32::MAX || self.played[at] < *times)
+                && (*times == u32::MAX || self.injected[at] < *times)
             {
                 Some(code)
             } else {
                 None
             };
             let of_any = if let Fault::EveryStartFails { code, for_ } = known
-                && self.begun[at].is_some_and(|since| self.now < since + *for_)
+                && self.fault_started[at].is_some_and(|since| self.now < since + *for_)
             {
                 Some(code)
             } else {
                 None
             };
             if let Some(code) = of_type.or(of_any).filter(|code| counts(code)) {
-                self.played[at] = self.played[at].saturating_add(1);
+                self.injected[at] = self.injected[at].saturating_add(1);
                 return Err(fault(code, start_message(code, wanted, zone)));
             }
         }
@@ -418,9 +418,9 @@ impl World {
     fn stop_machine(&mut self, n: NodeIx) -> StateChange {
         let previous = self.nodes[n].machine.state;
         if previous == InstanceState::Running {
-            let hangs = self.play(|f| matches!(f, Fault::StopHangs { node, .. } if *node == n), 1);
+            let hangs = self.inject(|f| matches!(f, Fault::StopHangs { node, .. } if *node == n), 1);
             let stop = hangs.and_then(|f| f.passes_after()).unwrap_or(self.config.ec2_stop);
-            self.begin(|f| matches!(f, Fault::CredentialsExpire { .. }));
+            self.start_fault_period(|f| matches!(f, Fault::CredentialsExpire { .. }));
             self.disable_others(n);
             let at = self.wall().strftime("%Y-%m-%d %H:%M:%S GMT").to_string();
             let m = &mut self.nodes[n].machine;
@@ -465,37 +465,38 @@ impl World {
         let leader = self.leader();
         let spare = (voters - 1).saturating_sub(voters / 2);
         let others: Vec<NodeIx> = (0..voters).filter(|m| *m != n && Some(*m) != leader).take(spare).collect();
-        if let Some(Fault::OthersFreeze { for_ }) = self.play(|f| matches!(f, Fault::OthersFreeze { .. }), 1) {
+        if let Some(Fault::OthersFreeze { for_ }) = self.inject(|f| matches!(f, Fault::OthersFreeze { .. }), 1) {
             for other in &others {
                 self.freeze(*other);
-                self.schedule(for_, Event::Thaws { n: *other });
+                self.schedule(for_, Event::Unfreeze { n: *other });
             }
         }
-        if let Some(Fault::OthersVolumesHang { for_ }) = self.play(|f| matches!(f, Fault::OthersVolumesHang { .. }), 1)
+        if let Some(Fault::OthersVolumesHang { for_ }) =
+            self.inject(|f| matches!(f, Fault::OthersVolumesHang { .. }), 1)
         {
             for other in &others {
                 self.hang_volume(*other);
-                self.schedule(for_, Event::VolumeGoesOn { n: *other });
+                self.schedule(for_, Event::VolumeRecovers { n: *other });
             }
         }
         if let Some(Fault::OthersVolumesCrawl { every, for_ }) =
-            self.play(|f| matches!(f, Fault::OthersVolumesCrawl { .. }), 1)
+            self.inject(|f| matches!(f, Fault::OthersVolumesCrawl { .. }), 1)
         {
             for other in &others {
                 self.crawl_volume(*other, every);
-                self.schedule(for_, Event::VolumeGoesOn { n: *other });
+                self.schedule(for_, Event::VolumeRecovers { n: *other });
             }
         }
     }
 
     /// Injects [`Fault::SomebodyStops`].
-    pub(super) fn somebody_stops(&mut self, n: NodeIx, transition: u64) {
+    pub(super) fn stop_externally(&mut self, n: NodeIx, transition: u64) {
         let m = &self.nodes[n].machine;
         if m.transition != transition || m.state != InstanceState::Running {
             return;
         }
         let Some(Fault::SomebodyStops { reason, .. }) =
-            self.play(|f| matches!(f, Fault::SomebodyStops { node, .. } if *node == n), 1)
+            self.inject(|f| matches!(f, Fault::SomebodyStops { node, .. } if *node == n), 1)
         else {
             return;
         };
@@ -520,7 +521,7 @@ impl World {
             self.mount(n);
         }
         if let Some(Fault::SomebodyChangesType { to }) =
-            self.play(|f| matches!(f, Fault::SomebodyChangesType { .. }), 1)
+            self.inject(|f| matches!(f, Fault::SomebodyChangesType { .. }), 1)
         {
             self.nodes[n].machine.instance_type = to;
         }
@@ -531,13 +532,13 @@ impl World {
         if self.nodes[n].machine.transition != transition {
             return;
         }
-        let played = &self.played;
+        let injected = &self.injected;
         let falls_back = self.config.faults.iter().enumerate().find_map(|(at, f)| {
             let Fault::FallsBackToStopped { node, reason, times } = f else { return None };
-            (node.is_none_or(|node| node == n) && played[at] < *times).then(|| (at, reason.clone()))
+            (node.is_none_or(|node| node == n) && injected[at] < *times).then(|| (at, reason.clone()))
         });
         if let Some((at, reason)) = falls_back {
-            self.played[at] += 1;
+            self.injected[at] += 1;
             let m = &mut self.nodes[n].machine;
             m.state = InstanceState::Stopped;
             m.transition_reason = Some(reason.clone());
@@ -553,28 +554,28 @@ impl World {
             (*node == n).then_some(*after)
         });
         if let Some(after) = stops {
-            self.schedule(after, Event::SomebodyStops { n, transition });
+            self.schedule(after, Event::ExternalStop { n, transition });
         }
         let boot = self.config.boot;
-        let played = &self.played;
+        let injected = &self.injected;
         let silence = self.config.faults.iter().enumerate().find_map(|(at, f)| {
             let Fault::StaysSilent { node, for_ } = f else { return None };
             // A temporary fault affects only the first start. A permanent one affects every start.
-            (*node == n && (for_.is_none() || played[at] == 0)).then_some((at, *for_))
+            (*node == n && (for_.is_none() || injected[at] == 0)).then_some((at, *for_))
         });
         match silence {
             Some((at, for_)) => {
-                self.played[at] += 1;
-                self.mute_process(n, for_.map(|d| d + boot));
+                self.injected[at] += 1;
+                self.start_unresponsive_process(n, for_.map(|d| d + boot));
             }
             None => self.start_process(n, boot),
         }
     }
 
     /// Counts and returns the first matching fault that has been injected fewer than `times` times.
-    pub(super) fn play(&mut self, which: impl Fn(&Fault) -> bool, times: u32) -> Option<Fault> {
-        let at = self.config.faults.iter().enumerate().position(|(at, f)| which(f) && self.played[at] < times)?;
-        self.played[at] += 1;
+    pub(super) fn inject(&mut self, which: impl Fn(&Fault) -> bool, times: u32) -> Option<Fault> {
+        let at = self.config.faults.iter().enumerate().position(|(at, f)| which(f) && self.injected[at] < times)?;
+        self.injected[at] += 1;
         Some(self.config.faults[at].clone())
     }
 

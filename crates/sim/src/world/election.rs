@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::log::{EPOCH_STREAM, Epoch, Stored};
 use super::node::IdCache;
-use super::parts::Event;
 use super::state::World;
+use super::types::Event;
 use crate::model::{Fault, NodeIx, Reachability, Record};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -105,10 +105,10 @@ impl World {
         }
         let electors = self.electors();
         // Give a recent winner up to two rounds to become leader before replacing it.
-        let begun = self.election.elected.is_some_and(|(id, at)| {
+        let has_recent_winner = self.election.elected.is_some_and(|(id, at)| {
             self.now.saturating_sub(at) < 2 * ROUND && electors.iter().any(|&n| self.process_id(n) == id)
         });
-        if begun {
+        if has_recent_winner {
             self.plan_round(ROUND);
             return;
         }
@@ -131,12 +131,12 @@ impl World {
     fn winner(&mut self, electors: &[NodeIx]) -> Option<NodeIx> {
         // The node that requested the election is usually close to the coordinator, so it tends to respond early.
         let first = self.election.first_caller;
-        let mut answers: Vec<(u64, NodeIx)> = electors
+        let mut responders: Vec<(u64, NodeIx)> = electors
             .iter()
             .map(|&n| (self.random.election.below(if Some(n) == first { 250 } else { 1000 }), n))
             .collect();
-        answers.sort_unstable();
-        let answers: Vec<NodeIx> = answers.into_iter().take(self.majority()).map(|(_, n)| n).collect();
+        responders.sort_unstable();
+        let responders: Vec<NodeIx> = responders.into_iter().take(self.majority()).map(|(_, n)| n).collect();
 
         let resigned = electors.iter().copied().find(|&n| self.resigning.contains(&self.process_id(n)));
         if let Some(n) = resigned
@@ -145,12 +145,12 @@ impl World {
                 .faults
                 .iter()
                 .find_map(|f| if let Fault::ResignedLeaderWinsAgain { times } = f { Some(*times) } else { None })
-            && self.play(|f| matches!(f, Fault::ResignedLeaderWinsAgain { .. }), times).is_some()
+            && self.inject(|f| matches!(f, Fault::ResignedLeaderWinsAgain { .. }), times).is_some()
         {
             return Some(n);
         }
         let newer = self.version_at_least(24, 10);
-        let best = answers.iter().copied().max_by_key(|&n| {
+        let best = responders.iter().copied().max_by_key(|&n| {
             let log = &self.nodes[n].log;
             let (priority, id) =
                 self.nodes[n].process.as_ref().map_or((0, ProcessId(uuid::Uuid::nil())), |p| (p.priority, p.id));
@@ -165,7 +165,7 @@ impl World {
         if let Some(n) = electors.iter().copied().find(|&n| self.process_id(n) == before) {
             return Some(n);
         }
-        let believed = answers.iter().any(|&n| {
+        let believed = responders.iter().any(|&n| {
             self.nodes[n].process.as_ref().is_some_and(|p| p.view.values().any(|e| e.process == before && e.alive))
         });
         (!believed).then_some(best)
@@ -228,7 +228,7 @@ impl World {
                 self.write_epoch(n);
                 self.refresh(n);
             } else if state != NodeState::PreLeader {
-                self.ascend(n, leader);
+                self.become_pre_leader(n, leader);
             }
         } else if !same
             || matches!(
@@ -243,27 +243,27 @@ impl World {
     }
 
     /// Moves the winner to `PreLeader` and schedules its inauguration.
-    fn ascend(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
+    fn become_pre_leader(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
         self.leave_leadership(n);
         self.disconnect_replica(n);
         let generation = self.nodes[n].generation;
         let Some(p) = &mut self.nodes[n].process else { return };
-        p.reign += 1;
+        p.term += 1;
         p.leader = Some(leader);
         p.attempt += 1;
-        let reign = p.reign;
+        let term = p.term;
         self.enter(n, NodeState::PreLeader);
         let delay = self.random.election.millis(10, 60);
-        self.schedule(delay, Event::Inaugurate { n, generation, reign });
+        self.schedule(delay, Event::Inaugurate { n, generation, term });
     }
 
-    fn reigns(&self, n: NodeIx, reign: u64) -> Option<NodeState> {
-        self.nodes[n].up().filter(|p| p.reign == reign).map(|p| p.state)
+    fn state_in_term(&self, n: NodeIx, term: u64) -> Option<NodeState> {
+        self.nodes[n].up().filter(|p| p.term == term).map(|p| p.state)
     }
 
     /// The winner writes its epoch and lets replicas subscribe.
-    pub(super) fn inaugurate(&mut self, n: NodeIx, reign: u64) {
-        if self.reigns(n, reign) != Some(NodeState::PreLeader) {
+    pub(super) fn inaugurate(&mut self, n: NodeIx, term: u64) {
+        if self.state_in_term(n, term) != Some(NodeState::PreLeader) {
             return;
         }
         self.write_epoch(n);
@@ -271,7 +271,7 @@ impl World {
         if let Some(p) = &mut self.nodes[n].process {
             p.accepts = true;
             p.inaugurated_at = len;
-            p.alone_since = None;
+            p.no_quorum_since = None;
             p.ids = IdCache::default();
         }
         self.refresh(n);
@@ -282,14 +282,14 @@ impl World {
     /// Schedules the winner's transition to `Leader`, once its epoch record is committed.
     pub(super) fn await_inauguration(&mut self, n: NodeIx) {
         let generation = self.nodes[n].generation;
-        let Some(reign) = self.nodes[n].process.as_ref().map(|p| p.reign) else { return };
+        let Some(term) = self.nodes[n].process.as_ref().map(|p| p.term) else { return };
         let slow = self.version_at_least(25, 0);
         let delay = self.random.election.millis(2, if slow { 900 } else { 400 });
-        self.schedule(delay, Event::Inaugurated { n, generation, reign });
+        self.schedule(delay, Event::Inaugurated { n, generation, term });
     }
 
-    pub(super) fn inaugurated(&mut self, n: NodeIx, reign: u64) {
-        if self.reigns(n, reign) == Some(NodeState::PreLeader) {
+    pub(super) fn inaugurated(&mut self, n: NodeIx, term: u64) {
+        if self.state_in_term(n, term) == Some(NodeState::PreLeader) {
             self.elections += 1;
             for stopped in std::mem::take(&mut self.projections_stop) {
                 self.projections.insert(stopped, false);
@@ -335,35 +335,35 @@ impl World {
     /// Starts the leader's periodic checks.
     pub(super) fn start_ticks(&mut self, n: NodeIx) {
         let generation = self.nodes[n].generation;
-        let Some(reign) = self.nodes[n].process.as_ref().map(|p| p.reign) else { return };
-        self.schedule(QUORUM_CHECK, Event::QuorumTick { n, generation, reign });
+        let Some(term) = self.nodes[n].process.as_ref().map(|p| p.term) else { return };
+        self.schedule(QUORUM_CHECK, Event::QuorumTick { n, generation, term });
         let role = self.random.election.millis(0, 1000);
-        self.schedule(role, Event::RoleTick { n, generation, reign });
+        self.schedule(role, Event::RoleTick { n, generation, term });
         let request = self.random.election.millis(0, 1000);
-        self.schedule(request, Event::RequestTick { n, generation, reign });
+        self.schedule(request, Event::RequestTick { n, generation, term });
     }
 
     /// Makes a leader step down after three seconds without a quorum of subscribed voters.
-    pub(super) fn quorum_tick(&mut self, n: NodeIx, reign: u64) {
-        let Some(state) = self.reigns(n, reign) else { return };
+    pub(super) fn quorum_tick(&mut self, n: NodeIx, term: u64) {
+        let Some(state) = self.state_in_term(n, term) else { return };
         let followers = self.connections.values().filter(|c| c.leader == n && self.nodes[c.replica].voter).count();
         let enough = followers >= self.config.voters / 2;
         let now = self.now;
         let generation = self.nodes[n].generation;
         let Some(p) = &mut self.nodes[n].process else { return };
-        let since = if enough { None } else { Some(p.alone_since.unwrap_or(now)) };
-        p.alone_since = since;
-        let retires = since.is_some_and(|s| now.saturating_sub(s) >= NO_QUORUM)
+        let since = if enough { None } else { Some(p.no_quorum_since.unwrap_or(now)) };
+        p.no_quorum_since = since;
+        let steps_down = since.is_some_and(|s| now.saturating_sub(s) >= NO_QUORUM)
             && matches!(state, NodeState::Leader | NodeState::PreLeader);
-        if retires {
-            self.abdicate(n);
+        if steps_down {
+            self.step_down(n);
         } else {
-            self.schedule(QUORUM_CHECK, Event::QuorumTick { n, generation, reign });
+            self.schedule(QUORUM_CHECK, Event::QuorumTick { n, generation, term });
         }
     }
 
     /// Moves a leader to `Unknown` and requests an election.
-    fn abdicate(&mut self, n: NodeIx) {
+    fn step_down(&mut self, n: NodeIx) {
         self.leave_leadership(n);
         if let Some(p) = &mut self.nodes[n].process {
             p.leader = None;
@@ -375,9 +375,9 @@ impl World {
     /// Ends a node's leadership: drops its subscriptions, invalidates its timers and cancels its pending writes.
     pub(super) fn leave_leadership(&mut self, n: NodeIx) {
         let Some(p) = &mut self.nodes[n].process else { return };
-        p.reign += 1;
+        p.term += 1;
         p.accepts = false;
-        p.alone_since = None;
+        p.no_quorum_since = None;
         let state = p.state;
         if matches!(state, NodeState::Leader | NodeState::PreLeader | NodeState::ResigningLeader) {
             self.cancel_writes(n);
@@ -389,8 +389,8 @@ impl World {
     }
 
     /// Promotes the leader's clones to followers.
-    pub(super) fn role_tick(&mut self, n: NodeIx, reign: u64) {
-        if self.reigns(n, reign).is_none() {
+    pub(super) fn role_tick(&mut self, n: NodeIx, term: u64) {
+        if self.state_in_term(n, term).is_none() {
             return;
         }
         let generation = self.nodes[n].generation;
@@ -404,18 +404,18 @@ impl World {
             let delay = self.random.latency.micros(500, 3000);
             self.schedule(delay, Event::Assign { connection });
         }
-        self.schedule(TICK, Event::RoleTick { n, generation, reign });
+        self.schedule(TICK, Event::RoleTick { n, generation, term });
     }
 
     /// Runs the request manager's tick, which expires overdue writes and makes a resigning leader step down.
-    pub(super) fn request_tick(&mut self, n: NodeIx, reign: u64) {
-        let Some(state) = self.reigns(n, reign) else { return };
+    pub(super) fn request_tick(&mut self, n: NodeIx, term: u64) {
+        let Some(state) = self.state_in_term(n, term) else { return };
         self.expire_writes(n);
         if state == NodeState::ResigningLeader {
-            self.abdicate(n);
+            self.step_down(n);
         } else {
             let generation = self.nodes[n].generation;
-            self.schedule(TICK, Event::RequestTick { n, generation, reign });
+            self.schedule(TICK, Event::RequestTick { n, generation, term });
         }
     }
 
@@ -429,7 +429,7 @@ impl World {
             .faults
             .iter()
             .find_map(|f| if let Fault::ResignationsIgnored { times } = f { Some(*times) } else { None });
-        if times.is_some_and(|t| self.play(|f| matches!(f, Fault::ResignationsIgnored { .. }), t).is_some()) {
+        if times.is_some_and(|t| self.inject(|f| matches!(f, Fault::ResignationsIgnored { .. }), t).is_some()) {
             return;
         }
         self.resigning.insert(self.process_id(n));

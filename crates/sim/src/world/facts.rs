@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::parts::instance_id;
+use super::types::instance_id;
 use crate::model::{NodeIx, WorldConfig};
 use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::inspection::{ScheduledEvent, Volume};

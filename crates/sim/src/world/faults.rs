@@ -22,14 +22,14 @@ const STALLED: Duration = Duration::from_secs(20);
 
 /// The interval between flushes of a slow volume. An append is then acknowledged after the deadline for the call that
 /// it announces.
-const CRAWLING: Duration = Duration::from_secs(12);
+const SLOW_FLUSH_INTERVAL: Duration = Duration::from_secs(12);
 
 /// How long a volume stays slow. This outlasts a stop plus the minute of late appends after which the event store is
 /// considered lost.
-const CRAWLS: Duration = Duration::from_secs(4 * 60);
+const SLOW_VOLUME: Duration = Duration::from_secs(4 * 60);
 
 /// The time from `running` until the worker selects the next node. The worker's own checks determine it.
-const DONE_WITH: Duration = Duration::from_secs(8);
+const NEXT_NODE_DELAY: Duration = Duration::from_secs(8);
 
 /// The length of a hanging stop, as a multiple of a normal stop (45 s at speed 1): 20 minutes.
 const HANGING_STOPS: u32 = 27;
@@ -150,7 +150,7 @@ impl Fault {
             "store-lost" => Fault::OthersFreeze { for_: FROZEN },
             "store-hangs" => Fault::OthersVolumesHang { for_: FROZEN },
             "store-stalls" => Fault::OthersVolumesHang { for_: STALLED },
-            "store-slow" => Fault::OthersVolumesCrawl { every: CRAWLING, for_: CRAWLS },
+            "store-slow" => Fault::OthersVolumesCrawl { every: SLOW_FLUSH_INTERVAL, for_: SLOW_VOLUME },
             "foreign-type" => Fault::SomebodyChangesType { to: third() },
             "foreign-stop" => Fault::SomebodyStops {
                 node,
@@ -160,7 +160,7 @@ impl Fault {
             "scheduled-stop" => Fault::SomebodyStops {
                 node: (config.voters + config.replicas).saturating_sub(1),
                 reason: "Server.ScheduledStop".to_owned(),
-                after: config.ec2_start * 2 + DONE_WITH,
+                after: config.ec2_start * 2 + NEXT_NODE_DELAY,
             },
             _ => return None,
         })
@@ -173,7 +173,7 @@ mod tests {
     use crate::world::tests::config;
 
     #[test]
-    fn every_name_is_known_and_former_ones_say_the_same_as_their_successors() {
+    fn every_name_resolves_and_former_names_match_their_replacements() {
         let by_name = |name| Fault::by_name(name, &config(1), "m6i.xlarge");
         for (name, _) in Fault::NAMES {
             assert!(by_name(name).is_some(), "{name}");

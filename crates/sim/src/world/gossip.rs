@@ -5,8 +5,8 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::node::Entry;
-use super::parts::Event;
 use super::state::World;
+use super::types::Event;
 use crate::model::{NodeIx, Reachability};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -133,7 +133,7 @@ impl World {
         let leads = p.leader.is_some_and(|(leader, _)| leader == peer);
         let heard = p.view.get(&peer).is_some_and(|e| e.at > asked && e.alive);
         if !leads && !heard {
-            self.bury(n, peer);
+            self.mark_dead(n, peer);
         }
     }
 
@@ -143,12 +143,12 @@ impl World {
             self.merge(n, peer);
             self.gossip_updated(n);
         } else if self.nodes[n].process.as_ref().and_then(|p| p.view.get(&peer)).is_some_and(|e| e.process == process) {
-            self.bury(n, peer);
+            self.mark_dead(n, peer);
         }
     }
 
     /// Marks a member dead in `n`'s view. Its last state and positions are kept.
-    fn bury(&mut self, n: NodeIx, peer: NodeIx) {
+    fn mark_dead(&mut self, n: NodeIx, peer: NodeIx) {
         let now = self.now;
         if let Some(entry) = self.nodes[n].process.as_mut().and_then(|p| p.view.get_mut(&peer))
             && entry.alive

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::parts::WriteStart;
 use super::state::{Readable, World};
+use super::types::WriteStart;
 use crate::model::{ExpectedRevision, NodeIx, Write, WriteOutcome};
 
 /// A world driven by tokio's clock. Clones share the same world.
@@ -25,7 +25,7 @@ struct Shared {
     /// The readable state of each node. It changes much less often than `version`, so readers wake up less often.
     readable: Vec<watch::Sender<Readable>>,
     /// Held by the one waiter that drives the simulation.
-    turn: tokio::sync::Mutex<()>,
+    driver_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl SimWorld {
         let version = watch::Sender::new(world.version());
         let readable = (0..world.node_count()).map(|n| watch::Sender::new(world.readable(n))).collect();
         let inner = Mutex::new(Inner { world, zero, stopped: false });
-        SimWorld { shared: Arc::new(Shared { inner, version, readable, turn: Default::default() }) }
+        SimWorld { shared: Arc::new(Shared { inner, version, readable, driver_lock: Default::default() }) }
     }
 
     /// Advances the world to the current time, applies `f`, and wakes the waiters if anything changed.
@@ -53,14 +53,14 @@ impl SimWorld {
     }
 
     fn with_inner<T>(&self, f: impl FnOnce(&mut Inner) -> T) -> T {
-        let mut inner = self.up_to_now();
-        let answer = f(&mut inner);
-        self.tell(&inner);
-        answer
+        let mut inner = self.lock_and_advance();
+        let result = f(&mut inner);
+        self.notify_waiters(&inner);
+        result
     }
 
     // Separate from the generic `with_inner`, so that it is compiled only once.
-    fn up_to_now(&self) -> MutexGuard<'_, Inner> {
+    fn lock_and_advance(&self) -> MutexGuard<'_, Inner> {
         let mut inner = self.lock();
         if !inner.stopped {
             let now = inner.zero.elapsed();
@@ -70,7 +70,7 @@ impl SimWorld {
     }
 
     /// Wakes the waiters if the world has changed.
-    fn tell(&self, inner: &Inner) {
+    fn notify_waiters(&self, inner: &Inner) {
         let version = inner.world.version();
         let grew = self.shared.version.send_if_modified(|known| {
             let grew = version > *known;
@@ -94,7 +94,7 @@ impl SimWorld {
     /// Waits until `f` returns a value, calling it again after each change. Drives the simulation while it waits, and
     /// waits forever if the world is stopped.
     pub async fn until<T>(&self, mut f: impl FnMut(&mut World) -> Option<T>) -> T {
-        let mut going_on = pin!(self.go_on());
+        let mut driver = pin!(self.drive());
         loop {
             let (version, found) = self.with(|w| (w.version(), f(w)));
             if let Some(found) = found {
@@ -104,7 +104,7 @@ impl SimWorld {
             // `biased` keeps the order in which waiters wake up deterministic.
             tokio::select! {
                 biased;
-                () = &mut going_on => {}
+                () = &mut driver => {}
                 // This cannot fail, because the sender lives as long as `self`.
                 Ok(_) = versions.wait_for(|v| *v > version) => {}
             }
@@ -117,14 +117,14 @@ impl SimWorld {
         let mut readable = self.shared.readable[n].subscribe();
         tokio::select! {
             biased;
-            () = self.go_on() => {}
+            () = self.drive() => {}
             Ok(_) = readable.wait_for(|now| *now != since) => {}
         }
     }
 
     /// Processes events as they become due, and never returns. One waiter does this on behalf of all.
-    async fn go_on(&self) {
-        let _turn = self.shared.turn.lock().await;
+    async fn drive(&self) {
+        let _guard = self.shared.driver_lock.lock().await;
         let mut versions = self.shared.version.subscribe();
         while let Some(due) = self.due(&mut versions) {
             // Wake up slightly late: tokio's timer has millisecond resolution, and one wake-up can handle several events.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::node::{Entry, IdCache, Indexing, Life, Process};
-use super::parts::Event;
+use super::node::{Entry, IdCache, Indexing, Phase, Process};
 use super::state::World;
+use super::types::Event;
 use crate::model::{Fault, NodeIx};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -30,51 +30,51 @@ impl World {
             leader: None,
             connection: None,
             attempt: 0,
-            reign: 0,
+            term: 0,
             won: 0,
             accepts: false,
             inaugurated_at: 0,
-            alone_since: None,
+            no_quorum_since: None,
             ids: IdCache::default(),
             indexing: None,
             exits_once: false,
-            told_to_end: None,
+            terminating: None,
         }
     }
 
     /// Starts a process that responds after `boot`.
     pub(super) fn start_process(&mut self, n: NodeIx, boot: Duration) {
         let node = &mut self.nodes[n];
-        (node.life, node.started) = (Life::Starting, Some(self.now));
+        (node.phase, node.started) = (Phase::Starting, Some(self.now));
         node.generation += 1;
         let generation = node.generation;
-        self.schedule(boot, Event::ProcessAnswers { n, generation });
+        self.schedule(boot, Event::ProcessListens { n, generation });
         self.touch();
     }
 
     /// Starts a process that accepts connections but does not respond, for a period or indefinitely.
-    pub(super) fn mute_process(&mut self, n: NodeIx, for_: Option<Duration>) {
+    pub(super) fn start_unresponsive_process(&mut self, n: NodeIx, for_: Option<Duration>) {
         let node = &mut self.nodes[n];
-        (node.life, node.started) = (Life::Mute, Some(self.now));
+        (node.phase, node.started) = (Phase::Unresponsive, Some(self.now));
         node.generation += 1;
         let generation = node.generation;
         if let Some(d) = for_ {
-            self.schedule(d, Event::ProcessSpeaks { n, generation });
+            self.schedule(d, Event::ProcessRecovers { n, generation });
         }
         self.touch();
     }
 
     /// Makes an unresponsive process start normally.
-    pub(super) fn process_speaks(&mut self, n: NodeIx, generation: u64) {
-        if self.nodes[n].generation == generation && self.nodes[n].life == Life::Mute {
+    pub(super) fn process_recovers(&mut self, n: NodeIx, generation: u64) {
+        if self.nodes[n].generation == generation && self.nodes[n].phase == Phase::Unresponsive {
             self.process_begins(n);
         }
     }
 
     /// Makes a starting process listen, after truncating its log if necessary. From 24.6, it exits after a truncation.
-    pub(super) fn process_answers(&mut self, n: NodeIx, generation: u64) {
+    pub(super) fn process_listens(&mut self, n: NodeIx, generation: u64) {
         let node = &mut self.nodes[n];
-        if node.generation != generation || node.life != Life::Starting {
+        if node.generation != generation || node.phase != Phase::Starting {
             return;
         }
         if let Some(len) = node.cut_to.take() {
@@ -91,14 +91,14 @@ impl World {
 
     fn process_begins(&mut self, n: NodeIx) {
         let mut process = self.new_process(n);
-        process.exits_once = self.play(|f| *f == Fault::ExitsOnceAfterRejoining { node: n }, 1).is_some();
+        process.exits_once = self.inject(|f| *f == Fault::ExitsOnceAfterRejoining { node: n }, 1).is_some();
         // Recordings show that indexing takes 0.2 to 0.6 s and can start before the middle of the log.
         let ready = self.random.lifecycle.millis(100, 600);
         let from = self.random.lifecycle.below(self.nodes[n].committed as u64 + 1);
         let from = usize::try_from(from).unwrap_or(usize::MAX);
         process.indexing = Some(Indexing { from, began: self.now, ends: self.now + ready });
         let node = &mut self.nodes[n];
-        node.life = Life::Up;
+        node.phase = Phase::Up;
         let generation = node.generation;
         node.process = Some(process);
         self.refresh(n);
@@ -138,21 +138,21 @@ impl World {
     /// Sends SIGTERM. The process exits after 0.3 to 0.6 s, without resigning.
     pub(super) fn terminate_process(&mut self, n: NodeIx, restart: bool) {
         let generation = self.nodes[n].generation;
-        match self.nodes[n].life {
-            Life::Off => {}
-            Life::Starting | Life::Mute => {
+        match self.nodes[n].phase {
+            Phase::Off => {}
+            Phase::Starting | Phase::Unresponsive => {
                 self.end_process(n);
                 if restart {
                     self.await_supervisor(n);
                 }
             }
-            Life::Up => {
+            Phase::Up => {
                 // A frozen process handles SIGTERM only when it resumes. Stopping its instance still kills it.
                 if self.own_state(n) != NodeState::ShuttingDown && !self.nodes[n].frozen {
                     self.enter(n, NodeState::ShuttingDown);
                 }
                 if let Some(p) = &mut self.nodes[n].process {
-                    p.told_to_end = Some(restart);
+                    p.terminating = Some(restart);
                 }
                 let delay = self.random.lifecycle.millis(300, 600);
                 self.schedule(delay, Event::ProcessEnds { n, generation, restart });
@@ -171,18 +171,18 @@ impl World {
 
     /// Ends a process immediately and closes its connections.
     pub(super) fn end_process(&mut self, n: NodeIx) {
-        if self.nodes[n].life == Life::Off {
+        if self.nodes[n].phase == Phase::Off {
             return;
         }
         self.leave_leadership(n);
         let node = &mut self.nodes[n];
-        node.life = Life::Off;
+        node.phase = Phase::Off;
         node.generation += 1;
         node.frozen = false;
         node.deferred.clear();
         node.unwritten.clear();
         node.process = None;
-        self.sever(n);
+        self.close_connections_of(n);
         self.end_writes_of(n);
         self.touch();
     }
@@ -195,7 +195,7 @@ impl World {
 
     pub(super) fn supervise(&mut self, n: NodeIx, generation: u64) {
         let node = &self.nodes[n];
-        if node.generation == generation && node.life == Life::Off && node.machine.state == InstanceState::Running {
+        if node.generation == generation && node.phase == Phase::Off && node.machine.state == InstanceState::Running {
             let boot = self.process_boot();
             self.start_process(n, boot);
         }
@@ -208,7 +208,7 @@ impl World {
 
     /// Kills the process of a node (SIGKILL); its supervisor starts it again after a second.
     pub fn kill(&mut self, n: NodeIx) {
-        if self.nodes[n].life != Life::Off {
+        if self.nodes[n].phase != Phase::Off {
             self.end_process(n);
             self.await_supervisor(n);
         }
@@ -230,7 +230,7 @@ impl World {
     /// Freezes a node's process (SIGSTOP). It stops responding, but its connections stay open.
     pub fn freeze(&mut self, n: NodeIx) {
         let node = &mut self.nodes[n];
-        if node.life == Life::Up && !node.frozen {
+        if node.phase == Phase::Up && !node.frozen {
             node.frozen = true;
             self.miss_heartbeats(n);
             self.touch();
@@ -266,7 +266,7 @@ impl World {
         }
         self.nodes[n].volume_hangs = false;
         for event in std::mem::take(&mut self.nodes[n].unwritten) {
-            self.happen(event);
+            self.dispatch(event);
         }
         self.nodes[n].volume_hangs = true;
         self.schedule(every, Event::VolumeWrites { n, every });
@@ -280,7 +280,7 @@ impl World {
             for event in std::mem::take(&mut node.deferred) {
                 self.schedule(Duration::ZERO, event);
             }
-            if let Some(restart) = self.nodes[n].process.as_ref().and_then(|p| p.told_to_end) {
+            if let Some(restart) = self.nodes[n].process.as_ref().and_then(|p| p.terminating) {
                 self.terminate_process(n, restart);
             }
             self.touch();
@@ -291,7 +291,7 @@ impl World {
     /// This is also true briefly between an exit and a restart by the supervisor.
     pub fn is_stuck(&self, n: NodeIx) -> bool {
         let node = &self.nodes[n];
-        node.machine.state == InstanceState::Running && matches!(node.life, Life::Off | Life::Mute)
+        node.machine.state == InstanceState::Running && matches!(node.phase, Phase::Off | Phase::Unresponsive)
     }
 
     /// Sets a process's in-memory election priority. A read-only replica ignores it.

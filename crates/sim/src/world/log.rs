@@ -49,7 +49,7 @@ pub(super) struct Stored {
 
 /// The retention settings in a stream's metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct StreamRules {
+pub(super) struct Retention {
     pub max_count: Option<u64>,
     pub max_age: Option<Duration>,
     pub truncate_before: Option<u64>,
@@ -148,18 +148,18 @@ impl Log {
     }
 
     /// Returns a stream's retention settings, considering only the first `visible` records.
-    pub fn rules(&self, stream: &str, visible: usize) -> StreamRules {
+    pub fn rules(&self, stream: &str, visible: usize) -> Retention {
         if stream.starts_with("$$") {
-            return StreamRules { max_count: Some(1), ..StreamRules::default() };
+            return Retention { max_count: Some(1), ..Retention::default() };
         }
         let newest = self.streams.get(&format!("$${stream}")).and_then(|list| {
             let known = list.partition_point(|&at| at < visible);
             known.checked_sub(1).map(|last| &self.records[list[last]].record)
         });
         let Some(Value::Object(meta)) = newest.and_then(|r| serde_json::from_slice::<Value>(&r.data).ok()) else {
-            return StreamRules::default();
+            return Retention::default();
         };
-        StreamRules {
+        Retention {
             max_count: meta.get("$maxCount").and_then(Value::as_u64),
             max_age: meta.get("$maxAge").and_then(Value::as_u64).map(Duration::from_secs),
             truncate_before: meta.get("$tb").and_then(Value::as_u64),

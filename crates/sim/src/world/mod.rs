@@ -18,13 +18,13 @@ mod handle;
 mod lifecycle;
 mod log;
 mod node;
-mod parts;
 mod random;
 mod replication;
 mod scavenge;
 mod state;
 #[cfg(test)]
 pub(crate) mod tests;
+mod types;
 mod usage;
 mod write;
 
@@ -37,9 +37,9 @@ pub use facts::{Facts, InstanceFacts};
 pub use filter::CompiledFilter;
 pub use handle::SimWorld;
 pub use log::{AllPage, DELETED};
-pub use parts::{StateChange, WriteId, WriteStart};
 pub use random::Random;
 pub use state::{Readable, World};
+pub use types::{StateChange, WriteId, WriteStart};
 
 use crate::model::{
     AllStart, Direction, NodeIx, NotHandled, Reachability, ReadOutcome, Record, StreamPage, StreamStart, WorldConfig,
@@ -47,9 +47,9 @@ use crate::model::{
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::ids::{Address, ProcessId};
 use log::Log;
-use node::{Entry, Life, Node, Process};
-use parts::{Election, Event, Machine, Volume};
+use node::{Entry, Node, Phase, Process};
 use state::Randoms;
+use types::{Election, Event, Machine, Volume};
 
 /// The default start time of a simulation, in Unix seconds: 2026-01-01T00:00:00Z.
 pub const EPOCH_SECONDS: i64 = 1_767_225_600;
@@ -93,16 +93,16 @@ impl World {
             elections: 0,
             writes: BTreeMap::new(),
             written: 0,
-            truth: Vec::new(),
-            played: vec![0; config.faults.len()],
+            acknowledged_log: Vec::new(),
+            injected: vec![0; config.faults.len()],
             capacity: capacity::Capacity::default(),
             scavenges_succeeded: BTreeSet::new(),
             scavenge_work: BTreeMap::new(),
             impaired: BTreeSet::new(),
-            abroad: BTreeSet::new(),
+            other_region: BTreeSet::new(),
             projections: BTreeMap::new(),
             projections_stop: BTreeSet::new(),
-            begun: vec![None; config.faults.len()],
+            fault_started: vec![None; config.faults.len()],
             facts: Facts::new(&config),
             config,
         };
@@ -120,7 +120,7 @@ impl World {
                 cut_to: None,
                 promised: 0,
                 machine,
-                life: Life::Off,
+                phase: Phase::Off,
                 started: None,
                 process: None,
                 generation: 0,
@@ -140,7 +140,7 @@ impl World {
         let count = self.nodes.len();
         let leader = usize::try_from(self.random.election.below(self.config.voters as u64)).unwrap_or(0);
         for n in 0..count {
-            self.nodes[n].life = Life::Up;
+            self.nodes[n].phase = Phase::Up;
             self.nodes[n].generation = 1;
             let process = self.new_process(n);
             self.nodes[n].process = Some(process);
@@ -149,7 +149,7 @@ impl World {
         self.write_epoch(leader);
         self.write_initial_log(leader);
         let log = self.nodes[leader].log.clone();
-        self.truth = log.records().to_vec();
+        self.acknowledged_log = log.records().to_vec();
         for n in 0..count {
             self.nodes[n].committed = log.len();
             if n != leader {
@@ -214,7 +214,7 @@ impl World {
 
     /// Returns the simulated wall-clock time.
     pub(super) fn wall(&self) -> jiff::Timestamp {
-        calendar(self.epoch_seconds, self.now)
+        wall_clock(self.epoch_seconds, self.now)
     }
 
     /// Processes all events that are due up to `t`, in order.
@@ -225,7 +225,7 @@ impl World {
             }
             let Some(event) = self.queue.remove(&(due, number)) else { break };
             self.now = self.now.max(due);
-            self.happen(event);
+            self.dispatch(event);
         }
         self.now = self.now.max(t);
     }
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// Returns the node whose process handles an event, and the process generation that the event is for.
-    fn whose(&self, event: &Event) -> Option<(NodeIx, Option<u64>)> {
+    fn target_of(&self, event: &Event) -> Option<(NodeIx, Option<u64>)> {
         match *event {
             Event::ProcessReady { n, generation }
             | Event::ProcessExits { n, generation, .. }
@@ -281,13 +281,13 @@ impl World {
             Event::ForwardArrives { write } => self.forwarded_to(write).map(|n| (n, None)),
             Event::MachineStopped { .. }
             | Event::MachineStarted { .. }
-            | Event::SomebodyStops { .. }
-            | Event::Thaws { .. }
-            | Event::VolumeGoesOn { .. }
+            | Event::ExternalStop { .. }
+            | Event::Unfreeze { .. }
+            | Event::VolumeRecovers { .. }
             | Event::VolumeWrites { .. }
             | Event::ProcessStarts { .. }
-            | Event::ProcessSpeaks { .. }
-            | Event::ProcessAnswers { .. }
+            | Event::ProcessRecovers { .. }
+            | Event::ProcessListens { .. }
             | Event::ProcessEnds { .. }
             | Event::HeartbeatMissed { .. }
             | Event::ElectionRound { .. }
@@ -296,8 +296,8 @@ impl World {
         }
     }
 
-    fn happen(&mut self, event: Event) {
-        if let Some((n, generation)) = self.whose(&event) {
+    fn dispatch(&mut self, event: Event) {
+        if let Some((n, generation)) = self.target_of(&event) {
             let node = &mut self.nodes[n];
             if generation.is_some_and(|g| g != node.generation) {
                 return;
@@ -314,13 +314,13 @@ impl World {
         match event {
             Event::MachineStopped { n, transition } => self.machine_stopped(n, transition),
             Event::MachineStarted { n, transition } => self.machine_started(n, transition),
-            Event::SomebodyStops { n, transition } => self.somebody_stops(n, transition),
-            Event::Thaws { n } => self.unfreeze(n),
-            Event::VolumeGoesOn { n } => self.free_volume(n),
+            Event::ExternalStop { n, transition } => self.stop_externally(n, transition),
+            Event::Unfreeze { n } => self.unfreeze(n),
+            Event::VolumeRecovers { n } => self.free_volume(n),
             Event::VolumeWrites { n, every } => self.volume_writes(n, every),
             Event::ProcessStarts { n, generation } => self.supervise(n, generation),
-            Event::ProcessSpeaks { n, generation } => self.process_speaks(n, generation),
-            Event::ProcessAnswers { n, generation } => self.process_answers(n, generation),
+            Event::ProcessRecovers { n, generation } => self.process_recovers(n, generation),
+            Event::ProcessListens { n, generation } => self.process_listens(n, generation),
             Event::ProcessReady { n, .. } => self.process_ready(n),
             Event::ProcessExits { n, restart, .. } => self.terminate_process(n, restart),
             Event::ProcessEnds { n, generation, restart } => self.process_ends(n, generation, restart),
@@ -336,11 +336,11 @@ impl World {
             Event::Acknowledge { connection, len } => self.acknowledge(connection, len),
             Event::Announce { connection, len } => self.announced(connection, len),
             Event::Assign { connection } => self.assigned(connection),
-            Event::QuorumTick { n, reign, .. } => self.quorum_tick(n, reign),
-            Event::RoleTick { n, reign, .. } => self.role_tick(n, reign),
-            Event::RequestTick { n, reign, .. } => self.request_tick(n, reign),
-            Event::Inaugurate { n, reign, .. } => self.inaugurate(n, reign),
-            Event::Inaugurated { n, reign, .. } => self.inaugurated(n, reign),
+            Event::QuorumTick { n, term, .. } => self.quorum_tick(n, term),
+            Event::RoleTick { n, term, .. } => self.role_tick(n, term),
+            Event::RequestTick { n, term, .. } => self.request_tick(n, term),
+            Event::Inaugurate { n, term, .. } => self.inaugurate(n, term),
+            Event::Inaugurated { n, term, .. } => self.inaugurated(n, term),
             Event::ResignationAgreed { n, .. } => self.resignation_agreed(n),
             Event::ElectionRound { number } => self.election_round(number),
             Event::ElectionsDone { n, leader, .. } => self.elections_done(n, leader),
@@ -366,11 +366,11 @@ impl World {
     /// Returns whether a node currently accepts connections and responds.
     pub fn reachability(&self, n: NodeIx) -> Reachability {
         let node = &self.nodes[n];
-        match node.life {
-            Life::Off | Life::Starting => Reachability::Refused,
-            Life::Mute => Reachability::Silent,
-            Life::Up if node.frozen => Reachability::Silent,
-            Life::Up => Reachability::Answers,
+        match node.phase {
+            Phase::Off | Phase::Starting => Reachability::Refused,
+            Phase::Unresponsive => Reachability::Silent,
+            Phase::Up if node.frozen => Reachability::Silent,
+            Phase::Up => Reachability::Answers,
         }
     }
 
@@ -499,31 +499,31 @@ impl World {
 
     /// All records that a quorum has acknowledged, in the order of the log.
     pub fn committed(&self) -> Vec<Record> {
-        self.truth.iter().map(|s| s.record.clone()).collect()
+        self.acknowledged_log.iter().map(|s| s.record.clone()).collect()
     }
 
     /// How many records a quorum has acknowledged.
     pub fn committed_len(&self) -> usize {
-        self.truth.len()
+        self.acknowledged_log.len()
     }
 
     /// Returns the acknowledged records, starting at index `at`.
     pub fn committed_from(&self, at: usize) -> impl Iterator<Item = &Record> {
-        self.truth.iter().skip(at).map(|s| &s.record)
+        self.acknowledged_log.iter().skip(at).map(|s| &s.record)
     }
 
     /// Stops injecting the configured faults. Their effects so far are not undone.
     pub fn cease_faults(&mut self) {
         self.capacity.sold_out.clear();
         self.config.faults.clear();
-        self.played.clear();
-        self.begun.clear();
+        self.injected.clear();
+        self.fault_started.clear();
     }
 
     /// Truncates a stopped node's log to `percent` of its records (100 keeps all). This has no effect while a process
     /// runs, or if acknowledged data could be lost: see [`World::may_lose_data`].
     pub fn lose_data(&mut self, n: NodeIx, percent: u32) {
-        if self.nodes[n].life == Life::Off && self.may_lose_data(n) {
+        if self.nodes[n].phase == Phase::Off && self.may_lose_data(n) {
             let node = &mut self.nodes[n];
             let keep = node.log.len() * percent.min(100) as usize / 100;
             node.log.truncate(keep);
@@ -623,10 +623,10 @@ impl World {
 
 /// Formats a simulation time as gossip does: RFC 3339 in UTC, with seven fractional digits.
 fn time_stamp(epoch_seconds: i64, at: Duration) -> String {
-    format!("{:.7}", calendar(epoch_seconds, at))
+    format!("{:.7}", wall_clock(epoch_seconds, at))
 }
 
-fn calendar(epoch_seconds: i64, at: Duration) -> jiff::Timestamp {
+fn wall_clock(epoch_seconds: i64, at: Duration) -> jiff::Timestamp {
     let seconds = epoch_seconds + i64::try_from(at.as_secs()).unwrap_or(0);
     let nanos = i32::try_from(at.subsec_nanos()).unwrap_or(0);
     jiff::Timestamp::new(seconds, nanos).unwrap_or(jiff::Timestamp::MAX)

@@ -6,20 +6,20 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::log::Log;
-use super::parts::{Event, Machine, Volume};
+use super::types::{Event, Machine, Volume};
 use crate::model::NodeIx;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Address, ProcessId};
 
 /// The lifecycle phase of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum Phase {
     /// No process is running.
     Off,
     /// The process is starting and not yet listening.
     Starting,
     /// The process accepts connections but does not respond.
-    Mute,
+    Unresponsive,
     /// The process responds.
     Up,
 }
@@ -39,7 +39,7 @@ pub(super) struct Node {
     /// The latest election that the node voted in. It ignores leaders from earlier elections.
     pub promised: u64,
     pub machine: Machine,
-    pub life: Life,
+    pub phase: Phase,
     /// When the most recent process started, or `None` if that was before the simulation.
     pub started: Option<Duration>,
     pub process: Option<Process>,
@@ -73,7 +73,7 @@ pub(super) struct Process {
     /// The latest scheduled connection attempt. Older attempts are ignored.
     pub attempt: u64,
     /// Increases whenever leadership is gained or lost, which invalidates the timers of earlier terms.
-    pub reign: u64,
+    pub term: u64,
     /// Number of the newest election that it won.
     pub won: u64,
     /// On a leader: whether replicas may subscribe yet.
@@ -81,7 +81,7 @@ pub(super) struct Process {
     /// On a leader: the number of records up to and including its epoch record.
     pub inaugurated_at: usize,
     /// On a leader: when it lost its quorum of subscribed voters.
-    pub alone_since: Option<Duration>,
+    pub no_quorum_since: Option<Duration>,
     /// Event ids written in this term, to deduplicate appends that expect no specific revision.
     pub ids: IdCache,
     /// The progress of the index rebuild during startup.
@@ -89,7 +89,7 @@ pub(super) struct Process {
     /// Whether the process exits after it rejoins.
     pub exits_once: bool,
     /// Set when the process receives SIGTERM. The value is whether its supervisor restarts it.
-    pub told_to_end: Option<bool>,
+    pub terminating: Option<bool>,
 }
 
 /// The index rebuild of a starting process. Its reported commit position climbs from the last index table, whereas its
@@ -155,13 +155,13 @@ pub(super) struct IdCache {
 }
 
 impl IdCache {
-    const MOST: usize = 10_000;
+    const CAPACITY: usize = 10_000;
 
     pub fn insert(&mut self, id: Uuid, stream: &str, revision: u64) {
         if self.events.insert(id, (stream.to_owned(), revision)).is_none() {
             self.order.push_back(id);
         }
-        if self.order.len() > Self::MOST
+        if self.order.len() > Self::CAPACITY
             && let Some(oldest) = self.order.pop_front()
         {
             self.events.remove(&oldest);
@@ -177,6 +177,6 @@ impl IdCache {
 impl Node {
     /// Returns the process if it has finished starting.
     pub fn up(&self) -> Option<&Process> {
-        self.process.as_ref().filter(|_| self.life == Life::Up)
+        self.process.as_ref().filter(|_| self.phase == Phase::Up)
     }
 }

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn named_generators_are_apart_and_repeatable() {
+    fn named_generators_are_independent_and_repeatable() {
         let draw = |seed, name| {
             let mut r = Random::named(seed, name);
             (0..8).map(|_| r.next()).collect::<Vec<_>>()

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::log::Stored;
-use super::parts::{Connection, Event};
 use super::state::World;
+use super::types::{Connection, Event};
 use crate::model::{NodeIx, Reachability};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -179,7 +179,7 @@ impl World {
     }
 
     /// Closes all connections of a process that has exited. Its peers notice immediately.
-    pub(super) fn sever(&mut self, n: NodeIx) {
+    pub(super) fn close_connections_of(&mut self, n: NodeIx) {
         let gone: Vec<u64> =
             self.connections.iter().filter(|(_, c)| c.leader == n || c.replica == n).map(|(id, _)| *id).collect();
         for connection in gone {
@@ -383,16 +383,14 @@ impl World {
         let before = self.nodes[n].committed;
         self.nodes[n].committed = len;
         assert!(
-            self.truth
-                .len()
-                .min(len)
-                .checked_sub(1)
-                .is_none_or(|last| { self.nodes[n].log.get(last).is_some_and(|s| Arc::ptr_eq(s, &self.truth[last])) }),
+            self.acknowledged_log.len().min(len).checked_sub(1).is_none_or(|last| {
+                self.nodes[n].log.get(last).is_some_and(|s| Arc::ptr_eq(s, &self.acknowledged_log[last]))
+            }),
             "records acknowledged by a quorum must never be lost"
         );
-        for at in self.truth.len()..len {
+        for at in self.acknowledged_log.len()..len {
             if let Some(stored) = self.nodes[n].log.get(at) {
-                self.truth.push(Arc::clone(stored));
+                self.acknowledged_log.push(Arc::clone(stored));
             }
         }
         self.touch();

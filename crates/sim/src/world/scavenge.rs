@@ -6,13 +6,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::parts::Event;
 use super::state::World;
+use super::types::Event;
 use crate::model::{ExpectedRevision, NodeIx, ProposedEvent, Write};
 use esdb_rollout_core::domain::scavenge::Scavenged;
 
 /// The duration of an unthrottled scavenge.
-const TAKES: Duration = Duration::from_secs(10);
+const FULL_DURATION: Duration = Duration::from_secs(10);
 
 /// The remaining work of a node's scavenge. A stopped scavenge leaves a checkpoint from which the next one continues.
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +34,11 @@ impl World {
         let id = scavenge.to_string();
         self.facts.scavenges.insert(n, id.clone());
         // The ACL grants the `$ops` group access to both the stream and its metadata.
-        let rights = json!({ "$maxAge": 2_592_000, "$acl": { "$r": "$ops", "$w": "$ops", "$d": "$ops", "$mr": "$ops", "$mw": "$ops" } });
-        self.tell(n, &format!("$${}", Scavenged::stream(&id)), "$metadata", &rights);
-        let begun = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
-        self.tell(n, &Scavenged::stream(&id), "$scavengeStarted", &begun);
-        let whole = TAKES * 100 / throttle_percent.clamp(1, 100);
+        let metadata = json!({ "$maxAge": 2_592_000, "$acl": { "$r": "$ops", "$w": "$ops", "$d": "$ops", "$mr": "$ops", "$mw": "$ops" } });
+        self.write_system_event(n, &format!("$${}", Scavenged::stream(&id)), "$metadata", &metadata);
+        let started = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
+        self.write_system_event(n, &Scavenged::stream(&id), "$scavengeStarted", &started);
+        let whole = FULL_DURATION * 100 / throttle_percent.clamp(1, 100);
         let left = self.scavenge_work.get(&n).map_or(1.0, |work| work.left);
         self.scavenge_work.insert(n, ScavengeWork { left, since: self.now(), whole });
         let takes = whole.mul_f64(left);
@@ -49,15 +49,15 @@ impl World {
 
     /// Stops a scavenge. Returns false if the node is not running a scavenge with this id.
     pub fn stop_scavenge(&mut self, n: NodeIx, id: &str) -> bool {
-        let is_its = self.facts.scavenges.get(&n).is_some_and(|runs| id == "current" || runs == id);
-        if is_its {
+        let is_running = self.facts.scavenges.get(&n).is_some_and(|runs| id == "current" || runs == id);
+        if is_running {
             let now = self.now();
             if let Some(work) = self.scavenge_work.get_mut(&n) {
                 work.left = (work.left - now.saturating_sub(work.since).div_duration_f64(work.whole)).max(0.01);
             }
             self.end_scavenge(n, "Stopped", None);
         }
-        is_its
+        is_running
     }
 
     pub(super) fn scavenge_ends(&mut self, n: NodeIx, scavenge: Uuid) {
@@ -75,8 +75,8 @@ impl World {
 
     /// At process start, records the failure of a scavenge that the previous process left unfinished.
     pub(super) fn find_interrupted_scavenge(&mut self, n: NodeIx) {
-        let word = if self.version_at_least(24, 10) { "Interrupted" } else { "Failed" };
-        self.end_scavenge(n, word, Some("The node was restarted."));
+        let result = if self.version_at_least(24, 10) { "Interrupted" } else { "Failed" };
+        self.end_scavenge(n, result, Some("The node was restarted."));
     }
 
     fn end_scavenge(&mut self, n: NodeIx, result: &str, error: Option<&str>) {
@@ -84,7 +84,7 @@ impl World {
         let ended = json!({
             "scavengeId": id, "nodeEndpoint": self.address(n).to_string(), "result": result, "error": error, "spaceSaved": 0,
         });
-        self.tell(n, &Scavenged::stream(&id), Scavenged::EVENT, &ended);
+        self.write_system_event(n, &Scavenged::stream(&id), Scavenged::EVENT, &ended);
     }
 
     /// Returns the result of a scavenge, if this node's log contains it.
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Writes an event on the node's own behalf. The event is lost if there is no leader.
-    fn tell(&mut self, n: NodeIx, stream: &str, event_type: &str, data: &Value) {
+    fn write_system_event(&mut self, n: NodeIx, stream: &str, event_type: &str, data: &Value) {
         let id = self.random.ids.uuid();
         let data = data.to_string().into_bytes();
         let event = ProposedEvent { id, event_type: event_type.to_owned(), is_json: true, data, metadata: Vec::new() };

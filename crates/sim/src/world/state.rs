@@ -8,8 +8,8 @@ use super::capacity::Capacity;
 use super::facts::Facts;
 use super::log::Stored;
 use super::node::Node;
-use super::parts::{Connection, Election, Event, PendingWrite, WriteId};
 use super::random::Random;
+use super::types::{Connection, Election, Event, PendingWrite, WriteId};
 use crate::model::{NodeIx, Reachability, WorldConfig};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -60,11 +60,11 @@ pub struct World {
     pub(super) writes: BTreeMap<WriteId, PendingWrite>,
     pub(super) written: u64,
     /// All records that a quorum has acknowledged, kept independently of the nodes.
-    pub(super) truth: Vec<Arc<Stored>>,
+    pub(super) acknowledged_log: Vec<Arc<Stored>>,
     /// The number of times each configured fault has been injected.
-    pub(super) played: Vec<u32>,
+    pub(super) injected: Vec<u32>,
     /// The start time of each fault that has a duration.
-    pub(super) begun: Vec<Option<Duration>>,
+    pub(super) fault_started: Vec<Option<Duration>>,
     pub(super) facts: Facts,
     pub(super) capacity: Capacity,
     /// The ids of completed scavenges.
@@ -73,7 +73,7 @@ pub struct World {
     /// Availability zones whose instances EC2 cannot describe.
     pub(super) impaired: BTreeSet<String>,
     /// Nodes whose instances are in another region.
-    pub(super) abroad: BTreeSet<NodeIx>,
+    pub(super) other_region: BTreeSet<NodeIx>,
     /// Continuous projections, and whether each runs.
     pub(super) projections: BTreeMap<String, bool>,
     /// Projections that stop at the next election.

@@ -163,7 +163,7 @@ fn scenario(seed: u64) -> String {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_bytes() {
+fn same_seed_gives_the_same_trace() {
     assert!(scenario(7) == scenario(7), "the same seed and calls gave different traces");
     assert!(scenario(7) != scenario(8), "different seeds gave the same trace");
 }
@@ -199,7 +199,7 @@ fn a_leader_that_resigns_with_lower_priority_never_wins() {
 }
 
 #[test]
-fn with_equal_priorities_it_wins_about_half_the_time_before_24_10_and_never_since() {
+fn resigned_leader_with_equal_priority_is_reelected_only_before_24_10() {
     let again = won_again("23.10.5.0", 0, 0);
     assert!((60..=140).contains(&again), "won {again} of 200");
     assert_eq!(won_again("24.10.0.0", 0, 0), 0);
@@ -244,7 +244,7 @@ fn resigning_takes_as_long_as_recorded_and_views_contradict_each_other_meanwhile
 }
 
 #[test]
-fn a_follower_that_comes_back_under_load_fetches_what_it_missed() {
+fn restarted_follower_catches_up_under_load() {
     for seed in 0..10 {
         let mut w = World::new(WorldConfig {
             load_bytes_per_second: 8_000_000,
@@ -279,7 +279,7 @@ fn a_follower_that_comes_back_under_load_fetches_what_it_missed() {
 }
 
 #[test]
-fn a_replica_says_it_is_ready_at_once_and_a_node_without_data_refills() {
+fn empty_replica_reports_ready_before_it_has_caught_up() {
     let faults = vec![Fault::ComesBackEmpty { node: 3 }];
     let mut w =
         World::new(WorldConfig { faults, initial_log_bytes: 400_000_000, load_bytes_per_second: 100_000, ..config(3) });
@@ -299,7 +299,7 @@ fn a_replica_says_it_is_ready_at_once_and_a_node_without_data_refills() {
 }
 
 #[test]
-fn expectations_and_repeats() {
+fn writes_check_the_expected_revision_and_are_idempotent() {
     let mut w = World::new(config(5));
     let l = w.leader().expect("the cluster is stable");
     let done = |o: &WriteOutcome| {
@@ -378,7 +378,7 @@ fn expectations_and_repeats() {
 }
 
 #[test]
-fn without_a_quorum_writes_time_out_and_then_are_not_taken() {
+fn writes_without_a_quorum_time_out_and_are_then_rejected() {
     let mut w = World::new(config(9));
     w.pass(3.0);
     let l = w.leader().expect("the cluster is stable");
@@ -430,7 +430,7 @@ fn a_leader_that_is_stopped_costs_one_election_and_comes_back_as_a_follower() {
 }
 
 #[test]
-fn clusters_of_other_sizes_live_too() {
+fn clusters_of_one_two_and_five_voters_recover() {
     for size in [1, 2, 5] {
         let mut w = World::new(WorldConfig {
             voters: size,
@@ -454,7 +454,7 @@ fn clusters_of_other_sizes_live_too() {
 }
 
 #[test]
-fn the_dead_are_remembered_for_half_an_hour() {
+fn dead_members_stay_in_gossip_for_half_an_hour() {
     let mut w = World::new(config(4));
     w.pass(5.0);
     let n = a_follower(&w);
@@ -468,7 +468,7 @@ fn the_dead_are_remembered_for_half_an_hour() {
 }
 
 #[test]
-fn an_ex_leader_cuts_its_tail_with_an_extra_start_or_two() {
+fn former_leader_restarts_to_truncate_its_diverged_log() {
     for (version, starts) in [("23.10.5.0", 2), ("26.1.0.0", 3)] {
         let mut w = World::new(WorldConfig { version: version.to_owned(), ..config(6) });
         w.pass(3.0);
@@ -494,7 +494,7 @@ fn an_ex_leader_cuts_its_tail_with_an_extra_start_or_two() {
 }
 
 #[test]
-fn ec2_says_what_ec2_says() {
+fn ec2_returns_the_real_states_and_error_codes() {
     let faults = vec![Fault::StartFails {
         instance_type: "m6i.large".into(),
         code: "InsufficientInstanceCapacity".into(),
@@ -535,7 +535,7 @@ fn ec2_says_what_ec2_says() {
 
 /// Kills, freezes and resigns nodes at random during writes. Every node must then have each acknowledged write once.
 #[test]
-fn nothing_acknowledged_is_lost_whatever_happens() {
+fn acknowledged_writes_survive_random_failures() {
     let mut exits = 0;
     for seed in 0..60 {
         let mut w = World::new(WorldConfig { load_bytes_per_second: 300_000, ..config(seed) });
@@ -571,12 +571,16 @@ fn nothing_acknowledged_is_lost_whatever_happens() {
         assert!(w.pass_until(120.0, World::is_settled).is_some(), "seed {seed}: does not settle\n{}", w.roles());
         w.pass(1.0);
         assert!(acknowledged.len() > 300, "seed {seed}: only {} writes", acknowledged.len());
-        let truth: BTreeSet<u128> = w.committed().iter().map(|r| r.id.as_u128()).collect();
-        assert!(acknowledged.iter().all(|id| truth.contains(id)), "seed {seed}: an acknowledged write was lost");
+        let acknowledged_log: BTreeSet<u128> = w.committed().iter().map(|r| r.id.as_u128()).collect();
+        assert!(
+            acknowledged.iter().all(|id| acknowledged_log.contains(id)),
+            "seed {seed}: an acknowledged write was lost"
+        );
         for node in &w.nodes {
-            let same = node.log.records().iter().zip(&w.truth).take_while(|(a, b)| Arc::ptr_eq(a, b)).count();
+            let same =
+                node.log.records().iter().zip(&w.acknowledged_log).take_while(|(a, b)| Arc::ptr_eq(a, b)).count();
             assert!(
-                same + 20 > w.truth.len() && same >= node.committed.min(w.truth.len()),
+                same + 20 > w.acknowledged_log.len() && same >= node.committed.min(w.acknowledged_log.len()),
                 "seed {seed}: logs diverge at {same}"
             );
         }
@@ -595,7 +599,7 @@ fn ten_minutes_pass_quickly() {
 /// Matches ten recorded leader changes. Each voter reports its own state correctly within two seconds. Its view of the
 /// leader sometimes lags by seconds, and a read-only replica's view lags more often and for longer.
 #[test]
-fn what_nodes_say_of_themselves_is_quick_and_what_they_say_of_others_is_late() {
+fn gossip_about_other_nodes_lags_behind_their_own_state() {
     let mut late = vec![vec![]; 3];
     for seed in 0..200 {
         let mut w = World::new(WorldConfig { load_bytes_per_second: 300_000, ..config(seed) });
@@ -632,7 +636,7 @@ fn what_nodes_say_of_themselves_is_quick_and_what_they_say_of_others_is_late() {
 }
 
 #[test]
-fn a_node_follows_the_instance_of_another_ec2() {
+fn node_mirrors_an_instance_in_an_external_ec2() {
     let mut w = World::new(config(3));
     let mut seen = w.describe_instances(&[]).unwrap().remove(1);
     seen.id = InstanceId::from("i-0123456789abcdef0");

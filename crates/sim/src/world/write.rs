@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::log::{DELETED, Stored};
-use super::parts::{Event, PendingWrite, Request, Stage, WriteId, WriteStart};
 use super::state::World;
+use super::types::{Event, PendingWrite, Request, Stage, WriteId, WriteStart};
 use crate::model::{ExpectedRevision, NodeIx, NotHandled, ProposedEvent, Record, Write, WriteOutcome};
 use esdb_rollout_core::domain::cluster::NodeState;
 
@@ -50,7 +50,7 @@ enum Check {
     /// The check passed. `next` is the revision of the first new event.
     Write { next: u64, undelete: bool },
     /// The same events were already written. The fields are the revision, position and log index of the last one.
-    Again { last: u64, position: u64, at: usize },
+    Duplicate { last: u64, position: u64, at: usize },
     /// The check failed.
     Refused(WriteOutcome),
 }
@@ -270,7 +270,7 @@ impl World {
         }
         let (next, undelete) = match self.check(n, stream, expected, events) {
             Check::Write { next, undelete } => (next, undelete),
-            Check::Again { last, position, at } => {
+            Check::Duplicate { last, position, at } => {
                 return Verdict::Written(at + 1, WriteOutcome::Done { last_revision: Some(last), position });
             }
             Check::Refused(outcome) => return Verdict::Ended(outcome),
@@ -315,18 +315,18 @@ impl World {
             ExpectedRevision::Exact(e) if current == Some(e) => write,
             ExpectedRevision::Exact(e) if current.is_none_or(|c| e > c) => wrong(),
             ExpectedRevision::NoStream | ExpectedRevision::Exact(_) if events.is_empty() => wrong(),
-            ExpectedRevision::NoStream => self.check_again(n, stream, 0, events).unwrap_or_else(wrong),
-            ExpectedRevision::Exact(e) => self.check_again(n, stream, e + 1, events).unwrap_or_else(wrong),
+            ExpectedRevision::NoStream => self.check_duplicate(n, stream, 0, events).unwrap_or_else(wrong),
+            ExpectedRevision::Exact(e) => self.check_duplicate(n, stream, e + 1, events).unwrap_or_else(wrong),
         }
     }
 
     /// Checks whether the stream already has exactly these events, starting at revision `first`.
-    fn check_again(&self, n: NodeIx, stream: &str, first: u64, events: &[ProposedEvent]) -> Option<Check> {
+    fn check_duplicate(&self, n: NodeIx, stream: &str, first: u64, events: &[ProposedEvent]) -> Option<Check> {
         let log = &self.nodes[n].log;
         let mut found = None;
         for (event, revision) in events.iter().zip(first..) {
             let (at, record) = log.event(stream, revision).filter(|(_, r)| r.id == event.id)?;
-            found = Some(Check::Again { last: revision, position: record.position, at });
+            found = Some(Check::Duplicate { last: revision, position: record.position, at });
         }
         found
     }
@@ -342,7 +342,7 @@ impl World {
         }
         let last = events.last().and_then(|e| ids.revision(&e.id, stream))?;
         let (at, record) = self.nodes[n].log.event(stream, last)?;
-        Some(Check::Again { last, position: record.position, at })
+        Some(Check::Duplicate { last, position: record.position, at })
     }
 
     fn write_delete(&mut self, n: NodeIx, stream: &str, expected: ExpectedRevision) -> Verdict {
@@ -377,7 +377,7 @@ impl World {
     fn check_no_events(&self, n: NodeIx, stream: &str, expected: ExpectedRevision) -> Option<WriteOutcome> {
         match self.check(n, stream, expected, &[]) {
             Check::Refused(outcome) => Some(outcome),
-            Check::Write { .. } | Check::Again { .. } => None,
+            Check::Write { .. } | Check::Duplicate { .. } => None,
         }
     }
 

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 
 use super::feed::{Embed, Entry, one, text};
-use super::{Asked, FOREVER, FRESH, Format, Node, OF_METADATA, PAGE, Refusal, json};
+use super::{Format, IMMUTABLE, NO_CACHE, Node, OF_METADATA, PAGE, Rejection, RequestContext, json};
 use crate::read::{LINK, target};
 use crate::users::ALL;
 
@@ -15,14 +15,14 @@ pub(super) async fn event(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    let asked = Asked { node, headers, uri, methods: PAGE };
+    let context = RequestContext { node, headers, uri, methods: PAGE };
     let outcome = if stream == ALL {
-        let sentence = "the simulated nodes serve only unfiltered pages of $all over HTTP; use gRPC to filter";
-        Err(Refusal::NotHere(StatusCode::NOT_IMPLEMENTED, sentence))
+        let message = "the simulated nodes serve only unfiltered pages of $all over HTTP; use gRPC to filter";
+        Err(Rejection::NotSimulated(StatusCode::NOT_IMPLEMENTED, message))
     } else {
-        numbered(&number).and_then(|number| shown(&asked, &stream, number, true))
+        numbered(&number).and_then(|number| shown(&context, &stream, number, true))
     };
-    asked.respond(outcome)
+    context.respond(outcome)
 }
 
 pub(super) async fn metadata(
@@ -31,38 +31,39 @@ pub(super) async fn metadata(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    let asked = Asked { node, headers, uri, methods: OF_METADATA };
-    let outcome = shown(&asked, &format!("$${stream}"), None, false);
-    asked.respond(outcome)
+    let context = RequestContext { node, headers, uri, methods: OF_METADATA };
+    let outcome = shown(&context, &format!("$${stream}"), None, false);
+    context.respond(outcome)
 }
 
 /// Parses an event number. `head`, the last event, yields `None`.
-fn numbered(text: &str) -> Result<Option<u64>, Refusal> {
+fn numbered(text: &str) -> Result<Option<u64>, Rejection> {
     if text == "head" {
         return Ok(None);
     }
     let number = text.parse().ok().filter(|n| i64::try_from(*n).is_ok());
-    number.map(Some).ok_or_else(|| Refusal::Bad(format!("'{text}' is not valid event number")))
+    number.map(Some).ok_or_else(|| Rejection::Bad(format!("'{text}' is not valid event number")))
 }
 
-fn shown(asked: &Asked, stream: &str, number: Option<u64>, resolves: bool) -> Result<Response, Refusal> {
-    let format = Format::of(&asked.headers)?;
-    let resolves = asked.flag("ResolveLinkTos", resolves)?;
-    let record = one(asked, stream, number)?;
+fn shown(context: &RequestContext, stream: &str, number: Option<u64>, resolves: bool) -> Result<Response, Rejection> {
+    let format = Format::of(&context.headers)?;
+    let resolves = context.flag("ResolveLinkTos", resolves)?;
+    let record = one(context, stream, number)?;
     let body = match format {
-        Format::Atom => text(&Entry::of(asked, &record, resolves, Embed::None, true))?,
+        Format::Atom => text(&Entry::of(context, &record, resolves, Embed::None, true))?,
         Format::Json => {
-            let event = if resolves && record.event_type == LINK { target(&asked.node, &record) } else { Some(record) };
-            let event = event.ok_or(Refusal::Plain(StatusCode::NOT_FOUND))?;
+            let event =
+                if resolves && record.event_type == LINK { target(&context.node, &record) } else { Some(record) };
+            let event = event.ok_or(Rejection::Plain(StatusCode::NOT_FOUND))?;
             json::indented(json::value(&event.data).get())
         }
         Format::Description => {
-            return Err(Refusal::NotHere(
+            return Err(Rejection::NotSimulated(
                 StatusCode::NOT_ACCEPTABLE,
                 "the simulated nodes serve an event only as application/json and application/vnd.eventstore.atom+json",
             ));
         }
     };
-    let cache = if number.is_some() { FOREVER } else { FRESH };
-    Ok(asked.found(format.content_type(), None, cache, body))
+    let cache = if number.is_some() { IMMUTABLE } else { NO_CACHE };
+    Ok(context.found(format.content_type(), None, cache, body))
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::json::{self, Content, utf8};
-use super::{ALL_PAGE, Asked, EmbedQuery, FOREVER, FRESH, Format, Refusal, STREAM, answer};
+use super::{ALL_PAGE, EmbedQuery, Format, IMMUTABLE, NO_CACHE, Rejection, RequestContext, STREAM, build_response};
 use super::{Node, PAGE};
 use crate::read::{LINK, linked, target};
 use crate::users::ALL;
@@ -127,7 +127,7 @@ struct Rich {
 }
 
 /// Formats .NET ticks as the server does.
-pub(super) fn moment(ticks: i64) -> String {
+pub(super) fn timestamp(ticks: i64) -> String {
     jiff::Timestamp::from_nanosecond(i128::from(ticks) * 100).unwrap_or(jiff::Timestamp::MIN).to_string()
 }
 
@@ -136,22 +136,22 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 
 impl Entry {
     /// Builds the entry for a record. If `resolves` is set, a link's entry describes its target.
-    pub fn of(asked: &Asked, record: &Record, resolves: bool, embed: Embed, alone: bool) -> Entry {
+    pub fn of(context: &RequestContext, record: &Record, resolves: bool, embed: Embed, alone: bool) -> Entry {
         let link = (resolves && record.event_type == LINK).then_some(record);
-        let event = if link.is_some() { target(&asked.node, record) } else { Some(record.clone()) };
+        let event = if link.is_some() { target(&context.node, record) } else { Some(record.clone()) };
         let (number, stream) = match link {
             Some(link) => linked(link).unwrap_or((link.revision, &link.stream)),
             None => (record.revision, record.stream.as_str()),
         };
-        let at = format!("{}/{number}", asked.stream_url(stream));
+        let at = format!("{}/{number}", context.stream_url(stream));
         let rich = event.as_ref().filter(|_| embed > Embed::Content).map(|event| Rich::of(event, record, embed));
         let content = event.as_ref().filter(|e| link.is_none() && (alone || embed == Embed::Content) && e.is_json);
         Entry {
             rich,
             title: format!("{number}@{stream}"),
             id: at.clone(),
-            updated: moment(record.created_ticks),
-            author: Author::of(&asked.node),
+            updated: timestamp(record.created_ticks),
+            author: Author::of(&context.node),
             summary: record.event_type.clone(),
             retry_count: None,
             content: content.map(Content::of),
@@ -162,13 +162,13 @@ impl Entry {
 
 impl Rich {
     fn of(event: &Record, original: &Record, embed: Embed) -> Rich {
-        let told = embed >= Embed::Body;
+        let with_body = embed >= Embed::Body;
         let pretty = |text: String| {
             let object = embed >= Embed::Pretty && serde_json::from_str::<serde_json::Map<_, _>>(&text).is_ok();
             if object { json::indented(&text) } else { text }
         };
-        let data = (told && (event.is_json || embed == Embed::TryHarder)).then(|| pretty(utf8(&event.data)));
-        let text = |bytes: &[u8]| (told && !bytes.is_empty()).then(|| pretty(utf8(bytes)));
+        let data = (with_body && (event.is_json || embed == Embed::TryHarder)).then(|| pretty(utf8(&event.data)));
+        let text = |bytes: &[u8]| (with_body && !bytes.is_empty()).then(|| pretty(utf8(bytes)));
         let meta_data = text(&event.metadata);
         let link_meta_data =
             if std::ptr::eq(event, original) || event.id == original.id { None } else { text(&original.metadata) };
@@ -204,9 +204,9 @@ pub(super) async fn head(
     headers: HeaderMap,
 ) -> Response {
     let methods = if stream == ALL { ALL_PAGE } else { STREAM };
-    let mut asked = Asked { node, headers, uri, methods };
-    let outcome = page(&mut asked, &stream, From::Head, None, Direction::Backwards, &query).await;
-    asked.respond(outcome)
+    let mut context = RequestContext { node, headers, uri, methods };
+    let outcome = page(&mut context, &stream, From::Head, None, Direction::Backwards, &query).await;
+    context.respond(outcome)
 }
 
 pub(super) async fn backward(
@@ -216,10 +216,10 @@ pub(super) async fn backward(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    let mut asked = Asked { node, headers, uri, methods: PAGE };
+    let mut context = RequestContext { node, headers, uri, methods: PAGE };
     let from = if from == "head" { From::Head } else { From::At(from) };
-    let outcome = page(&mut asked, &stream, from, Some(count), Direction::Backwards, &query).await;
-    asked.respond(outcome)
+    let outcome = page(&mut context, &stream, from, Some(count), Direction::Backwards, &query).await;
+    context.respond(outcome)
 }
 
 pub(super) async fn forward(
@@ -229,74 +229,74 @@ pub(super) async fn forward(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    let mut asked = Asked { node, headers, uri, methods: PAGE };
-    let outcome = page(&mut asked, &stream, From::At(from), Some(count), Direction::Forwards, &query).await;
-    asked.respond(outcome)
+    let mut context = RequestContext { node, headers, uri, methods: PAGE };
+    let outcome = page(&mut context, &stream, From::At(from), Some(count), Direction::Forwards, &query).await;
+    context.respond(outcome)
 }
 
 async fn page(
-    asked: &mut Asked,
+    context: &mut RequestContext,
     stream: &str,
     from: From,
     count: Option<String>,
     direction: Direction,
     query: &EmbedQuery,
-) -> Result<Response, Refusal> {
-    let format = Format::of(&asked.headers)?;
+) -> Result<Response, Rejection> {
+    let format = Format::of(&context.headers)?;
     if format == Format::Description {
-        return Ok(described(asked, stream));
+        return Ok(described(context, stream));
     }
     let all = stream == ALL;
     let count = match count {
         None => COUNT,
         Some(text) => text.parse::<u32>().ok().filter(|n| *n > 0).map(u64::from).ok_or_else(|| {
-            Refusal::Bad(if all {
+            Rejection::Bad(if all {
                 format!("Invalid count argument: {text}")
             } else {
                 format!("'{text}' is not valid count. Should be positive integer")
             })
         })?,
     };
-    if all && asked.methods == PAGE {
-        asked.methods = ALL_PAGE;
+    if all && context.methods == PAGE {
+        context.methods = ALL_PAGE;
     }
-    let resolves = asked.flag("ResolveLinkTos", !all)?;
-    let requires_leader = asked.requires_leader()?;
-    let reader = Reader { asked, format, count, direction, requires_leader };
+    let resolves = context.flag("ResolveLinkTos", !all)?;
+    let requires_leader = context.requires_leader()?;
+    let reader = Reader { context, format, count, direction, requires_leader };
     let mut found = reader.read(stream, &from)?;
     if direction == Direction::Forwards && found.records.is_empty() {
         found = reader.poll(stream, &from, found).await?;
     }
-    let (own, id) = (found.own_tag.take(), asked.stream_url(stream));
+    let (own, id) = (found.own_tag.take(), context.stream_url(stream));
     let mut links = vec![Link::new("self", id.clone())];
     links.extend(found.links.into_iter().map(|(relation, path)| Link::new(relation, format!("{id}/{path}"))));
     links.push(Link::new("metadata", format!("{id}/metadata")));
     let embed = Embed::of(query);
     let feed = Feed {
         title: if all { "All events".to_owned() } else { format!("Event stream '{stream}'") },
-        updated: found.updated.map_or_else(|| NEVER.to_owned(), moment),
+        updated: found.updated.map_or_else(|| NEVER.to_owned(), timestamp),
         stream_id: (!all).then_some(stream),
-        author: Author::of(&asked.node),
+        author: Author::of(&context.node),
         head_of_stream: found.head,
         self_url: (!all && direction == Direction::Backwards).then(|| id.clone()),
         e_tag: own,
         id,
         links,
-        entries: found.records.iter().map(|r| Entry::of(asked, r, resolves, embed, false)).collect(),
+        entries: found.records.iter().map(|r| Entry::of(context, r, resolves, embed, false)).collect(),
     };
-    let cache = if found.tag.is_some() { FRESH } else { FOREVER };
-    Ok(asked.found(format.content_type(), found.tag, cache, text(&feed)?))
+    let cache = if found.tag.is_some() { NO_CACHE } else { IMMUTABLE };
+    Ok(context.found(format.content_type(), found.tag, cache, text(&feed)?))
 }
 
 /// Serializes JSON with the server's formatting.
-pub(super) fn text(value: &impl Serialize) -> Result<String, Refusal> {
-    let compact = serde_json::to_string(value).map_err(|error| Refusal::Bad(error.to_string()))?;
+pub(super) fn text(value: &impl Serialize) -> Result<String, Rejection> {
+    let compact = serde_json::to_string(value).map_err(|error| Rejection::Bad(error.to_string()))?;
     Ok(json::indented(&compact))
 }
 
 /// The parameters of a page read.
 struct Reader<'a> {
-    asked: &'a Asked,
+    context: &'a RequestContext,
     format: Format,
     count: u64,
     direction: Direction,
@@ -304,15 +304,15 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read(&self, stream: &str, from: &From) -> Result<Page, Refusal> {
+    fn read(&self, stream: &str, from: &From) -> Result<Page, Rejection> {
         if stream == ALL { self.read_all(from) } else { self.read_stream(stream, from) }
     }
 
     /// Waits for events for the number of seconds given in `ES-LongPoll`.
-    async fn poll(&self, stream: &str, from: &From, mut found: Page) -> Result<Page, Refusal> {
-        let Some(given) = self.asked.header("longpoll") else { return Ok(found) };
-        let seconds = given.parse::<u32>().ok().filter(|s| *s > 0).ok_or_else(|| self.asked.malformed("LongPoll"))?;
-        let world = &self.asked.node.world;
+    async fn poll(&self, stream: &str, from: &From, mut found: Page) -> Result<Page, Rejection> {
+        let Some(given) = self.context.header("longpoll") else { return Ok(found) };
+        let seconds = given.parse::<u32>().ok().filter(|s| *s > 0).ok_or_else(|| self.context.malformed("LongPoll"))?;
+        let world = &self.context.node.world;
         let wait = async {
             while found.records.is_empty() {
                 let seen = world.with(|w| w.version());
@@ -324,33 +324,33 @@ impl Reader<'_> {
             Ok(())
         };
         match tokio::time::timeout(Duration::from_secs(seconds.into()), wait).await {
-            Ok(Err(refusal)) => Err(refusal),
+            Ok(Err(rejection)) => Err(rejection),
             Ok(Ok(())) | Err(_) => Ok(found),
         }
     }
 
-    fn gone<T>(&self, outcome: ReadOutcome<T>) -> Result<T, Refusal> {
+    fn gone<T>(&self, outcome: ReadOutcome<T>) -> Result<T, Rejection> {
         match outcome {
             ReadOutcome::Found(page) => Ok(page),
-            ReadOutcome::NoStream => Err(Refusal::Plain(StatusCode::NOT_FOUND)),
-            ReadOutcome::StreamDeleted => Err(Refusal::Plain(StatusCode::GONE)),
-            ReadOutcome::NotHandled(why) => Err(self.asked.not_handled(why)),
+            ReadOutcome::NoStream => Err(Rejection::Plain(StatusCode::NOT_FOUND)),
+            ReadOutcome::StreamDeleted => Err(Rejection::Plain(StatusCode::GONE)),
+            ReadOutcome::NotHandled(why) => Err(self.context.not_handled(why)),
         }
     }
 
-    fn read_stream(&self, stream: &str, from: &From) -> Result<Page, Refusal> {
+    fn read_stream(&self, stream: &str, from: &From) -> Result<Page, Rejection> {
         let start = match from {
             From::Head => None,
             From::At(text) => Some(
                 text.parse::<u64>()
                     .ok()
                     .filter(|n| i64::try_from(*n).is_ok())
-                    .ok_or_else(|| Refusal::Bad(format!("'{text}' is not valid event number")))?,
+                    .ok_or_else(|| Rejection::Bad(format!("'{text}' is not valid event number")))?,
             ),
         };
         let at = start.map_or(StreamStart::End, StreamStart::Revision);
         let want = usize::try_from(self.count).unwrap_or(usize::MAX);
-        let (node, direction) = (&self.asked.node, self.direction);
+        let (node, direction) = (&self.context.node, self.direction);
         let read = node.world.with(|w| w.read_stream(node.n, self.requires_leader, stream, at, direction, want));
         let page = self.gone(read)?;
         let tag = || self.format.tag(page.last);
@@ -395,16 +395,16 @@ impl Reader<'_> {
         Ok(Page { records, updated, head: ends, links, tag: (!full).then(tag), own_tag })
     }
 
-    fn read_all(&self, from: &From) -> Result<Page, Refusal> {
+    fn read_all(&self, from: &From) -> Result<Page, Rejection> {
         let start = match from {
             From::Head => None,
             From::At(text) => {
-                Some(position(text).ok_or_else(|| Refusal::Bad(format!("Invalid position argument: {text}")))?)
+                Some(position(text).ok_or_else(|| Rejection::Bad(format!("Invalid position argument: {text}")))?)
             }
         };
         let at = start.map_or(AllStart::End, AllStart::Position);
         let want = usize::try_from(self.count).unwrap_or(usize::MAX);
-        let (node, direction, leader) = (&self.asked.node, self.direction, self.requires_leader);
+        let (node, direction, leader) = (&self.context.node, self.direction, self.requires_leader);
         let (end, read) = node.world.with(|w| {
             let end = w.read_all(node.n, leader, AllStart::End, Direction::Forwards, None, 0, None);
             (end, w.read_all(node.n, leader, at, direction, None, want, None))
@@ -459,9 +459,11 @@ fn position(text: &str) -> Option<u64> {
 }
 
 /// Returns the description document, which lists the formats for a client that requested none.
-fn described(asked: &Asked, stream: &str) -> Response {
-    let named =
-        asked.headers.get("accept").is_some_and(|a| a.as_bytes().starts_with(b"application/vnd.eventstore.streamdesc"));
+fn described(context: &RequestContext, stream: &str) -> Response {
+    let named = context
+        .headers
+        .get("accept")
+        .is_some_and(|a| a.as_bytes().starts_with(b"application/vnd.eventstore.streamdesc"));
     let path = format!("/streams/{}", percent_encoding::utf8_percent_encode(stream, super::NAME));
     let kind = |format: Format| format.content_type().split(';').next().unwrap_or_default();
     let body = serde_json::json!({
@@ -474,24 +476,24 @@ fn described(asked: &Asked, stream: &str) -> Response {
     });
     let status = if named { StatusCode::OK } else { StatusCode::NOT_ACCEPTABLE };
     let body = json::indented(&body.to_string());
-    answer(&asked.node.version, status, Some(asked.methods), Some(Format::Description.content_type()), body)
+    build_response(&context.node.version, status, Some(context.methods), Some(Format::Description.content_type()), body)
 }
 
 /// Reads the event with this number, or the last event.
-pub(super) fn one(asked: &Asked, stream: &str, number: Option<u64>) -> Result<Record, Refusal> {
-    let node = &asked.node;
+pub(super) fn one(context: &RequestContext, stream: &str, number: Option<u64>) -> Result<Record, Rejection> {
+    let node = &context.node;
     let at = number.map_or(StreamStart::End, StreamStart::Revision);
-    let leader = asked.requires_leader()?;
+    let leader = context.requires_leader()?;
     let read = node.world.with(|w| w.read_stream(node.n, leader, stream, at, Direction::Backwards, 1));
-    let missing = || Refusal::Plain(StatusCode::NOT_FOUND);
+    let missing = || Rejection::Plain(StatusCode::NOT_FOUND);
     match read {
         ReadOutcome::Found(page) => {
             page.records.into_iter().next().filter(|r| number.is_none_or(|n| n == r.revision)).ok_or_else(missing)
         }
         ReadOutcome::NoStream => Err(missing()),
-        ReadOutcome::StreamDeleted => Err(Refusal::Plain(StatusCode::GONE)),
+        ReadOutcome::StreamDeleted => Err(Rejection::Plain(StatusCode::GONE)),
         ReadOutcome::NotHandled(why @ (NotHandled::NotReady | NotHandled::NotLeader(_) | NotHandled::NoLeaderInfo)) => {
-            Err(asked.not_handled(why))
+            Err(context.not_handled(why))
         }
     }
 }

@@ -118,7 +118,7 @@ mod tests {
     use super::indented;
 
     #[test]
-    fn text_is_indented_as_the_usual_printer_does() {
+    fn indentation_matches_serde_json() {
         for text in [
             r#"{"a":1}"#,
             r#"[]"#,

@@ -19,9 +19,9 @@ use tokio_rustls::TlsAcceptor;
 
 /// The I/O state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Motion {
+enum IoState {
     /// The process reads and writes normally.
-    Moves,
+    Running,
     /// The kernel still accepts connections and data, but the process does not respond.
     Frozen,
     /// The process has exited.
@@ -31,25 +31,25 @@ enum Motion {
 /// The I/O state shared by all connections of one process.
 #[derive(Debug)]
 struct Gate {
-    state: Mutex<(Motion, Vec<Waker>)>,
+    state: Mutex<(IoState, Vec<Waker>)>,
 }
 
 impl Gate {
     fn new() -> Arc<Gate> {
-        Arc::new(Gate { state: Mutex::new((Motion::Moves, Vec::new())) })
+        Arc::new(Gate { state: Mutex::new((IoState::Running, Vec::new())) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Motion, Vec<Waker>)> {
+    fn lock(&self) -> MutexGuard<'_, (IoState, Vec<Waker>)> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, motion: Motion) {
+    fn set(&self, io_state: IoState) {
         let waiting = {
             let mut state = self.lock();
-            if state.0 == motion {
+            if state.0 == io_state {
                 return;
             }
-            state.0 = motion;
+            state.0 = io_state;
             std::mem::take(&mut state.1)
         };
         for waker in waiting {
@@ -61,9 +61,9 @@ impl Gate {
     fn poll(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock();
         match state.0 {
-            Motion::Moves => Poll::Ready(Ok(())),
-            Motion::Ended => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-            Motion::Frozen => {
+            IoState::Running => Poll::Ready(Ok(())),
+            IoState::Ended => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+            IoState::Frozen => {
                 if !state.1.iter().any(|known| known.will_wake(cx.waker())) {
                     state.1.push(cx.waker().clone());
                 }
@@ -81,7 +81,7 @@ struct GatedStream {
 
 impl Drop for GatedStream {
     fn drop(&mut self) {
-        if self.gate.lock().0 == Motion::Ended {
+        if self.gate.lock().0 == IoState::Ended {
             // The peer of a dead process sees a reset (RST), not an orderly close (FIN).
             if let Err(error) = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)) {
                 tracing::debug!(%error, "cannot set SO_LINGER; closing the connection without a reset");
@@ -129,30 +129,30 @@ impl AsyncWrite for GatedStream {
 
 /// A listener and its connections. Ending or dropping it closes them all.
 #[derive(Debug)]
-pub(super) struct Life {
+pub(super) struct NodeListener {
     gate: Arc<Gate>,
     tasks: JoinSet<()>,
 }
 
-impl Life {
+impl NodeListener {
     /// Serves `router` on a bound socket, with optional TLS. HTTP/1.1 and HTTP/2 are detected from the first bytes.
-    pub fn begin(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router) -> Life {
+    pub fn begin(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router) -> NodeListener {
         let gate = Gate::new();
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, Arc::clone(&gate), tls, router));
-        Life { gate, tasks }
+        NodeListener { gate, tasks }
     }
 
     /// Freezes or resumes the process.
     pub fn freeze(&self, frozen: bool) {
-        self.gate.set(if frozen { Motion::Frozen } else { Motion::Moves });
+        self.gate.set(if frozen { IoState::Frozen } else { IoState::Running });
     }
 
     /// Closes the listener and resets all connections.
     pub async fn end(mut self) {
         // Do not wake the connections. The listener must close first, so that a client that sees the reset also finds
         // the port closed.
-        self.gate.lock().0 = Motion::Ended;
+        self.gate.lock().0 = IoState::Ended;
         self.tasks.shutdown().await;
     }
 }
@@ -212,9 +212,9 @@ async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>
 
 async fn connection(stream: GatedStream, tls: Option<TlsAcceptor>, router: Router) {
     match tls {
-        None => speak(stream, router).await,
+        None => serve_connection(stream, router).await,
         Some(tls) => match tls.accept(stream).await {
-            Ok(stream) => speak(stream, router).await,
+            Ok(stream) => serve_connection(stream, router).await,
             Err(error) => {
                 tracing::debug!(%error, "TLS handshake failed: the client rejected the certificate or does not use TLS")
             }
@@ -222,7 +222,7 @@ async fn connection(stream: GatedStream, tls: Option<TlsAcceptor>, router: Route
     }
 }
 
-async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, router: Router) {
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, router: Router) {
     let service = TowerToHyperService::new(router);
     if let Err(error) = auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await {
         // Clients may disconnect at any time, so this is not a warning.
@@ -231,7 +231,7 @@ async fn speak(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, rou
 }
 
 /// Waits until shutdown is requested.
-pub(super) async fn stop_asked(stopped: &mut watch::Receiver<bool>) {
+pub(super) async fn shutdown_requested(stopped: &mut watch::Receiver<bool>) {
     // An error means that the cluster was dropped, which also counts as a shutdown.
     if let Err(error) = stopped.wait_for(|stop| *stop).await {
         tracing::debug!(%error, "the cluster was dropped");
