@@ -90,8 +90,8 @@ impl Cluster {
         Cluster { world, wire, addresses }
     }
 
-    /// Starts a secure cluster with AtomPub enabled, and returns it with its CA certificate. The certificate of node `n`
-    /// is valid for `names(n)`.
+    /// Starts a secure cluster with AtomPub enabled, and returns it with its CA certificate. The certificate of node
+    /// `n` is valid for `names(n)`.
     pub async fn start_secure(config: WorldConfig, names: impl Fn(NodeIx) -> Vec<String>) -> (Cluster, String) {
         Cluster::start_hardened(config, names, Hardening::default()).await
     }

@@ -46,7 +46,8 @@ enum Held {
 #[derive(Clone, Default)]
 struct Script {
     steps: Arc<Mutex<VecDeque<Step>>>,
-    /// The event that `steps` applies to. An append of an earlier event can still arrive after its client has timed out.
+    /// The event that `steps` applies to. An append of an earlier event can still arrive after its client has timed
+    /// out.
     event: Arc<Mutex<Uuid>>,
     /// The event ids of each append received.
     appends: Arc<Mutex<Vec<Vec<String>>>>,

@@ -43,7 +43,8 @@ pub trait Tap: Send + Sync {
     async fn before(&self, kind: Kind, to: &str) -> usize;
     /// Runs after the response arrives.
     async fn after(&self, number: usize);
-    /// Whether reads of a stream return nothing, as they can on a former leader that has not received the latest writes.
+    /// Whether reads of a stream return nothing, as they can on a former leader that has not received the latest
+    /// writes.
     fn hides(&self, _stream: &str) -> bool {
         false
     }

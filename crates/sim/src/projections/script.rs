@@ -48,11 +48,11 @@ pub struct Definition {
     pub partition_result_pattern: Option<String>,
     /// Whether results are written.
     pub outputs: bool,
-    /// Whether it handles deleted streams.
+    /// Whether the projection handles deleted streams.
     pub deleted: bool,
-    /// Whether it has a shared state.
+    /// Whether the projection has a shared state.
     pub bi_state: bool,
-    /// Whether it has handlers at all.
+    /// Whether the projection has any handlers.
     pub folds: bool,
 }
 

@@ -46,8 +46,8 @@ impl World {
         Ok(())
     }
 
-    /// Calls an action with `DryRun`. As on EC2, the result is always an error: `DryRunOperation` means that the action is
-    /// allowed for these instances and types.
+    /// Calls an action with `DryRun`. As on EC2, the result is always an error: `DryRunOperation` means that the action
+    /// is allowed for these instances and types.
     pub fn dry_run(&mut self, action: &str, ids: &[InstanceId], types: &[&InstanceType]) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize_on(action, ids)?;

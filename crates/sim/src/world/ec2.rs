@@ -139,7 +139,8 @@ impl World {
         self.other_region.contains(&n)
     }
 
-    /// Sets whether a zone is impaired. While it is, any `DescribeInstances` call that includes an instance in it fails.
+    /// Sets whether a zone is impaired. While it is, any `DescribeInstances` call that includes an instance in it
+    /// fails.
     pub fn impair_zone(&mut self, zone: &str, impaired: bool) {
         if impaired {
             self.impaired.insert(zone.to_owned());
@@ -385,7 +386,8 @@ impl World {
         self.fails_to_start(wanted, zone, lacks_capacity)
     }
 
-    /// Injects the start failure that currently applies to a type and zone. `counts` selects the error codes to consider.
+    /// Injects the start failure that currently applies to a type and zone. `counts` selects the error codes to
+    /// consider.
     fn fails_to_start(&mut self, wanted: &str, zone: &str, counts: impl Fn(&str) -> bool) -> Result<(), Ec2Fault> {
         let none_left = "InsufficientInstanceCapacity";
         if self.is_sold_out(wanted) && counts(none_left) {

@@ -126,8 +126,8 @@ impl World {
         self.elect(winner, &electors);
     }
 
-    /// Picks the previous leader if it is up and not resigning, and otherwise the best candidate among the first majority
-    /// to respond. Returns `None` if the previous leader does not respond but gossip still lists it as alive.
+    /// Picks the previous leader if it is up and not resigning, and otherwise the best candidate among the first
+    /// majority to respond. Returns `None` if the previous leader does not respond but gossip still lists it as alive.
     fn winner(&mut self, electors: &[NodeIx]) -> Option<NodeIx> {
         // The node that requested the election is usually close to the coordinator, so it tends to respond early.
         let first = self.election.first_caller;
@@ -261,7 +261,7 @@ impl World {
         self.nodes[n].up().filter(|p| p.term == term).map(|p| p.state)
     }
 
-    /// The winner writes its epoch and lets replicas subscribe.
+    /// Writes the winner's epoch record and lets replicas subscribe.
     pub(super) fn inaugurate(&mut self, n: NodeIx, term: u64) {
         if self.state_in_term(n, term) != Some(NodeState::PreLeader) {
             return;

@@ -54,7 +54,8 @@ impl World {
         })
     }
 
-    /// Refreshes a process's own entry. This happens in its gossip rounds, when gossip arrives and when its state changes.
+    /// Refreshes a process's own entry. This happens in its gossip rounds, when gossip arrives and when its state
+    /// changes.
     pub(super) fn refresh(&mut self, n: NodeIx) {
         if let (Some(entry), Some(p)) = (self.own_entry(n), &mut self.nodes[n].process) {
             p.view.insert(n, entry);
@@ -90,9 +91,9 @@ impl World {
         self.gossip_updated(from);
     }
 
-    /// Merges `peer`'s view into `n`'s. Each of the two is authoritative for its own entry. For other members, the higher
-    /// epoch wins, then the longer log, then the later timestamp. `n` keeps its own record of its leader's liveness and
-    /// state.
+    /// Merges `peer`'s view into `n`'s. Each of the two is authoritative for its own entry. For other members, the
+    /// higher epoch wins, then the longer log, then the later timestamp. `n` keeps its own record of its leader's
+    /// liveness and state.
     fn merge(&mut self, n: NodeIx, peer: NodeIx) {
         let Some(theirs) = self.nodes[peer].process.as_ref().map(|p| p.view.clone()) else { return };
         let now = self.now;
@@ -127,7 +128,8 @@ impl World {
         self.touch();
     }
 
-    /// Handles a failed gossip request. The leader is exempt, because the replication connection determines its liveness.
+    /// Handles a failed gossip request. The leader is exempt, because the replication connection determines its
+    /// liveness.
     pub(super) fn gossip_failed(&mut self, n: NodeIx, peer: NodeIx, asked: Duration) {
         let Some(p) = &mut self.nodes[n].process else { return };
         let leads = p.leader.is_some_and(|(leader, _)| leader == peer);

@@ -111,8 +111,8 @@ impl SimWorld {
         }
     }
 
-    /// Waits until a node's readable state differs from `since`. Drives the simulation while it waits, and waits forever
-    /// if the world is stopped.
+    /// Waits until a node's readable state differs from `since`. Drives the simulation while it waits, and waits
+    /// forever if the world is stopped.
     pub async fn news(&self, n: NodeIx, since: Readable) {
         let mut readable = self.shared.readable[n].subscribe();
         tokio::select! {
@@ -127,7 +127,8 @@ impl SimWorld {
         let _guard = self.shared.driver_lock.lock().await;
         let mut versions = self.shared.version.subscribe();
         while let Some(due) = self.due(&mut versions) {
-            // Wake up slightly late: tokio's timer has millisecond resolution, and one wake-up can handle several events.
+            // Wake up slightly late: tokio's timer has millisecond resolution, and one wake-up can handle several
+            // events.
             let _changed = tokio::time::timeout_at(due + Duration::from_micros(500), versions.changed()).await;
         }
         std::future::pending().await

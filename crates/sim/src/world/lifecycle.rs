@@ -222,7 +222,8 @@ impl World {
         }
     }
 
-    /// Installs another server version on a node. Its next process reports that version in gossip, but behaves the same.
+    /// Installs another server version on a node. Its next process reports that version in gossip, but behaves the
+    /// same.
     pub fn install(&mut self, n: NodeIx, version: &str) {
         self.nodes[n].installed = version.to_owned();
     }

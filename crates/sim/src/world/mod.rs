@@ -384,7 +384,8 @@ impl World {
         self.nodes[n].process.as_ref().map_or(ProcessId(Uuid::nil()), |p| p.id)
     }
 
-    /// Returns a node's `/gossip` response, with members in descending order of address. It is empty if no process runs.
+    /// Returns a node's `/gossip` response, with members in descending order of address. It is empty if no process
+    /// runs.
     pub fn view(&self, n: NodeIx) -> View {
         let node = &self.nodes[n];
         let mut members: Vec<MemberEntry> =
@@ -485,7 +486,8 @@ impl World {
         self.projections.iter().filter(|_| leads).map(|(name, runs)| (name.clone(), status(*runs))).collect()
     }
 
-    /// Counts the leaders inaugurated so far. Re-election after a resignation counts; a new epoch within a term does not.
+    /// Counts the leaders inaugurated so far. Re-election after a resignation counts; a new epoch within a term does
+    /// not.
     pub fn elections(&self) -> u64 {
         self.elections
     }

@@ -68,13 +68,13 @@ pub(super) struct Process {
     pub gossip_rounds: u32,
     /// The leader known to this process.
     pub leader: Option<(NodeIx, ProcessId)>,
-    /// Its subscription to that leader's log.
+    /// The connection of this process's subscription to the leader's log.
     pub connection: Option<u64>,
     /// The latest scheduled connection attempt. Older attempts are ignored.
     pub attempt: u64,
     /// Increases whenever leadership is gained or lost, which invalidates the timers of earlier terms.
     pub term: u64,
-    /// Number of the newest election that it won.
+    /// The latest election that this process won.
     pub won: u64,
     /// On a leader: whether replicas may subscribe yet.
     pub accepts: bool,
@@ -96,7 +96,7 @@ pub(super) struct Process {
 /// writer position is correct from the first response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Indexing {
-    /// Number of records that the last table holds.
+    /// The number of records covered by the last index table.
     pub from: usize,
     /// When the rebuild started.
     pub began: Duration,

@@ -629,7 +629,8 @@ fn gossip_about_other_nodes_lags_behind_their_own_state() {
     }
     late.iter_mut().for_each(|late| late.sort());
     let of = |which: usize, percent: usize| late[which][percent * 2 - 1].as_secs_f64();
-    // Recorded: at most 1.5 s; 1.3 s in the median and 5.4 s in one of ten; 2 s, and 8.9 s.
+    // Recorded lag: at most 1.5 s for a voter's own state. For its view of the leader, a median of 1.3 s and 5.4 s in
+    // one case of ten; for a read-only replica's view, 2 s and 8.9 s.
     assert!(of(0, 100) < 2.0, "{:?}", late[0]);
     assert!((0.3..3.0).contains(&of(1, 50)) && of(1, 90) > 3.0, "{:?}", late[1]);
     assert!((0.5..4.0).contains(&of(2, 50)) && of(2, 90) > 3.0, "{:?}", late[2]);
