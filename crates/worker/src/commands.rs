@@ -1,4 +1,4 @@
-//! Commands that a request may name, and the worker's configuration describes.
+//! The interface to configured commands: those that a request runs on each node, and the hooks around a node update.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::ports::EventLog;
 use crate::update::event::{Reason, Role};
 use crate::update::task::Run;
 
-/// What a command does, as its configuration says.
+/// The configured timeout and restart behaviour of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Terms {
-    /// It is ended after this.
+    /// The command is killed after this timeout.
     pub limit: Duration,
-    /// Whether the node's process or its machine is expected to restart with it.
+    /// Whether the command is expected to restart the node's process or its machine.
     pub restarts: bool,
     restart_kind: RestartKind,
     restart_wait: Duration,
@@ -27,10 +27,10 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// How long a declared restart is waited for, unless the configuration says otherwise.
+    /// The default time to wait for a declared restart.
     pub const RESTART_WAIT: Duration = Duration::from_secs(600);
 
-    /// Of a command that runs for so long at most, and restarts the node's process or nothing.
+    /// Settings for a command with timeout `limit`. `restarts` declares that it restarts the node's process.
     pub fn new(limit: Duration, restarts: bool) -> Self {
         Self {
             limit,
@@ -41,25 +41,25 @@ impl Terms {
         }
     }
 
-    /// The command restarts the machine: only a restart that begins after it has ended counts.
+    /// Declares that the command restarts the machine. Only a restart that starts after the command exits counts.
     #[must_use]
     pub fn restarting_the_machine(self) -> Self {
         Self { restarts: true, restart_kind: RestartKind::Machine, ..self }
     }
 
-    /// The restart is waited for this long after the command.
+    /// Sets how long to wait for the restart after the command exits.
     #[must_use]
     pub fn with_restart_wait(self, restart_wait: Duration) -> Self {
         Self { restart_wait, ..self }
     }
 
-    /// The update parks if the restart is not seen in time. By default it continues with a warning.
+    /// Parks the update if the restart is not observed in time. By default the update continues with a warning.
     #[must_use]
     pub fn parking_on_restart_timeout(self) -> Self {
         Self { on_restart_timeout: OnRestartTimeout::Park, ..self }
     }
 
-    /// As they are recorded.
+    /// Converts the settings to the form that is recorded in the update's stream.
     pub fn recorded(&self) -> CommandTerms {
         let restart = DeclaredRestart::new(self.restart_kind, self.restart_wait, self.on_restart_timeout);
         CommandTerms::new(self.limit, self.restarts.then_some(restart))
@@ -70,26 +70,26 @@ impl Terms {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Job {
-    /// Its id: the same when it is run again after a crash.
+    /// The id of the run. It stays the same when the command is run again after a crash.
     pub id: Uuid,
-    /// What is run.
+    /// The command to run.
     pub run: Run,
-    /// For which update.
+    /// The update that runs the command.
     pub update: UpdateId,
-    /// Of which cluster.
+    /// The cluster being updated.
     pub cluster: ClusterName,
-    /// For which node.
+    /// The node that the command is run for.
     pub node: NodeName,
-    /// Its address in gossip.
+    /// The node's gossip address.
     pub address: Option<Address>,
-    /// Its instance.
+    /// The node's EC2 instance.
     pub instance: InstanceId,
-    /// Its role when it was taken in hand.
+    /// The node's role when it was selected.
     pub role: Role,
 }
 
 impl Job {
-    /// A run for this node of an update.
+    /// Creates a job for one node of an update, with no gossip address.
     pub fn new(
         id: Uuid,
         run: Run,
@@ -103,80 +103,82 @@ impl Job {
     }
 }
 
-/// How a run ended.
+/// The result of running a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunResult {
-    /// Why it failed, in a few words.
+    /// A short reason for the failure, or `None` on success.
     pub failed: Option<String>,
-    /// The last that it said.
+    /// The last lines of the command's output.
     pub said: Vec<String>,
-    /// Its exit code, if it has one.
+    /// The exit code, if the command exited with one.
     pub exit_code: Option<i32>,
-    /// Whether the command has signalled that no restart is pending.
+    /// Whether the command signalled that no restart is pending.
     pub no_restart_pending: bool,
 }
 
 impl RunResult {
-    /// It succeeded, or failed for that reason.
+    /// Creates a result from the failure reason (`None` on success) and the output.
     pub fn new(failed: Option<String>, said: Vec<String>) -> Self {
         Self { failed, said, ..Self::default() }
     }
 
-    /// The same, with an exit code.
+    /// Sets the exit code.
     #[must_use]
     pub fn with_exit_code(self, exit_code: Option<i32>) -> Self {
         Self { exit_code, ..self }
     }
 
-    /// The same, of a command that has signalled that no restart is pending.
+    /// Notes that the command signalled that no restart is pending.
     #[must_use]
     pub fn without_pending_restart(self) -> Self {
         Self { no_restart_pending: true, ..self }
     }
 }
 
-/// When a command of the configuration is run, whatever is done to the nodes.
+/// The point in a node update at which a hook runs. Hooks run for every operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AroundNode {
-    /// Before a node is taken in hand.
+    /// Before work on a node starts.
     BeforeNode,
-    /// When its turn is over, and it serves.
+    /// After the node update, when the node is back in service.
     AfterNode,
-    /// Again and again while it is out of service.
+    /// Repeatedly while the node is out of service.
     WhileOut,
 }
 
-/// Runs commands on the worker's machine, and knows its limits.
+/// Runs commands and hooks on the worker's machine, and provides the related per-cluster settings.
 #[async_trait]
 pub trait Commands: Send + Sync {
-    /// What the command does, if it may be run so for that cluster.
+    /// Returns the command's settings, if the configuration allows this run on this cluster.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason why the run is not allowed.
     fn terms(&self, cluster: &ClusterName, run: &Run) -> Result<Terms, Reason>;
 
-    /// The command that is run at that moment for each node of the cluster, if there is one.
+    /// Returns the cluster's hook for this point in a node update, if one is configured.
     fn around(&self, _cluster: &ClusterName, _when: AroundNode) -> Option<Run> {
         Option::None
     }
 
-    /// How many places of one type may be reserved at a time for that cluster, where a request asks for held capacity.
+    /// The maximum number of instances of one type that may be reserved at once for the cluster, when a request uses
+    /// capacity reservations.
     fn reserved_places(&self, _cluster: &ClusterName) -> u32 {
         RESERVED_PLACES
     }
 
-    /// A client of the cluster, as those have one who write to it. None: the worker's store is that cluster.
+    /// The client through which the write probe writes to the cluster, as an application would. `None` means that the
+    /// cluster is the worker's own event store.
     fn client(&self, _cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {
         Option::None
     }
 
-    /// Runs it to its end, which comes within its limit.
+    /// Runs the job until it exits or times out.
     async fn run(&self, job: Job) -> RunResult;
 }
 
-/// There are none.
+/// The [`Commands`] of a worker that has none configured.
 pub(super) struct None;
 
 #[async_trait]
@@ -186,18 +188,18 @@ impl Commands for None {
     }
 
     async fn run(&self, _: Job) -> RunResult {
-        RunResult::new(Some("there are no commands".into()), vec![])
+        RunResult::new(Some("no commands are configured".into()), vec![])
     }
 }
 
-/// Why a command that is not configured is not run.
+/// The rejection reason for a command that is not among the `known` configured ones.
 pub fn unknown(run: &Run, known: &[&str]) -> Reason {
     Reason {
         code: "commandUnknown".into(),
         found: format!("command `{}`", run.command),
         wanted: match known {
-            [] => "one of the worker's configuration, which has none".into(),
-            known => format!("one of the worker's configuration: {}", known.join(", ")),
+            [] => "a command defined in the worker's configuration (none is defined)".into(),
+            known => format!("a command defined in the worker's configuration: {}", known.join(", ")),
         },
         remedy: format!("correct the name, or add [commands.{}] to the configuration of every worker", run.command),
     }

@@ -1,10 +1,14 @@
-//! Starts a node that an update stopped, where the store takes nothing any more: it may be the very cluster that is updated, and lack this node.
+//! Starts a node that an update stopped, when the event store no longer accepts writes. The event store may be the
+//! cluster being updated, and may need that node for its quorum.
 //!
-//! The guard runs beside the loop in every worker, and reads no history. It has one rule. For a minute the store has taken nothing from this worker, and for
-//! a minute EC2 has said that an instance of this worker's clusters is stopped and carries an update's tag: then the instance is started as it is.
+//! The guard runs in every worker, independently of the drivers, and reads no history. It starts an instance of a
+//! configured cluster, without changing its type, when both of these have been true for a minute:
 //!
-//! What this worker holds itself is left to its driver (`react/start.rs`), which knows more. Another that holds the update may start the node as well: the
-//! second start changes nothing.
+//! - The event store has accepted no heartbeat from this worker in time.
+//! - EC2 reports that the instance is stopped and has an update's fencing tag.
+//!
+//! The guard skips updates whose lease this worker holds, because their drivers know more and start the node
+//! themselves. Another lease holder may start the node too, which is harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,13 +26,13 @@ use crate::ports::{FleetError, Wanted};
 use crate::update::action::Call;
 use crate::update::limits::{EC2_CALL_TIMEOUT, TICKET_AFTER, TICKET_AFTER_REPLACEMENT};
 
-/// Rest between two looks.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Instances that an update left stopped, and since when EC2 has said so.
+/// The instances that an update left stopped, and when EC2 first reported each as stopped.
 type Stopped = BTreeMap<InstanceId, Moment>;
 
-/// Guards the nodes of all clusters. Never ends.
+/// Guards the nodes of all configured clusters. Never returns.
 pub(super) async fn run(
     worker: Worker,
     hands: Arc<Hands>,
@@ -37,25 +41,25 @@ pub(super) async fn run(
     let mut stopped = Stopped::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        // Where no node of the store answers, this worker may be cut off from a store that is well.
+        // If no event store node responds, this worker may just be cut off from a healthy event store.
         if !takes_nothing(&worker, &beats, TICKET_AFTER) || worker.log.probe().await.answered == 0 {
             stopped.clear();
             continue;
         }
         for (name, cluster) in worker.clusters.iter().filter(|(_, cluster)| cluster.policy.fence) {
             if let Err(error) = start_what_was_left(&worker, &hands, &beats, name, cluster, &mut stopped).await {
-                tracing::warn!(cluster = %name, %error, "the store takes nothing, and EC2 does not say whether a node is down");
+                tracing::warn!(cluster = %name, %error, "the event store is not accepting writes, and the EC2 check for stopped nodes failed");
             }
         }
     }
 }
 
-/// Whether the store has taken no heartbeat in time for so long.
+/// Whether the event store has accepted no heartbeat in time for at least `lasting`.
 fn takes_nothing(worker: &Worker, beats: &watch::Receiver<Acknowledged>, lasting: Duration) -> bool {
     beats.borrow().failing_since.is_some_and(|since| worker.clock.now().since(since) >= lasting)
 }
 
-/// Looks at one cluster, and starts what has been stopped for a minute.
+/// Starts the tagged instances of one cluster that have been stopped for a minute.
 async fn start_what_was_left(
     worker: &Worker,
     hands: &Hands,
@@ -68,7 +72,7 @@ async fn start_what_was_left(
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
     for instance in tagged.into_iter().filter(|instance| is_of(instance, name, cluster)) {
         let is_ours = instance.fence().and_then(update_of).is_some_and(|update| hands.hold_it(update));
-        // A person may keep it stopped for a while.
+        // An operator can tag an instance to keep it stopped.
         if instance.state != InstanceState::Stopped || instance.is_held() || is_ours {
             stopped.remove(&instance.id);
             continue;
@@ -77,25 +81,26 @@ async fn start_what_was_left(
         let since = *stopped.entry(instance.id.clone()).or_insert(now);
         let lasts =
             now.since(since) >= TICKET_AFTER_REPLACEMENT && takes_nothing(worker, beats, TICKET_AFTER_REPLACEMENT);
-        // What EC2 said longer ago may not be so any more.
+        // Do not act on a stale EC2 response.
         if lasts && now.since(asked) <= EC2_CALL_TIMEOUT {
-            tracing::warn!(cluster = %name, instance = %instance.id, "the store takes nothing, and an update left this node stopped: it is started");
+            tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
             let start = Call::StartInstance { instance: instance.id.clone() };
             let outcome = perform(&start, &*cluster.admin, &*cluster.fleet).await;
-            tracing::warn!(instance = %instance.id, ?outcome, "the update goes on when the store is back");
-            // The next start follows in a minute, if it is still stopped then.
+            tracing::warn!(instance = %instance.id, ?outcome, "the update continues when the event store is available");
+            // If the instance stays stopped, the next attempt follows in a minute.
             stopped.remove(&instance.id);
         }
     }
     Ok(())
 }
 
-/// The update whose tag that is.
+/// Parses the update id from the value of a fencing tag.
 fn update_of(tag: &str) -> Option<UpdateId> {
     uuid::Uuid::parse_str(tag.split('@').next()?).ok().map(UpdateId)
 }
 
-/// Whether an instance is the cluster's: its tag names the cluster. Tags of older versions name none; then the configuration has to know the instance.
+/// Whether an instance belongs to the cluster, according to its fencing tag. Tags written by older versions name no
+/// cluster, so the configuration must list such an instance.
 fn is_of(instance: &Instance, name: &ClusterName, cluster: &ClusterHandle) -> bool {
     match instance.fence().and_then(|tag| tag.split_once(" of ")) {
         Some((_, named)) => named == name.as_str(),

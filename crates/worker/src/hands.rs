@@ -1,4 +1,4 @@
-//! What a worker has in hand, and what it offers to the others: its heartbeat tells of both.
+//! Worker slots: the updates that this worker holds, and those it offers for handover. Heartbeats publish both.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +7,17 @@ use tokio::sync::watch;
 use crate::codec::HandedOver;
 use crate::domain::ids::{Incarnation, UpdateId};
 
-/// Offers that are passed on from the processes before this one: more than any worker ever makes.
+/// The maximum number of handover offers inherited from previous incarnations. No worker makes this many.
 const INHERITED_MAX: usize = 100;
 
-/// What is told of it.
+/// The slot state that a heartbeat publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct InHands {
     pub in_hand: BTreeSet<UpdateId>,
     pub handed_over: Vec<HandedOver>,
 }
 
-/// The updates that one worker process holds, or is about to take.
+/// The updates whose lease this process holds or is about to acquire.
 #[derive(Debug)]
 pub(super) struct Hands {
     limit: usize,
@@ -29,17 +29,17 @@ impl Hands {
         Hands { limit, told: watch::Sender::new(InHands::default()) }
     }
 
-    /// What is to be told, whenever it changes.
+    /// Subscribes to changes of the slot state.
     pub fn told(&self) -> watch::Receiver<InHands> {
         self.told.subscribe()
     }
 
-    /// Whether this process holds that update, or is about to take it.
+    /// Whether the update occupies a slot.
     pub fn hold_it(&self, update: UpdateId) -> bool {
         self.told.borrow().in_hand.contains(&update)
     }
 
-    /// Takes an update in hand, if there is a hand free.
+    /// Reserves a slot for the update. Returns `false` if none is free.
     pub fn reserve(&self, update: UpdateId) -> bool {
         let mut taken = false;
         self.told.send_if_modified(|told| {
@@ -49,17 +49,17 @@ impl Hands {
         taken
     }
 
-    /// Takes an update in hand whatever the limit: one that somebody has begun is never refused.
+    /// Occupies a slot regardless of the limit, because an update that has already started is never refused.
     pub fn hold(&self, update: UpdateId) {
         self.told.send_if_modified(|told| told.in_hand.insert(update));
     }
 
-    /// Lets go of an update.
+    /// Frees the update's slot.
     pub fn let_go(&self, update: UpdateId) {
         self.told.send_if_modified(|told| told.in_hand.remove(&update));
     }
 
-    /// Offers an update that this process holds: another worker may take it at once. Or offers it no more.
+    /// Offers an update for handover, so that another worker can take over immediately, or withdraws the offer.
     pub fn offer(&self, update: UpdateId, incarnation: Incarnation, is_offered: bool) {
         let offer = HandedOver { update, incarnation };
         self.told.send_if_modified(|told| {
@@ -73,7 +73,7 @@ impl Hands {
         });
     }
 
-    /// Passes on what an earlier process of this name offered: this one's heartbeats take the place of that one's.
+    /// Keeps publishing the offers of a previous incarnation, because this process's heartbeats replace its last one.
     pub fn inherit(&self, offers: Vec<HandedOver>) {
         self.told.send_modify(|told| told.handed_over.extend(offers.into_iter().rev().take(INHERITED_MAX)));
     }
@@ -88,11 +88,11 @@ mod tests {
     fn a_new_update_needs_a_free_hand_and_one_that_was_begun_does_not() {
         let hands = Hands::new(1);
         let update = |n| UpdateId(Uuid::from_u128(n));
-        assert!(hands.reserve(update(1)) && hands.reserve(update(1)), "the same again is the same");
+        assert!(hands.reserve(update(1)) && hands.reserve(update(1)), "reserving is idempotent");
         assert!(!hands.reserve(update(2)));
         hands.hold(update(3));
         hands.let_go(update(1));
-        assert!(!hands.reserve(update(2)), "what was resumed takes a hand, too");
+        assert!(!hands.reserve(update(2)), "a resumed update also occupies a slot");
         hands.let_go(update(3));
         assert!(hands.reserve(update(2)));
     }

@@ -1,4 +1,4 @@
-//! Signs of life, and the check that no namesake gives any.
+//! Writes the heartbeats that renew this worker's leases, and detects another live worker with the same name.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,22 +19,22 @@ use crate::ports::{AppendError, Expected, StoredEvent};
 use crate::update::limits::ACT_WINDOW;
 use crate::update::state::round_ms;
 
-/// A store that takes nothing for less than this was in an election.
+/// Write failures that last this long count as an outage. Shorter ones are assumed to be leader elections.
 const OUTAGE_AFTER: Duration = Duration::from_secs(30);
 
-/// The shortest rest between two heartbeats.
+/// The minimum pause between heartbeats.
 const AT_LEAST: Duration = Duration::from_millis(500);
 
-/// Acknowledged heartbeats that are remembered: those of five hours. A leader may have been frozen for as long.
+/// The number of acknowledged heartbeat ids to remember: five hours' worth, since a leader may hang for that long.
 const STAND_KEPT: usize = 4096;
 
-/// A stored heartbeat.
+/// Decodes a stored heartbeat.
 pub(super) fn heartbeat_of(stored: Option<&StoredEvent>) -> Option<WorkerHeartbeat> {
     let stored = stored.filter(|stored| stored.event_type == HEARTBEAT)?;
     from_value(stored.data.clone()).ok()
 }
 
-/// The earlier processes of its name, and for how long each had been silent when a stored heartbeat was written.
+/// The worker's previous incarnations, and how long each had been unresponsive when this heartbeat was written.
 pub(super) fn elders_of(stored: Option<&StoredEvent>) -> Elders {
     let stored = stored.filter(|stored| stored.event_type == HEARTBEAT);
     let beat = stored.and_then(|stored| from_value::<Heartbeat>(stored.data.clone()).ok()).zip(stored);
@@ -52,8 +52,8 @@ pub fn beat_of(stored: Option<&StoredEvent>) -> Option<(Incarnation, Revision)> 
     heartbeat_of(stored).zip(stored).map(|(beat, stored)| (beat.incarnation, stored.revision))
 }
 
-/// Appends a heartbeat every five seconds, and when what is in hand changes, and counts those that were acknowledged. Ends only with an
-/// error.
+/// Appends a heartbeat every five seconds and whenever the slot state changes, and publishes the results to
+/// `acknowledged`. Returns only with an error.
 pub(super) async fn run(
     worker: Worker,
     hands: Arc<Hands>,
@@ -64,14 +64,15 @@ pub(super) async fn run(
         let began = pulse.now();
         let beaten = pulse.beat().await;
         if let Err(WorkerError::Store(_)) = &beaten {
-            // It is another store: nothing that this worker has in hand can be recorded there.
+            // The event store was replaced, so none of this worker's updates can be recorded in it.
             pulse.tried(began, false);
         }
         beaten?;
         let spent = pulse.now().since(began);
         tokio::time::sleep(AT_LEAST).await;
         if pulse.is_answered && pulse.acknowledged.borrow().failing_since.is_some() {
-            // The store is there, perhaps again: soon it is known to be well. With a second heartbeat its time is known as well.
+            // The event store responds, but only a second timely heartbeat confirms that it is healthy, so send one
+            // now. Its read also provides the event store's time.
             continue;
         }
         tokio::select! {
@@ -81,28 +82,29 @@ pub(super) async fn run(
     }
 }
 
-/// This worker's heartbeats.
+/// The state of this worker's heartbeat loop.
 struct OwnHeartbeats {
     worker: Worker,
     stream: StreamName,
     hands: Arc<Hands>,
-    /// What they are to tell.
+    /// The slot state to publish.
     told: watch::Receiver<InHands>,
     acknowledged: watch::Sender<Acknowledged>,
-    /// The last one that was acknowledged.
+    /// The revision of the last acknowledged heartbeat.
     written: Option<Revision>,
-    /// The last one that was sent, and when it was first sent.
+    /// The id and first send time of the last heartbeat sent.
     sent: Option<(Uuid, Moment)>,
-    /// The last ones that were acknowledged.
+    /// The ids of recently acknowledged heartbeats.
     stand: VecDeque<Uuid>,
-    /// The process that beat under this name before this one, with its newest heartbeat. Then how many came since ours began.
+    /// The previous incarnation with this worker's name, and the revision of its latest heartbeat. The next field
+    /// counts the heartbeats that it has written since this process's first.
     elder: Option<(Incarnation, Revision)>,
     elders_beats: u32,
     patience: Patience,
-    /// Whether the last one was acknowledged, and whether in time for a call to follow it.
+    /// Whether the last heartbeat was acknowledged. `in_time` adds that this took no longer than `ACT_WINDOW`.
     is_answered: bool,
     in_time: bool,
-    /// Whether the store was told to keep the last one only.
+    /// Whether setting the stream's `$maxCount` has succeeded, or failed permanently.
     is_limited: bool,
 }
 
@@ -146,8 +148,8 @@ impl OwnHeartbeats {
         Ok(())
     }
 
-    /// A heartbeat that was sent then was acknowledged, or came to nothing. A store that crawls takes one of several in time: two in a row say that it is
-    /// well.
+    /// Notes the outcome of a heartbeat sent at `sent`. A slow event store acknowledges an occasional heartbeat in
+    /// time, so it counts as healthy only after two in a row.
     fn tried(&mut self, sent: Moment, acknowledged: bool) {
         let in_time = acknowledged && self.now().since(sent) <= ACT_WINDOW;
         let is_well = in_time && self.in_time;
@@ -162,7 +164,7 @@ impl OwnHeartbeats {
         });
     }
 
-    /// Takes what the last heartbeat under this name tells: of the processes before this one, and whether one of them lives.
+    /// Updates the previous incarnations from the last heartbeat under this name. Fails if one of them is still alive.
     fn read(&mut self, last: Option<&StoredEvent>) -> Result<Elders, WorkerError> {
         let mut elders = elders_of(last);
         let other = beat_of(last).filter(|(incarnation, _)| *incarnation != self.worker.writer.incarnation);
@@ -177,7 +179,7 @@ impl OwnHeartbeats {
             (None, None) => {}
         }
         if self.written.is_none() {
-            // It may be dead, or a namesake that lives: more heartbeats of it would tell.
+            // The other process may be dead or alive. Only further heartbeats from it can show which.
             if self.elder.is_none() && other.is_some() {
                 self.hands.inherit(heartbeat_of(last).map(|beat| beat.handed_over).unwrap_or_default());
             }
@@ -189,7 +191,7 @@ impl OwnHeartbeats {
             self.elder = other;
             self.elders_beats += 1;
         }
-        // One later beat may be the last append of a process that was killed; two are a life.
+        // One late heartbeat may be the final append of a killed process. Two prove that the process is alive.
         if self.elders_beats >= 2 {
             return Err(WorkerError::NamesakeAlive(self.worker.writer.worker.clone()));
         }
@@ -214,19 +216,20 @@ impl OwnHeartbeats {
         let event = encode_record(&self.stream, HEARTBEAT, &record, revision, writer, clock.wall())
             .map_err(|e| WorkerError::Store(e.to_string()))?;
         let (id, now) = (event.id, clock.now());
-        // A store that crawls acknowledges what it was sent before at once.
+        // Measure from the first send, because a slow event store acknowledges the retry of an earlier append
+        // immediately.
         let sent = self.sent.filter(|(of, _)| *of == id).map_or(now, |(_, first)| first);
         self.sent = Some((id, sent));
         let appended = log.append(&self.stream, Expected::after(revision), vec![event]).await;
         match appended {
-            // A leader that froze, and has been replaced since, shows for a moment what was there before. What follows from that is a heartbeat that
-            // stands already, and the store acknowledges it again.
+            // A leader that hung and was replaced briefly returns stale reads. The heartbeat derived from such a read
+            // is already stored, and the event store acknowledges it again.
             Ok(_) if self.stand.contains(&id) => self.tried(sent, true),
-            // A stream only grows, be it deleted meanwhile.
+            // Revisions only increase, even after a soft delete, so the event store must have been replaced.
             Ok(appended) if self.written >= Some(appended.last) => {
                 return Err(WorkerError::Store(format!(
-                    "its history is another than this worker has followed, as after a restore from a backup, or where it was set up anew: \
-                     {} has ended before revision {}",
+                    "its history has changed, probably because it was restored from a backup or recreated: \
+                     {} ended before revision {}",
                     self.stream, appended.last
                 )));
             }
@@ -240,35 +243,35 @@ impl OwnHeartbeats {
                 self.tried(sent, true);
                 self.acknowledged.send_modify(|a| (a.beats, a.told) = (a.beats + 1, told));
             }
-            // Somebody beat between our read and our append, as the next round tells; or it was this process, and the store has not
-            // acknowledged that yet.
+            // Either another process wrote between the read and the append, which the next read will show, or an
+            // earlier append of this process is not acknowledged yet.
             Err(AppendError::Conflict { .. }) => self.tried(sent, false),
             Err(error) => self.failed(error.into(), sent)?,
         }
         Ok(())
     }
 
-    /// Has the store keep the last heartbeat only. Nothing rests on it.
+    /// Sets the stream's `$maxCount` so that only the last heartbeat is kept. Correctness does not depend on this.
     async fn limit(&mut self) {
         match self.worker.log.set_max_count(&self.stream, 1).await {
             Ok(_) => self.is_limited = true,
             Err(AppendError::Conflict { .. } | AppendError::Unavailable { .. } | AppendError::Unknown { .. }) => {}
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 self.is_limited = true;
-                tracing::warn!(%error, "the store keeps every heartbeat: give the user the right to write their stream's metadata ($mw), and start anew");
+                tracing::warn!(%error, "old heartbeats will accumulate: grant the user permission to write the heartbeat stream's metadata ($mw), then restart the worker");
             }
         }
     }
 
-    /// Nothing came of a heartbeat that was sent then. A worker that may not write them cannot go on: the others take it for dead, and take its updates
-    /// over.
+    /// Handles a failed heartbeat. A worker that is not allowed to write heartbeats must exit, because the other
+    /// workers consider it dead and take over its updates.
     fn failed(&mut self, snag: Snag, sent: Moment) -> Result<(), WorkerError> {
         match snag {
             Snag::Away(why) => {
-                tracing::warn!(why, "no heartbeat");
+                tracing::warn!(why, "heartbeat failed");
                 self.tried(sent, false);
             }
-            Snag::NotYet(why) if self.patience.is_left(self.now()) => tracing::error!(why, "no heartbeat"),
+            Snag::NotYet(why) if self.patience.is_left(self.now()) => tracing::error!(why, "heartbeat failed"),
             Snag::NotYet(why) | Snag::Never(why) => return Err(WorkerError::NoHeartbeat(why)),
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! What a plan is judged by beside members and instances: asked when it is known who they are.
+//! Collects the remaining inputs of the preflight checks, once the survey has found the members and their instances.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,19 +18,20 @@ use crate::update::observed::{PastChange, Survey, SurveyedMember};
 use crate::update::plan::to_be_done;
 use crate::update::state::fold;
 
-/// Past updates that a prediction is made from: machines and load change, and a plan should not wait for long reads.
+/// The number of past updates used to estimate durations. It is small because machines and load change, and because
+/// planning should not wait for long reads.
 const PAST_UPDATES: usize = 3;
 
-/// Streams of past updates that are read at most: of those that ended early, or changed nothing alike, some are passed over.
+/// The maximum number of past updates read in full. Those that ended early or changed no comparable node are skipped.
 const PAST_READS: usize = 8;
 
-/// Past updates whose request is read at most, in search of the same operation.
+/// The maximum number of past requests searched for a similar operation.
 const PAST_REQUESTS: usize = 32;
 
-/// Time for the past: two calls to the store at their slowest. A plan does without.
+/// The timeout for reading past updates, equal to two slow event store calls. Planning continues without them.
 const PAST_TIME: Duration = Duration::from_secs(10);
 
-/// Asks all that can be asked of EC2 without changing anything.
+/// Runs the read-only EC2 queries and dry runs.
 pub(super) async fn inspect(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
     let known = || survey.members.iter().filter(|(_, m)| m.instance.id.is_known());
     let mut present: Vec<InstanceType> = known().map(|(_, m)| m.instance.instance_type.clone()).collect();
@@ -47,7 +48,7 @@ pub(super) async fn inspect(cluster: &ClusterHandle, request: &UpdateRequested, 
     survey.inspection = cluster.fleet.inspect(&instances).await;
 }
 
-/// Asks the nodes whether they scavenge, and the store how long earlier updates took.
+/// Queries the nodes for running scavenges, and the event store for the durations of past updates.
 pub(super) async fn ask_beside(cluster: &ClusterHandle, (request, operation, log): Asking<'_>, survey: &mut Survey) {
     for (name, member) in &survey.members {
         let said = cluster.admin.scavenge(&member.address).await;
@@ -62,7 +63,8 @@ pub(super) async fn ask_beside(cluster: &ClusterHandle, (request, operation, log
     };
 }
 
-/// The types that an instance may be started with; its own, with which it goes back, among them. None where nothing is done to it.
+/// The types that an instance may be started with, including its current type for a rollback. Empty if the request
+/// does not change the instance.
 fn started_with(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> Vec<InstanceType> {
     if !to_be_done(request, node, instance) {
         return Vec::new();

@@ -1,7 +1,8 @@
-//! The loop: wake → fold → observe → decide → audit → execute → append.
+//! The worker: finds update requests, acquires their leases, and runs each update's loop of
+//! wake → fold → observe → decide → audit → execute → append.
 //!
-//! Knows every pure room and the ports; no adapter by name. A wake-up carries no input: whatever woke a driver, it reads on, looks,
-//! and decides anew.
+//! This crate depends only on the pure modules and the ports, never on a specific adapter. A wake-up carries no data:
+//! whatever woke a driver, it reads new events, observes, and decides again.
 
 use esdb_rollout_core::{aggregate, codec, domain, lease, ports, update};
 use esdb_rollout_views as views;
@@ -59,102 +60,102 @@ pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{survey, survey_among};
 
-// As it was released.
+// The name under which this type was first released.
 #[doc(hidden)]
 pub use self::WhyQueued as Waits;
 
-/// What a worker knows of one cluster.
+/// The configuration and clients of one managed cluster.
 #[derive(Clone)]
 pub struct ClusterHandle {
-    /// Nodes to ask first.
+    /// The nodes through which the other members are discovered.
     pub seeds: Vec<Address>,
-    /// Voting nodes, if configured; else `/info/options` is asked.
+    /// The configured number of voters. If `None`, it is read from `/info/options`.
     pub voters: Option<Voters>,
-    /// Nodes that are named by the configuration.
+    /// The nodes that the configuration maps to instances explicitly.
     pub nodes: BTreeMap<NodeName, NodeMapping>,
-    /// Limits.
+    /// The limits that apply to updates of this cluster.
     pub policy: Policy,
-    /// Its nodes.
+    /// The client for the cluster's nodes.
     pub admin: Arc<dyn ClusterAdmin>,
-    /// Its instances.
+    /// The client for the cluster's EC2 instances.
     pub fleet: Arc<dyn Fleet>,
 }
 
-/// How a configured node is found.
+/// A configured mapping from a node to its instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeMapping {
-    /// Its instance.
+    /// The node's EC2 instance.
     pub instance: InstanceId,
-    /// Its address in gossip, where that cannot be matched with the instance's.
+    /// The node's gossip address, if it cannot be matched to the instance automatically.
     pub address: Option<Address>,
-    /// Whether that address is none of the instance's own, since something between them translates it (NAT).
+    /// Whether NAT translates that address, so that it is not one of the instance's own.
     pub address_translated: bool,
 }
 
-/// A worker.
+/// A worker, which runs the updates of its configured clusters.
 #[derive(Clone)]
 pub struct Worker {
-    /// Who it is.
+    /// The identity that the worker records in its events.
     pub writer: Writer,
-    /// The clusters it may touch.
+    /// The clusters that the worker may change.
     pub clusters: Arc<BTreeMap<ClusterName, ClusterHandle>>,
-    /// The store.
+    /// The event store that holds the updates' streams.
     pub log: Arc<dyn EventLog>,
-    /// Time.
+    /// The source of monotonic and wall-clock time.
     pub clock: Arc<dyn Clock>,
-    /// How much it does at a time.
+    /// The concurrency and failure limits.
     pub limits: Limits,
 }
 
-/// What the parts of one worker share.
+/// State shared by the tasks of one worker.
 #[derive(Clone)]
 struct Shared {
     hands: Arc<hands::Hands>,
     queue: Arc<Mutex<Queue>>,
-    /// Reads of the queue that have begun.
+    /// The number of queue reads started so far.
     reads: Arc<AtomicU64>,
-    /// Rings when the admissions are worth a look.
+    /// Triggers a poll of the admission streams.
     bell: Arc<Notify>,
-    /// What a request may name to be run.
+    /// The configured commands and hooks.
     commands: Arc<dyn Commands>,
-    /// This worker's own heartbeats.
+    /// The status of this worker's own heartbeats.
     beats: watch::Receiver<Acknowledged>,
 }
 
-/// Why a worker stopped by itself.
+/// The reason why a worker stopped without being asked to.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// There is no checkpoint: nobody said from where commands are to be obeyed.
+    /// There is no checkpoint, so the worker does not know from which position to process commands.
     #[error(
-        "the store holds no checkpoint: run `esdb-rollout init` once, which obeys requests from now on, or start with --from-beginning"
+        "the event store has no checkpoint: run `esdb-rollout init` once to process requests from now on, or start with --from-beginning"
     )]
     NotInitialised,
-    /// A namesake lives.
-    #[error("another worker named {0} is alive: give each worker a name of its own (--name)")]
+    /// Another live worker has the same name.
+    #[error("another worker named {0} is running: give each worker a unique name (--name)")]
     NamesakeAlive(crate::domain::ids::WorkerName),
-    /// The store takes none of its heartbeats.
+    /// The event store refuses this worker's heartbeats.
     #[error(
-        "this worker cannot give a sign of life: {0}; correct the user's rights, or where its heartbeats' stream was deleted for good, give it \
-         another name (--name)"
+        "this worker cannot write heartbeats: {0}; correct the user's permissions or, if the heartbeat stream was \
+             hard-deleted, give the worker another name (--name)"
     )]
     NoHeartbeat(String),
-    /// Nobody has let this worker's user read the whole log, in which requests are found.
+    /// The worker's user lacks permission to read `$all`, where requests are found.
     #[error("{0}")]
     MayNotReadAll(ReadError),
-    /// The store does not answer, or refuses.
-    #[error("the store cannot be used: {0}")]
+    /// The event store refuses a required call, or was replaced.
+    #[error("cannot use the event store: {0}")]
     Store(String),
-    /// A part of this program ended that does not end: a fault of ours.
-    #[error("a part of this worker died: {0}")]
+    /// A background task ended unexpectedly. This is a bug.
+    #[error("a background task of this worker failed: {0}")]
     Died(String),
 }
 
-/// How a worker is asked to stop: at a safe point (no node out of service by its doing), or at once.
+/// A request for a graceful shutdown. At a safe point, no node is out of service because of this worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Go on.
+    /// Keep running.
     No,
-    /// Take nothing new in hand, and stop as soon as every node runs.
+    /// Start no new work, and stop as soon as every node is running.
     AtSafePoint,
 }
 
@@ -162,16 +163,16 @@ impl Worker {
     /// Runs until asked to stop. Resumes every unfinished update of its clusters, admits new ones, and drives them all.
     ///
     /// # Errors
-    /// It cannot go on. Where its store was restored from a backup or set up anew ([`WorkerError::Store`]), it goes on with what is there once it is started
-    /// again.
+    /// Fails if the worker cannot continue. If the event store was restored from a backup or recreated
+    /// ([`WorkerError::Store`]), a restarted worker continues from the new contents.
     pub async fn run(self, start: StartPoint, stop: watch::Receiver<Stop>) -> Result<(), WorkerError> {
         self.run_with(Arc::new(commands::None), start, stop).await
     }
 
-    /// The same, with commands that requests may name.
+    /// Like [`Worker::run`], with configured commands and hooks.
     ///
     /// # Errors
-    /// As [`Worker::run`].
+    /// See [`Worker::run`].
     pub async fn run_with(
         mut self,
         commands: Arc<dyn Commands>,
@@ -193,16 +194,16 @@ impl Worker {
             beats: beats.clone(),
         };
         let mut services: JoinSet<Result<(), WorkerError>> = JoinSet::new();
-        // Before anything that waits for the store: bringing a node back may be what the store waits for.
+        // Start the guard before anything that waits for the event store, which may itself need a stopped node back.
         services.spawn(guard::run(self.clone(), hands.clone(), beats.clone()));
         let position = tokio::select! {
             biased;
-            // Nothing is in hand.
+            // No update is running yet, so it is safe to stop.
             () = asked_to_stop(&mut stop) => return Ok(()),
             position = discovery::start_position(&self, start) => position?,
         };
         let clusters = self.clusters.keys().map(ClusterName::as_str).collect::<Vec<_>>().join(", ");
-        tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "begins");
+        tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "worker started");
         let (worker, bell) = (|| self.clone(), shared.bell.clone());
         services.spawn(heartbeat::run(worker(), shared.hands.clone(), beats_tx));
         services.spawn(discovery::subscribe(
@@ -213,7 +214,7 @@ impl Worker {
             wake.clone(),
             beats.clone(),
         ));
-        // A sender is kept: news end with the services, and what is in hand is brought to a safe point without them.
+        // Keep a sender, so that the channel stays open while the drivers reach a safe point after the services end.
         services.spawn(discovery::poll_admissions(worker(), shared.clone(), wake.clone()));
         let ended = Drivers::new(self, shared).run(woken, &mut services, stop).await;
         say_what_was_handed_over(&hands, beats).await;
@@ -221,14 +222,14 @@ impl Worker {
     }
 }
 
-/// The updates that are looked at, each by a driver of its own.
+/// Supervises the drivers, one per update.
 struct Drivers {
     worker: Worker,
     shared: Shared,
-    /// Each rings when something was written to the update's stream.
+    /// Wakes an update's driver when its stream has new events.
     bells: BTreeMap<UpdateId, mpsc::Sender<()>>,
     running: JoinSet<UpdateId>,
-    /// Asks all of them to stop.
+    /// Asks all drivers to stop.
     halt: watch::Sender<Stop>,
 }
 
@@ -237,7 +238,7 @@ impl Drivers {
         Self { worker, shared, bells: BTreeMap::new(), running: JoinSet::new(), halt: watch::Sender::new(Stop::No) }
     }
 
-    /// Runs until it is asked to stop, or a service has ended, and then until no node is out of service by what is in hand.
+    /// Runs until a stop is requested or a service ends, and then until every driver has reached a safe point.
     async fn run(
         mut self,
         mut woken: mpsc::Receiver<Found>,
@@ -252,11 +253,11 @@ impl Drivers {
                 Some(ended) = services.join_next() => {
                     let error = match ended {
                         Ok(Err(error)) => error,
-                        Ok(Ok(())) => WorkerError::Died("it ended".into()),
+                        Ok(Ok(())) => WorkerError::Died("it exited unexpectedly".into()),
                         Err(panic) => WorkerError::Died(panic.to_string()),
                     };
-                    tracing::error!(%error, "takes nothing new in hand, and ends when no node is out of service by its doing");
-                    // The first is the cause.
+                    tracing::error!(%error, "shutting down: starting no new work, and exiting once this worker has no node out of service");
+                    // Keep the first error, which is the root cause.
                     result = result.and(Err(error));
                     self.halt.send_replace(Stop::AtSafePoint);
                 }
@@ -270,11 +271,11 @@ impl Drivers {
         result
     }
 
-    /// Has the driver of an update look, and makes one where that is wanted.
+    /// Wakes the update's driver, or starts one if the wake-up names a cluster.
     fn wake(&mut self, Found { update, cluster }: Found) {
         if let Some(bell) = self.bells.get(&update) {
             if cluster.is_none() {
-                // A full queue means that it is about to look anyway.
+                // If the channel is full, the driver already has a wake-up pending.
                 let _ = bell.try_send(());
             }
         } else if *self.halt.borrow() == Stop::No
@@ -292,23 +293,23 @@ impl Drivers {
         }
     }
 
-    /// A driver has ended.
+    /// Cleans up after a driver that has ended.
     fn ended(&mut self, ended: Result<UpdateId, JoinError>) {
         match ended {
             Ok(update) => {
                 self.bells.remove(&update);
-                // Somebody who waits for room may have it now.
+                // A queued update may be able to start now.
                 self.shared.bell.notify_one();
             }
             Err(panic) => {
-                tracing::error!(error = %panic, "an update's driver died; its update is resumed from its stream");
+                tracing::error!(error = %panic, "an update's driver panicked; the update will resume from its stream");
                 self.bells.retain(|_, bell| !bell.is_closed());
             }
         }
     }
 }
 
-/// Waits until the heartbeat has said what was handed over. Where the store takes none, others wait for the lease.
+/// Waits until a heartbeat has published the handover offers. If that fails, other workers wait for lease expiry.
 async fn say_what_was_handed_over(hands: &hands::Hands, mut beats: watch::Receiver<Acknowledged>) {
     let last = hands.told().borrow().clone();
     if last.handed_over.is_empty() {
@@ -316,32 +317,34 @@ async fn say_what_was_handed_over(hands: &hands::Hands, mut beats: watch::Receiv
     }
     let said = beats.wait_for(|acknowledged| acknowledged.told == last);
     if !matches!(tokio::time::timeout(LAST_WORD_WITHIN, said).await, Ok(Ok(_))) {
-        tracing::warn!("the store takes no last heartbeat: others take over when the lease has run out");
+        tracing::warn!("cannot write the final heartbeat: other workers take over when the lease expires");
     }
 }
 
-/// For so long a worker that stops waits for its last heartbeat to be acknowledged: two tries of the store's client, and half of the lease that the
-/// others wait for without it.
+/// How long a stopping worker waits for its final heartbeat. This allows two attempts by the event store client, and
+/// is half the lease that other workers would otherwise wait for.
 const LAST_WORD_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// The heartbeats that the store has acknowledged: how many, what the last one said, and since when none was in time.
+/// The status of this worker's heartbeats: how many were acknowledged, the slot state in the last one, and since when
+/// they have been failing or late.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Acknowledged {
     beats: u64,
     told: hands::InHands,
     failing_since: Option<Moment>,
-    /// From when to when that was so the last time.
+    /// The start and end of the last event store outage.
     outage: Option<(Moment, Moment)>,
-    /// For how long earlier processes of this worker's name have been silent.
+    /// How long each previous incarnation of this worker has been unresponsive.
     elders: lease::Elders,
-    /// When the store wrote the first one.
+    /// The event store's timestamp on this process's first heartbeat.
     first_written: Option<jiff::Timestamp>,
 }
 
-/// A clock on which there are moments before the process began: what it finds in the store may be older.
+/// Offsets the monotonic clock so that it can represent times before the process started, such as those of stored
+/// events.
 struct HeadStart(Arc<dyn Clock>);
 
-/// More than anything is waited for that another process began.
+/// The offset. It exceeds every wait that another process may have started.
 const HEAD_START: std::time::Duration = std::time::Duration::from_secs(3600);
 
 impl Clock for HeadStart {
@@ -354,25 +357,24 @@ impl Clock for HeadStart {
     }
 }
 
-/// Waits until it is asked to stop. If nobody is left to ask, for ever.
+/// Waits until a stop is requested. Never returns if the sender is dropped first.
 async fn asked_to_stop(stop: &mut watch::Receiver<Stop>) {
     if stop.wait_for(|stop| *stop != Stop::No).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// Waits until something else is asked for. If nobody is left to ask, for ever.
+/// Waits until the stop signal changes. Never returns if the sender is dropped first.
 pub(crate) async fn asked(stop: &mut watch::Receiver<Stop>) {
     if stop.changed().await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-/// An update that deserves a look.
+/// A wake-up for an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// The update.
     pub update: UpdateId,
-    /// Its cluster, where it is to be driven; `None` if only a driver that exists is to be woken.
+    /// The update's cluster, if a driver should be started. `None` only wakes an existing driver.
     pub cluster: Option<ClusterName>,
 }

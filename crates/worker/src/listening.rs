@@ -1,4 +1,4 @@
-//! Listens to the worker that holds an update, for whoever tells people.
+//! Checks whether an update's lease holder and the event store are alive, for status output and alerts.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::update::state::{Recorded, State};
 use crate::views::hearing::{Hearing, LastBeat};
 use crate::views::trouble::Heard;
 
-/// Events at the end of the log by which it is told who wrote last.
+/// The number of events at the end of `$all` that are examined for recent writers.
 const LAST: usize = 10;
 
-/// So many of them by others are no chance.
+/// This many events from other writers show that they were active, and are not a coincidence.
 const OTHERS: usize = 3;
 
-/// Reads the last heartbeat under the name of the worker that is listened to.
+/// Reads the last heartbeat of the monitored worker, and updates `to` with the result.
 pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
     match log.read_last(&to.worker().stream()).await {
         Ok(found) => {
@@ -34,16 +34,16 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
             to.fell_silent_with_all_others(with_all_others);
         }
         Err(error) => {
-            tracing::debug!(%error, worker = %to.worker(), "its heartbeats cannot be read");
+            tracing::debug!(%error, worker = %to.worker(), "cannot read the worker's heartbeats");
             to.read_failed(clock.now());
         }
     }
 }
 
-/// Whether others wrote to the store until this last heartbeat of a worker, and nobody has since. Then the store takes nothing, and the worker may live:
-/// a store whose other voters' disks hang goes on answering reads.
+/// Whether other clients wrote until about this heartbeat, and none has written since. If so, the event store has
+/// stopped accepting writes and the worker may be alive: a leader whose followers' disks hang still serves reads.
 async fn all_fell_silent_with(beat: &StoredEvent, log: &dyn EventLog) -> bool {
-    // Who may not read the whole log does not know.
+    // Without permission to read `$all`, there is no evidence.
     let Ok((last, _)) = log.read_back(&[""], LAST, LAST).await else { return false };
     let Some(newest) = last.first() else { return false };
     let before =
@@ -54,8 +54,8 @@ async fn all_fell_silent_with(beat: &StoredEvent, log: &dyn EventLog) -> bool {
     others.count() >= OTHERS && before(beat) <= 2 * HEARTBEAT_EVERY
 }
 
-/// An update as the nodes of a store hold it that has no leader, and what is heard of the others. `None` where none of them answers, or knows it.
-/// `away`: for how long whoever asks has found no leader.
+/// Reads an update from the individual nodes of an event store that has no leader, and reports which nodes responded.
+/// Returns `None` if no responding node has the update. `away` is how long the caller has found no leader.
 pub async fn hear_without_leader(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -66,7 +66,7 @@ pub async fn hear_without_leader(
     Some((history.recorded().to_vec(), history.state().clone(), heard))
 }
 
-/// The same, with the update's operation and the added events.
+/// Like [`hear_without_leader`], but the history includes the update's operation and extension events.
 pub async fn read_without_leader(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -82,7 +82,8 @@ pub async fn read_without_leader(
     Some((history, heard))
 }
 
-/// How old the last heartbeat is that such a store has taken of the worker that holds the update: it was away before anybody asked.
+/// The age of the lease holder's last heartbeat in a leaderless event store. It shows how long the outage had lasted
+/// before the caller noticed it.
 async fn without_heartbeat(state: &State, log: &dyn EventLog, clock: &dyn Clock) -> Duration {
     let Some(holder) = state.holder.as_ref().filter(|_| state.end.is_none()) else { return Duration::ZERO };
     let copies = log.read_everywhere(&holder.worker.stream()).await;

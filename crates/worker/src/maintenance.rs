@@ -1,6 +1,7 @@
-//! What AWS will do to the machines of a cluster. It says so days before, and writes to the owner of the account alone.
+//! EC2 scheduled events, such as the retirement of an instance.
 //!
-//! So a worker asks EC2 for it once in a while, and writes it down for whoever looks at the cluster.
+//! AWS announces these days in advance, but notifies only the account owner. A worker therefore polls EC2 for them and
+//! records them in the event store, where anyone who checks the cluster's status sees them.
 
 use std::collections::BTreeMap;
 
@@ -15,45 +16,45 @@ use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
 use crate::update::window::date;
 use crate::views::quoted;
 
-/// Stored type of [`AwsEventsSeen`].
+/// The event type of [`AwsEventsSeen`].
 const SEEN: &str = "AwsEventsSeen";
 
-/// Something that AWS will do to a node's machine.
+/// An EC2 scheduled event for a node's instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct AwsEvent {
-    /// The node.
+    /// The affected node.
     pub node: NodeName,
-    /// Its instance.
+    /// The node's instance.
     pub instance: InstanceId,
     /// EC2's code, such as `instance-retirement`.
     pub code: String,
-    /// The earliest moment.
+    /// The earliest start time of the event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Timestamp>,
 }
 
-/// All that AWS will do to the machines of one cluster.
+/// All scheduled events for the instances of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct AwsEventsSeen {
     events: Vec<AwsEvent>,
 }
 
 impl AwsEvent {
-    /// What will happen, and when.
+    /// Describes the event and its time for operators.
     pub fn what(&self, now: Timestamp) -> String {
         let does = match self.code.as_str() {
-            "instance-retirement" => "retires",
-            "instance-stop" => "stops",
-            "instance-reboot" | "system-reboot" => "reboots",
-            _ => "maintains",
+            "instance-retirement" => "retire",
+            "instance-stop" => "stop",
+            "instance-reboot" | "system-reboot" => "reboot",
+            _ => "perform maintenance on",
         };
         let when = self.not_before.map(|at| format!(", not before {}", date(&at.to_zoned(TimeZone::UTC), now)));
-        format!("AWS {does} the machine of {} ({}){}", self.node, self.instance, when.unwrap_or_default())
+        format!("AWS will {does} the instance of {} ({}){}", self.node, self.instance, when.unwrap_or_default())
     }
 
-    /// What moves the node to another host before.
+    /// The command that moves the node to another host before the event.
     pub fn command(&self, cluster: &ClusterName) -> String {
         let (cluster, node) = (quoted(cluster.as_str()), quoted(self.node.as_str()));
         format!("esdb-rollout start --cluster {cluster} --strategy Ec2InstanceRestart --nodes {node}")
@@ -64,16 +65,16 @@ fn stream(cluster: &ClusterName) -> StreamName {
     StreamName(format!("updateWorkerAwsEvents-{cluster}"))
 }
 
-/// What cannot be read was written by a newer worker.
+/// Decodes the last record. One that cannot be decoded was written by a newer worker, and counts as empty.
 fn read(last: Option<&StoredEvent>) -> AwsEventsSeen {
     let last = last.filter(|last| last.event_type == SEEN);
     last.and_then(|last| serde_json::from_value(last.data.clone()).ok()).unwrap_or_default()
 }
 
-/// What AWS will do to the machines of a cluster, as a worker has seen it last.
+/// Returns the cluster's upcoming scheduled events, as a worker last recorded them.
 ///
 /// # Errors
-/// The store does not say.
+/// Fails if the stream cannot be read.
 pub async fn events_of_aws(
     log: &dyn EventLog,
     cluster: &ClusterName,
@@ -83,10 +84,10 @@ pub async fn events_of_aws(
     Ok(seen.events.into_iter().filter(|event| event.not_before.is_none_or(|at| at > now)).collect())
 }
 
-/// Asks EC2 what it will do to the machines of a cluster, and writes that down where it is news. Gives what nobody has written down before.
+/// Queries EC2 for the cluster's scheduled events and records them if they changed. Returns the newly recorded ones.
 ///
 /// # Errors
-/// Why it cannot be told.
+/// Returns a message if the survey, EC2 or the event store fails.
 pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> Result<Vec<AwsEvent>, String> {
     let Some(handle) = worker.clusters.get(cluster) else { return Ok(Vec::new()) };
     let seen = AwsEventsSeen { events: announced(handle).await? };
@@ -100,7 +101,7 @@ pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> R
     let event = encode_record(&stream, SEEN, &seen, last, &worker.writer, worker.clock.wall());
     match worker.log.append(&stream, Expected::after(last), vec![event.map_err(|error| error.to_string())?]).await {
         Ok(_) => Ok(seen.events.into_iter().filter(|event| !known.events.contains(event)).collect()),
-        // Another worker was quicker.
+        // Another worker recorded them first.
         Err(AppendError::Conflict { .. }) => Ok(Vec::new()),
         Err(error) => Err(error.to_string()),
     }
@@ -112,7 +113,7 @@ async fn announced(cluster: &ClusterHandle) -> Result<Vec<AwsEvent>, String> {
         return Err(missing.clone());
     }
     let known = found.members.values().map(|member| &member.instance.id).filter(|id| id.is_known());
-    // Nothing is to be done to them.
+    // The lists of types are empty because no instance will be changed.
     let asked = known.map(|id| (id.clone(), Vec::new())).collect();
     let events = cluster.fleet.inspect(&asked).await.events.unwrap_or_else(|| Ok(BTreeMap::new()));
     let events = events.map_err(|error| error.why)?;

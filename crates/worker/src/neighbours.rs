@@ -1,4 +1,4 @@
-//! Other clusters of the same configuration, and whether they run on the machines of the one that is to be changed.
+//! Detects instances that the cluster being updated shares with another configured cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,10 +11,10 @@ use crate::update::event::Reason;
 use crate::update::observed::Survey;
 use crate::update::plan::reason;
 
-/// Where the nodes of each other cluster listen, as far as the configuration says.
+/// The configured node addresses of each of the other clusters.
 pub type Neighbours = BTreeMap<ClusterName, BTreeSet<Address>>;
 
-/// The neighbours of a cluster among all that a worker knows.
+/// Collects the configured addresses of every cluster except `of`.
 pub fn neighbours(clusters: &BTreeMap<ClusterName, ClusterHandle>, of: &ClusterName) -> Neighbours {
     let addresses = |handle: &ClusterHandle| {
         let named = handle.nodes.values().filter_map(|node| node.address.clone());
@@ -23,8 +23,9 @@ pub fn neighbours(clusters: &BTreeMap<ClusterName, ClusterHandle>, of: &ClusterN
     clusters.iter().filter(|(name, _)| *name != of).map(|(name, handle)| (name.clone(), addresses(handle))).collect()
 }
 
-/// Finds machines that another cluster runs on as well: a stop would take a node from both, and only one of them is asked whether it can spare it.
-/// The very same node under another name of its cluster is kept apart by the tag on its instance.
+/// Finds instances that also run a node of another cluster. Stopping one would take a node from both clusters, but the
+/// pre-stop checks cover only one. The same cluster configured under a second name is not reported, because the
+/// fencing tag protects it.
 pub(super) async fn shared_machines(cluster: &ClusterHandle, neighbours: &Neighbours, survey: &Survey) -> Vec<Reason> {
     let mut looks = JoinSet::new();
     for (name, address) in neighbours.iter().flat_map(|(name, all)| all.iter().map(move |address| (name, address))) {

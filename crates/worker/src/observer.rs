@@ -1,4 +1,5 @@
-//! Looks at nodes and instances all the time, each in a task of its own: a node that does not answer must not slow the others down.
+//! Polls nodes and instances continuously. Each node has its own task, so that an unresponsive node cannot delay the
+//! others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,65 +20,67 @@ use crate::domain::watch::Answer;
 use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT, spread};
 
-/// How often to look.
+/// Polling intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cadence {
-    /// At each node.
+    /// The interval for each node's gossip.
     pub nodes: Duration,
-    /// At the instances.
+    /// The interval for describing the instances.
     pub instances: Duration,
-    /// Whether to ask the leader what it sent to whom.
+    /// Whether to poll the leader's replication statistics too.
     pub replication: bool,
 }
 
 impl Cadence {
-    /// A node is in hand: its entry lives for two seconds or less, and its first entry perhaps for 20 ms.
+    /// A node update is in progress. A gossip entry lasts two seconds or less, and a node's first one may last 20 ms.
     pub const BUSY: Cadence =
         Cadence { nodes: Duration::from_millis(250), instances: Duration::from_secs(10), replication: false };
-    /// A node is about to be taken, stopped, or let go, or its instance changes its state: what EC2 says must be fresh, and of tags said twice. It is
-    /// asked once a second, one call for all (its bucket refills by 20 a second).
+    /// A node is about to be selected, stopped or untagged, or its instance is changing state. EC2 data must be fresh,
+    /// and tags must be observed twice. One call per second covers all instances (EC2's rate limit is 20 per second).
     pub const TAKING: Cadence =
         Cadence { nodes: Duration::from_millis(250), instances: Duration::from_secs(1), replication: false };
-    /// A node comes back: its first entries tell whether its data came with it.
+    /// A node is rejoining. Its first gossip entries show whether it still has its data.
     pub const RETURNING: Cadence =
         Cadence { nodes: Duration::from_millis(100), instances: Duration::from_secs(5), replication: true };
-    /// Nothing is in hand: often enough to miss no refresh of two seconds.
+    /// No node update is in progress. This is still often enough to see every two-second gossip refresh.
     pub const IDLE: Cadence =
         Cadence { nodes: Duration::from_millis(500), instances: Duration::from_secs(15), replication: false };
 }
 
-/// Something that was seen.
+/// The result of one poll.
 #[derive(Clone, Debug)]
 pub(super) enum Sight {
-    /// A node's answer.
+    /// A node's gossip, or its failure to respond.
     Node(NodeName, Moment, Answer),
     /// A poll of a node failed in the TLS handshake.
     TlsError(NodeName, Moment, String),
-    /// The instances; perhaps the one in hand alone. `Err` with the reason.
+    /// The instances (possibly only the current node's), or the reason why EC2 did not describe them.
     Instances(Moment, Result<Vec<Instance>, String>),
-    /// The leader's word on its replicas.
+    /// The leader's replication statistics.
     Replication(Moment, Vec<ReplicaSubscription>),
-    /// The leader's word on the projections, which it alone runs.
+    /// The status of the projections, which run only on the leader.
     Projections(ProcessId, BTreeMap<String, String>),
-    /// For how long a node's process had run at that moment.
+    /// The uptime of a node's process at the given moment.
     Age(NodeName, ProcessId, Moment, Duration),
-    /// The disk on which a node's process has its database.
+    /// The disk that holds the database of a node's process.
     Disk(NodeName, ProcessId, Disk),
 }
 
-/// Rest before the leader is asked for its projections again: one that does not come up after a change of leader stands still for good.
+/// The interval for polling the leader's projections. A projection that fails to start after a leader change stays
+/// stopped.
 const PROJECTIONS_EVERY: Duration = Duration::from_secs(15);
 
-/// The longest rest before a node that gives no answer is asked again of its process and its disk. The first is a second: the next stop may be near.
+/// The maximum backoff for querying a node's uptime and disk. The first delay is only a second, because the next stop
+/// may be imminent.
 const START_EVERY: Duration = Duration::from_secs(15);
 
-/// Who leads, and where it listens.
+/// The leader's process id and address.
 pub(super) type Leader = (ProcessId, Address);
 
-/// The eyes of one driver. Dropping it closes them.
+/// The polling tasks of one driver. Dropping the observer stops them.
 pub(super) struct Observer {
     _tasks: JoinSet<()>,
-    /// What was seen.
+    /// The poll results, in order of arrival.
     pub sights: mpsc::Receiver<Sight>,
     cadence: watch::Sender<Cadence>,
     in_hand: watch::Sender<Option<InstanceId>>,
@@ -86,7 +89,7 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    /// Opens its eyes.
+    /// Starts the polling tasks.
     pub fn new(
         nodes: BTreeMap<NodeName, Address>,
         instances: Vec<InstanceId>,
@@ -109,30 +112,30 @@ impl Observer {
         Self { _tasks: tasks, sights, cadence, in_hand, leader, look_now }
     }
 
-    /// Says who leads, as far as that is known.
+    /// Sets the leader whose projections are polled. `None` keeps the previous one.
     pub fn set_leader(&self, leader: Option<Leader>) {
         if leader.is_some() {
             tell(&self.leader, leader);
         }
     }
 
-    /// Sets how often to look.
+    /// Sets the polling intervals.
     pub fn set_cadence(&self, cadence: Cadence) {
         tell(&self.cadence, cadence);
     }
 
-    /// Says whose instance must be seen, whatever becomes of the others.
+    /// Sets the instance that is described on its own if describing all of them fails.
     pub fn set_in_hand(&self, instance: Option<&InstanceId>) {
         tell(&self.in_hand, instance.cloned());
     }
 
-    /// Describes the instances at once.
+    /// Describes the instances immediately.
     pub fn look_at_instances_now(&self) {
         self.look_now.notify_one();
     }
 }
 
-/// What is known already wakes nobody.
+/// Publishes a value, waking the receivers only if it changed.
 fn tell<T: PartialEq>(whom: &watch::Sender<T>, what: T) {
     whom.send_if_modified(|known| {
         let is_new = *known != what;
@@ -141,25 +144,25 @@ fn tell<T: PartialEq>(whom: &watch::Sender<T>, what: T) {
     });
 }
 
-/// Rests, but for news.
+/// Sleeps for `duration`, or until the watched value changes.
 async fn pause<T>(duration: Duration, news: &mut watch::Receiver<T>) {
     tokio::select! {
         () = tokio::time::sleep(duration) => {}
         changed = news.changed() => {
             if changed.is_err() {
-                // The observer is gone, and this task is about to be.
+                // The observer was dropped, so this task is about to be aborted.
                 std::future::pending::<()>().await;
             }
         }
     }
 }
 
-/// An answer, unless it took longer than it may: then this process did not run meanwhile, and what it says is of before.
+/// Rejects a response that took longer than its timeout. That means this process was suspended, so the data is stale.
 fn in_time<T>(answer: T, took: Duration, within: Duration) -> Result<T, String> {
-    if took <= within { Ok(answer) } else { Err(format!("its answer is {} s old", took.as_secs())) }
+    if took <= within { Ok(answer) } else { Err(format!("the response is {} s old", took.as_secs())) }
 }
 
-/// Looks at one node, and tells what it sees. That fails only when nobody looks any more.
+/// Polls one node. Send errors are ignored because they occur only after the observer is dropped.
 #[derive(Clone)]
 struct Eye {
     node: NodeName,
@@ -170,7 +173,7 @@ struct Eye {
 
 impl Eye {
     async fn watch(self, clock: Arc<dyn Clock>, mut cadence: watch::Receiver<Cadence>) {
-        // Asks each process what it tells but once, while this goes on looking. It ends with this task.
+        // A subtask queries each process's uptime and disk once, while polling continues. It ends with this task.
         let mut asked: Option<(ProcessId, JoinSet<()>)> = None;
         loop {
             let now = *cadence.borrow_and_update();
@@ -179,9 +182,9 @@ impl Eye {
             let tls_failed = matches!(polled, Ok(Err(NodeError::Tls { .. })));
             let answer = match polled {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
-                Err(_) => Err(format!("no answer within {} s", NODE_CALL_TIMEOUT.as_secs())),
+                Err(_) => Err(format!("no response within {} s", NODE_CALL_TIMEOUT.as_secs())),
             };
-            // What a view says was true no later than now: whatever is asked after it may take seconds, of a node that froze meanwhile.
+            // Timestamp the view now, because the calls below can take seconds if the node hangs.
             let at = clock.now();
             let answer = answer.and_then(|view| in_time(view, at.since(began), NODE_CALL_TIMEOUT));
             let own = answer.as_ref().ok().and_then(View::own).cloned();
@@ -193,7 +196,7 @@ impl Eye {
             };
             _ = self.out.send(seen).await;
             if let Some(own) = own.filter(|own| asked.as_ref().is_none_or(|(process, _)| *process != own.process)) {
-                // Of the processes after the first it is seen when they begin.
+                // Only the first process needs an uptime query. The start of later ones is observed directly.
                 let (process, is_first) = (own.process, asked.is_none());
                 let mut asks = JoinSet::new();
                 asks.spawn(self.clone().ask_process(at, own, is_first));
@@ -204,12 +207,13 @@ impl Eye {
                 && let Ok(view) = answer
                 && let Ok(live) = self.admin.live(&self.address).await
             {
-                // The same view once more, still as old as it is.
+                // Send the view again with the liveness result, keeping its original timestamp.
                 let alive = Answer::View { view, live: Some(live) };
                 _ = self.out.send(Sight::Node(self.node.clone(), at, alive)).await;
             }
             if now.replication && state == Some(NodeState::Leader) {
-                // Bytes sent only grow. Told of a moment too early they are too many, and a refill looks larger than it is, never smaller.
+                // Timestamp before the call. The count of bytes sent only grows, so an early timestamp can overestimate
+                // how much the node had to replicate, but never underestimate it.
                 let asked = clock.now();
                 if let Ok(subscriptions) = self.admin.replication(&self.address).await {
                     _ = self.out.send(Sight::Replication(asked, subscriptions)).await;
@@ -220,14 +224,15 @@ impl Eye {
         }
     }
 
-    /// Asks a process, until it says so, for how long it had run when it was heard, and on which disk its database lies. One that starts without its
-    /// data knows no user yet, and denies the answer.
+    /// Queries a process for its uptime at `at` and for its database disk, retrying until it responds. A node that
+    /// starts without its data has no users yet, and denies these requests at first.
     async fn ask_process(self, at: Moment, heard: MemberEntry, mut asks_age: bool) {
         let (mut asks_disk, mut rest) = (true, Duration::from_secs(1));
         loop {
             if asks_age && let Some(began) = told(&self.address, self.admin.process_start(&self.address)).await {
                 asks_age = false;
-                // Both moments are the node's own word: no two clocks are compared, and a proxy in between writes a `Date` of its own.
+                // Both times come from the node, so no two clocks are compared. The HTTP `Date` header is not used,
+                // because a proxy may write its own.
                 let now = heard.time_stamp.parse::<jiff::Timestamp>().ok();
                 let ran_for = began.zip(now).and_then(|(began, now)| now.duration_since(began).try_into().ok());
                 if let Some(ran_for) = ran_for {
@@ -247,7 +252,8 @@ impl Eye {
     }
 }
 
-/// Asks whoever leads for its projections. A task of its own: where their subsystem hangs, the leader answers all else.
+/// Polls the leader's projections. This is a separate task because the projection subsystem can hang while the leader
+/// responds to everything else.
 async fn watch_projections(
     mut leads: watch::Receiver<Option<Leader>>,
     admin: Arc<dyn ClusterAdmin>,
@@ -264,13 +270,13 @@ async fn watch_projections(
     }
 }
 
-/// The instances to look at.
+/// The instances to poll.
 struct Ids {
     all: Vec<InstanceId>,
     in_hand: watch::Receiver<Option<InstanceId>>,
 }
 
-/// What EC2 says of these instances, or why it says nothing.
+/// Describes the instances, within the EC2 call timeout.
 async fn described(
     ids: &[InstanceId],
     fleet: &dyn Fleet,
@@ -280,7 +286,7 @@ async fn described(
     let found = match timeout(EC2_CALL_TIMEOUT, fleet.describe(ids)).await {
         Ok(found) => found.map_err(|error| (error.class, error.to_string()))?,
         Err(_) => {
-            let why = format!("EC2 did not answer within {} s", EC2_CALL_TIMEOUT.as_secs());
+            let why = format!("EC2 did not respond within {} s", EC2_CALL_TIMEOUT.as_secs());
             return Err((CallClass::Unknown, why));
         }
     };
@@ -300,7 +306,7 @@ async fn watch_instances(
         let now = *cadence.borrow_and_update();
         let mut found = described(&ids.all, &*fleet, &*clock).await;
         let in_hand = ids.in_hand.borrow().clone();
-        // A fault of EC2's own may be one of a single zone: one that is impaired may keep it from describing any beside its own.
+        // An impaired availability zone can fail a call that spans zones, so try the current node's instance alone.
         if let (Err((CallClass::Unknown, _)), Some(in_hand)) = (&found, in_hand)
             && let Ok(alone) = described(&[in_hand], &*fleet, &*clock).await
             && !alone.is_empty()
@@ -313,7 +319,7 @@ async fn watch_instances(
         );
         failures = if slow_down { (failures + 1).min(5) } else { 0 };
         _ = out.send(Sight::Instances(clock.now(), found.map_err(|(_, why)| why))).await;
-        // EC2's bucket is one for the whole account: whoever was throttled at one moment must not come back at one moment.
+        // The whole account shares EC2's rate limit, so callers that were throttled together must not retry together.
         let rest = match ids.all.first() {
             Some(id) if failures > 0 => spread(now.instances * (1 + failures), id, failures),
             Some(_) | None => now.instances,
@@ -338,7 +344,7 @@ mod tests {
     use crate::domain::watch::{ANSWER_MAX_AGE, ClusterWatch};
     use crate::ports::SystemClock;
 
-    /// A leader that answers `/gossip` once, after 200 ms, and freezes.
+    /// A leader that responds to `/gossip` once, after 200 ms, and then hangs.
     #[derive(Default)]
     struct Freezes(std::sync::atomic::AtomicBool);
 
@@ -412,16 +418,16 @@ mod tests {
         let _looks = tokio::spawn(eye.watch(clock.clone(), cadence));
         let answered = Moment(Duration::from_millis(200));
 
-        let Some(Sight::Node(_, at, answer)) = sights.recv().await else { panic!("its view comes first") };
-        assert_eq!((at, clock.now()), (answered, answered), "at once, and of that moment");
+        let Some(Sight::Node(_, at, answer)) = sights.recv().await else { panic!("expected the gossip view first") };
+        assert_eq!((at, clock.now()), (answered, answered), "sent immediately, with the response time");
         let mut watch = ClusterWatch::new([node.clone()]);
         watch.absorb(&node, at, answer);
         let track = watch.node(&node).unwrap();
         let limit = answered.after(ANSWER_MAX_AGE);
         assert!(track.own(limit).is_some() && track.own(limit.after(Duration::from_millis(1))).is_none());
 
-        let Some(Sight::Replication(at, _)) = sights.recv().await else { panic!("then what it sent to whom") };
-        assert_eq!(at, answered.after(CALL), "of the moment at which that was asked");
-        let Some(Sight::Node(_, _, Answer::Silent { .. })) = sights.recv().await else { panic!("then nothing") };
+        let Some(Sight::Replication(at, _)) = sights.recv().await else { panic!("expected replication statistics") };
+        assert_eq!(at, answered.after(CALL), "timestamped before the call");
+        let Some(Sight::Node(_, _, Answer::Silent { .. })) = sights.recv().await else { panic!("expected a timeout") };
     }
 }

@@ -1,4 +1,4 @@
-//! The machine that this worker runs on: it must not stop that one.
+//! Detects whether the worker runs on a given instance, because a worker must not stop its own machine.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use crate::domain::instance::Instance;
 use crate::ports::Fleet;
 
-/// Whether an instance is the machine that this worker runs on: by its id, where that is known, else by its addresses. `None` where neither
-/// tells, and the worker runs on some instance: in a container with a network of its own, the machine's addresses are not seen.
+/// Whether the worker runs on this instance, by instance id if known and by address otherwise. Returns `None` if the
+/// worker runs on an unidentified instance and no address matches, because a container with its own network cannot see
+/// the host's addresses.
 pub(super) fn is_own_machine(fleet: &dyn Fleet, instance: &Instance) -> Option<bool> {
     match fleet.own_instance() {
         Some(own) => Some(*own == instance.id),
@@ -17,15 +18,15 @@ pub(super) fn is_own_machine(fleet: &dyn Fleet, instance: &Instance) -> Option<b
     }
 }
 
-/// Whether an address belongs to this machine: what it sends there, it sends from that same address.
+/// Whether an address belongs to this machine, which is the case if packets to it would have it as their source.
 ///
-/// Loopback belongs to every machine, and proves nothing. Nor does a socket that can be bound to the address: beside keepalived (`ip_nonlocal_bind`)
-/// one can be bound to any.
+/// Loopback proves nothing, because every machine has it. Neither does a successful bind, because with
+/// `ip_nonlocal_bind` (as keepalived uses) a socket can bind to any address.
 fn is_own_address(ip: IpAddr) -> bool {
     !ip.is_loopback() && !ip.is_unspecified() && sent_from(ip).is_ok_and(|own| own == ip)
 }
 
-/// The address from which this machine would send there. Nothing is sent: a datagram's socket is connected by a look at the routes.
+/// The source address for packets to `ip`. Nothing is sent: connecting a UDP socket only looks up the route.
 fn sent_from(ip: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
@@ -37,12 +38,12 @@ fn sent_from(ip: IpAddr) -> io::Result<IpAddr> {
 mod tests {
     use super::*;
 
-    /// Fails with a bind as proof where `ip_nonlocal_bind` is set.
+    /// An implementation that relied on `bind` would fail this test on a host with `ip_nonlocal_bind`.
     #[test]
     fn an_address_is_the_machines_own_where_it_sends_from_it_and_nobody_elses_is() {
         for other in ["198.51.100.1", "2001:db8::1"].map(|ip| ip.parse::<IpAddr>().unwrap()) {
             assert!(!is_own_address(other), "{other}");
-            // Without any route there is no address to try.
+            // A host with no route has no source address to test.
             if let Ok(own) = sent_from(other) {
                 assert!(is_own_address(own), "{own}");
             }

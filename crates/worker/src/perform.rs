@@ -1,11 +1,11 @@
-//! Makes one call and says what became of it.
+//! Makes a single call to a node or to EC2, with a timeout, and classifies its outcome.
 
 use crate::domain::ids::Address;
 use crate::ports::{CallClass, ClusterAdmin, Fleet, FleetError, NodeError};
 use crate::update::action::{Again, Call, CallOutcome};
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 
-/// Makes the call, within its time-out.
+/// Makes one call of the node lifecycle.
 pub(super) async fn perform(call: &Call, admin: &dyn ClusterAdmin, fleet: &dyn Fleet) -> CallOutcome {
     match call {
         Call::SetPriority { address, priority } => node(admin.set_priority(address, *priority)).await,
@@ -19,12 +19,12 @@ pub(super) async fn perform(call: &Call, admin: &dyn ClusterAdmin, fleet: &dyn F
     }
 }
 
-/// What a node says of itself, if it does so in time.
+/// Runs a best-effort query of a node. Logs the failure and returns `None` on an error or timeout.
 pub(super) async fn told<T>(node: &Address, answer: impl Future<Output = Result<T, NodeError>>) -> Option<T> {
     match tokio::time::timeout(NODE_CALL_TIMEOUT, answer).await {
         Ok(Ok(said)) => return Some(said),
-        Ok(Err(error)) => tracing::debug!(%error, "what the node was asked for is not known"),
-        Err(_) => tracing::debug!(%node, "the node does not answer in time"),
+        Ok(Err(error)) => tracing::debug!(%error, "node query failed"),
+        Err(_) => tracing::debug!(%node, "node query timed out"),
     }
     None
 }
@@ -33,7 +33,7 @@ pub(super) async fn node(call: impl Future<Output = Result<(), NodeError>>) -> C
     node_call(call).await.err().unwrap_or(CallOutcome::Accepted { request_id: None })
 }
 
-/// Makes a call to a node, within its time-out. `Err`: it was refused, or its outcome is unknown.
+/// Calls a node, with a timeout. `Err` means that the call was refused or its outcome is unknown.
 pub(super) async fn node_call<T>(call: impl Future<Output = Result<T, NodeError>>) -> Result<T, CallOutcome> {
     Err(match tokio::time::timeout(NODE_CALL_TIMEOUT, call).await {
         Ok(Ok(answer)) => return Ok(answer),
@@ -58,17 +58,17 @@ pub(super) async fn node_call<T>(call: impl Future<Output = Result<T, NodeError>
                 },
             }
         }
-        Err(_) => CallOutcome::Unknown { message: format!("no answer within {} s", NODE_CALL_TIMEOUT.as_secs()) },
+        Err(_) => CallOutcome::Unknown { message: format!("no response within {} s", NODE_CALL_TIMEOUT.as_secs()) },
     })
 }
 
-/// Makes a call to EC2, within its time-out.
+/// Calls EC2, with a timeout.
 pub(super) async fn ec2(call: impl Future<Output = Result<crate::ports::Done, FleetError>>) -> CallOutcome {
     match tokio::time::timeout(EC2_CALL_TIMEOUT, call).await {
         Ok(Ok(done)) => CallOutcome::Accepted { request_id: done.request_id },
         Ok(Err(error)) => {
             let again = match error.class {
-                // No answer is no refusal, nor is a fault.
+                // After a lost response or an internal EC2 error, the call may still have taken effect.
                 CallClass::Unknown => return CallOutcome::Unknown { message: error.to_string() },
                 CallClass::Retry | CallClass::Wait => Again::Soon,
                 CallClass::Capacity => Again::WithCapacity,
@@ -78,7 +78,7 @@ pub(super) async fn ec2(call: impl Future<Output = Result<crate::ports::Done, Fl
             CallOutcome::Refused { code: error.code, message: error.message, again }
         }
         Err(_) => {
-            CallOutcome::Unknown { message: format!("EC2 did not answer within {} s", EC2_CALL_TIMEOUT.as_secs()) }
+            CallOutcome::Unknown { message: format!("EC2 did not respond within {} s", EC2_CALL_TIMEOUT.as_secs()) }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Looks at a cluster as a worker would before it admits and plans an update, and does nothing.
+//! Runs the admission and preflight checks for a request as a worker would, without changing anything.
 
 use std::time::Duration;
 
@@ -16,24 +16,24 @@ use crate::update::observed::{Observed, StoreSeen, Survey};
 use crate::update::plan::{Assessment, Waiver};
 use crate::update::state::State;
 
-/// Rest between two looks at what has been seen.
+/// The interval at which the observations are evaluated.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The update of a request that has not been made.
+/// A placeholder id for the previewed update, which does not exist.
 const NOBODY: UpdateId = UpdateId(uuid::Uuid::nil());
 
-/// What came of looking: what a worker would find, and the survey it rests on.
+/// The result of previewing a request.
 #[derive(Clone, Debug)]
 pub struct Preview {
-    /// What speaks against the request itself, and against its turn among the updates of its cluster.
+    /// The reasons why the request is invalid or cannot be admitted.
     pub refused: Vec<Reason>,
-    /// What was found.
+    /// The results of the preflight checks.
     pub assessment: Assessment,
-    /// What it rests on.
+    /// The survey on which the checks are based.
     pub survey: Survey,
 }
 
-/// Looks until everything has been seen, or for as long as a worker would before it gives up.
+/// Observes the cluster until the checks have all their inputs, or until a worker would time out.
 pub async fn preview(
     cluster: &ClusterHandle,
     log: &dyn EventLog,
@@ -44,7 +44,7 @@ pub async fn preview(
     preview_among(cluster, &Neighbours::new(), log, clock, request, waivers).await
 }
 
-/// The same, where other clusters are known, which may run on the same machines.
+/// Like [`preview`], and also checks for instances shared with the other clusters in `neighbours`.
 pub async fn preview_among(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
@@ -56,7 +56,7 @@ pub async fn preview_among(
     preview_for(cluster, neighbours, log, clock, &ResolvedSpec::of_request(request), request, waivers).await
 }
 
-/// The same, for any operation.
+/// Like [`preview_among`], for any operation.
 pub async fn preview_for(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
@@ -77,9 +77,9 @@ pub async fn preview_for(
             sights.absorb(sight, &state, &*cluster.fleet);
         }
         let observed = Observed {
-            // Nobody's: nothing is held, and nothing is done.
+            // A placeholder, because a preview holds no lease and makes no changes.
             me: Incarnation(uuid::Uuid::nil()),
-            // By the time that it begins, what is ahead of it has ended and taken its tag away.
+            // Accept the tag of the update ahead, which will have removed it by the time this one starts.
             update: ahead.unwrap_or(NOBODY),
             watch: &sights.watch,
             instances: &sights.instances,
@@ -108,7 +108,7 @@ pub async fn preview_for(
     }
 }
 
-/// What speaks against a request before the cluster is looked at, and the update that ends before it begins.
+/// Returns the reasons why the request would not be admitted, and the update that must finish before it starts.
 async fn place(
     cluster: &ClusterHandle,
     log: &dyn EventLog,
@@ -140,8 +140,8 @@ fn not_read(error: &ReadError) -> Reason {
     Reason {
         code: "storeNotRead".into(),
         found: error.to_string(),
-        wanted: "the updates of the cluster: a worker admits nothing while the store does not tell them".into(),
-        remedy: "check the connection string, the network, that the store has a leader, and the user's rights, and ask again"
+        wanted: "access to the cluster's updates: a worker admits no request until it can read them".into(),
+        remedy: "check the connection string, the network, the user's permissions and that the event store has a leader, then try again"
             .into(),
     }
 }

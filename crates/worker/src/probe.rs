@@ -1,7 +1,8 @@
-//! A client of a cluster that writes to it all the time, to see what becomes of its writes.
+//! The write probe: a client that writes to a cluster continuously to measure its write availability.
 //!
-//! It writes one event after the other to a small stream of its own, and looks whether each stands there. Behind the port somebody follows the leader,
-//! and rests between two tries, so that an election is not disturbed.
+//! The probe appends one event at a time to its own small stream, and verifies that each can be read back. The
+//! [`EventLog`] adapter follows the leader and backs off between retries, so that the probe does not disturb an
+//! election.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -19,53 +20,54 @@ use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, StoredEvent};
 
-/// From one write to the next.
+/// The interval between writes.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// The same where it may go on for days.
+/// The interval between writes at the reduced rate, for waits that can last for days.
 const SELDOM: Duration = Duration::from_secs(1);
 
-/// Events that its stream keeps.
+/// The `$maxCount` of the probe's stream.
 const KEPT: u64 = 1000;
 
-/// Acknowledged events that are looked for at a time: fewer than are kept, so that none is missed that was only old.
+/// The maximum number of writes awaiting verification. It is below the stream's `$maxCount`, so that an expired event
+/// is not counted as lost.
 const LOOKED_FOR: usize = 500;
 
-/// From one look at them to the next.
+/// The interval between verification reads.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What was acknowledged and does not show for so long is gone.
+/// An acknowledged write that is not readable within this time counts as lost.
 const SHOWS_WITHIN: Duration = Duration::from_secs(10);
 
-/// A client needs a moment to connect: what its first write waits beyond that counts.
+/// The time allowed for connecting. Only the first write's wait beyond this counts as a write gap.
 const CONNECTS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Rest after a call that failed, for which the store's client has tried for seconds.
+/// The delay after a failed probe call. The event store client has already retried for seconds.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Stored type of what it writes.
+/// The event type that the probe writes.
 const PROBE_WRITTEN: &str = "ProbeWritten";
 
-/// An event that was acknowledged.
+/// A write that awaits verification.
 struct AcknowledgedWrite {
     id: Uuid,
     revision: Revision,
     at: Moment,
 }
 
-/// What it has seen.
+/// The probe's measurements.
 #[derive(Default)]
 struct ProbeFindings {
     all: ProbedWrites,
-    /// Since it was last asked for news.
+    /// The measurements since the last call to [`Probe::news`].
     news: ProbedWrites,
-    /// Since when the write that is under way waits.
+    /// When the write in flight started to wait.
     waits: Option<(Moment, jiff::Timestamp)>,
-    /// From when on a wait counts: the first acknowledgement, or the end of the time to connect.
+    /// When measurement starts: at the first acknowledgement, or when the time allowed for connecting ends.
     measures_from: Option<jiff::Timestamp>,
-    /// What is still to be found in the stream.
+    /// The acknowledged writes that have not been read back yet.
     written: VecDeque<AcknowledgedWrite>,
-    /// What the last call met, if it failed.
+    /// The last error, until a write succeeds.
     trouble: Option<String>,
 }
 
@@ -75,7 +77,7 @@ impl ProbeFindings {
         add(&mut self.news);
     }
 
-    /// With the write that is under way, which has waited until now.
+    /// Adds the wait so far of the write in flight to `seen`.
     fn until(&self, mut seen: ProbedWrites, now: Moment) -> ProbedWrites {
         if let Some((since, at)) = self.waits {
             seen.waited(now.since(since).as_secs_f64(), Some(at));
@@ -83,7 +85,7 @@ impl ProbeFindings {
         seen
     }
 
-    /// Compares what was acknowledged with what stood there when that was asked.
+    /// Counts lost and duplicated writes by comparing the acknowledged ones with a read that started at `asked`.
     fn compare(&mut self, there: &[StoredEvent], asked: Moment) {
         let due = self.written.iter().take_while(|written| asked.since(written.at) >= LOOK_EVERY).count();
         let mut later = VecDeque::new();
@@ -99,7 +101,7 @@ impl ProbeFindings {
     }
 }
 
-/// A client that writes for as long as this lives.
+/// A running write probe. Dropping it stops the writes.
 pub struct Probe {
     client: Arc<Client>,
     _tasks: JoinSet<()>,
@@ -109,14 +111,14 @@ struct Client {
     log: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
     stream: StreamName,
-    /// Makes the ids of its events.
+    /// The namespace from which event ids are derived.
     life: Uuid,
     writes_seldom: AtomicBool,
     sight: Mutex<ProbeFindings>,
 }
 
 impl Probe {
-    /// Begins to write to a cluster, under a name that no other probe has there. `life` is of this probe alone.
+    /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `life` unique to this run.
     pub fn start(cluster: Arc<dyn EventLog>, clock: Arc<dyn Clock>, name: &str, life: Uuid) -> Self {
         let stream = StreamName(format!("probeWrites-{name}"));
         let (writes_seldom, sight) = (AtomicBool::default(), Mutex::default());
@@ -127,30 +129,30 @@ impl Probe {
         Self { client, _tasks: tasks }
     }
 
-    /// Has it write once a second, or ten times as often, as at first.
+    /// Switches between about one write per second (`true`) and the initial ten per second.
     pub fn write_seldom(&self, seldom: bool) {
         self.client.writes_seldom.store(seldom, Ordering::Relaxed);
     }
 
-    /// What it has seen so far.
+    /// All measurements so far.
     pub fn seen(&self) -> ProbedWrites {
         let sight = self.client.sight();
         sight.until(sight.all.clone(), self.client.clock.now())
     }
 
-    /// What it has seen since this was asked last. A write that waits still is told of each time, with all that it has waited.
+    /// The measurements since the last call. A write that is still in flight is included each time, with its full wait.
     pub fn news(&self) -> ProbedWrites {
         let mut sight = self.client.sight();
         let news = std::mem::take(&mut sight.news);
         sight.until(news, self.client.clock.now())
     }
 
-    /// From when on it measures. That is in the future while it may still be connecting.
+    /// When measurement starts. This is in the future while the probe may still be connecting.
     pub(crate) fn measures_from(&self) -> Option<jiff::Timestamp> {
         self.client.sight().measures_from
     }
 
-    /// What keeps it from writing or reading, if anything does now.
+    /// The error that currently prevents the probe from writing or reading, if any.
     pub fn trouble(&self) -> Option<String> {
         self.client.sight().trouble.clone()
     }
@@ -162,7 +164,7 @@ impl Client {
     }
 
     async fn failed(&self, error: impl Display) {
-        tracing::debug!(%error, "a call of the probe failed");
+        tracing::debug!(%error, "write probe call failed");
         {
             let mut sight = self.sight();
             sight.note(|writes| writes.errors += 1);
@@ -171,7 +173,7 @@ impl Client {
         sleep(PAUSE).await;
     }
 
-    /// The last event of its stream.
+    /// Reads the last event of the probe's stream, retrying until the read succeeds.
     async fn last(&self) -> Option<StoredEvent> {
         loop {
             match self.log.read_last(&self.stream).await {
@@ -185,7 +187,7 @@ impl Client {
         let (now, wall) = (self.clock.now().after(CONNECTS_WITHIN), self.clock.wall() + CONNECTS_WITHIN);
         self.sight().waits = Some((now, wall));
         self.sight().measures_from = Some(wall);
-        // Nothing is written before it is known that little of it is kept.
+        // Limit the stream's length before writing anything to it.
         while let Err(error) = self.log.set_max_count(&self.stream, KEPT).await {
             self.failed(error).await;
         }
@@ -204,14 +206,14 @@ impl Client {
         }
     }
 
-    /// Appends an event, again and again until that is acknowledged, and gives its revision.
+    /// Appends an event, retrying until it is acknowledged, and returns its revision.
     async fn append(&self, id: Uuid, number: u64, mut last: Option<Revision>) -> Revision {
         let data = json!({ "number": number });
         let event = NewEvent { id, event_type: PROBE_WRITTEN.into(), data, metadata: Value::Null };
         let revision = loop {
             match self.log.append(&self.stream, Expected::after(last), vec![event.clone()]).await {
                 Ok(appended) => break appended.last,
-                // Another probe of that name writes there as well; or what was acknowledged is gone, which a look at the stream tells.
+                // Either another probe has this name, or an acknowledged write was lost, which verification detects.
                 Err(AppendError::Conflict { .. }) => match self.last().await {
                     Some(there) if there.id == id => break there.revision,
                     there => last = there.map(|event| event.revision),
@@ -235,7 +237,7 @@ impl Client {
         revision
     }
 
-    /// Looks whether what was acknowledged stands there.
+    /// Periodically verifies that the acknowledged writes are in the stream.
     async fn read_back(self: Arc<Self>) {
         loop {
             sleep(LOOK_EVERY).await;
@@ -276,7 +278,7 @@ mod tests {
             at: at(n as u64),
         });
         let mut sight = ProbeFindings { written: written.collect(), ..ProbeFindings::default() };
-        // The third does not show, and the fourth was acknowledged after that was asked.
+        // The third write is missing, and the fourth is too recent for this read.
         sight.compare(&[stored(1), stored(2), stored(2)], at(4));
         assert_eq!((sight.all.missing, sight.all.doubled, sight.written.len()), (0, 1, 2));
         sight.compare(&[stored(4)], at(13));

@@ -1,9 +1,9 @@
-//! Which admitted updates may begin now: the oldest first, as many as may run at a time over all clusters, and none while too many have
-//! failed in a row. Computed from the streams at each look; nothing is kept that they do not say.
+//! Decides which admitted updates may start: oldest first, up to the concurrency limit across all clusters, and none
+//! after too many consecutive failures. The queue is derived entirely from the streams.
 //!
-//! An update's place is the position of its admission in the whole log. The log is committed in order. So a worker that has seen an admission, and
-//! reads the other admission streams *after that*, sees every admission ahead of it. Two workers that begin two updates at one moment never exceed the
-//! limit, and need no lock.
+//! Updates are ordered by the position of their admission in `$all`, which is committed in order. A worker that sees
+//! an admission and *then* reads the other admission streams therefore sees every earlier admission. As a result, two
+//! workers that start updates at the same time never exceed the limit, and need no lock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -19,33 +19,33 @@ use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
 use crate::update::event::AdmissionEvent;
 use crate::update::state::End;
 
-/// Stream of [`FailuresReviewed`].
+/// The stream of [`FailuresReviewed`] events.
 pub const REVIEW_STREAM: &str = "updateFailures";
-/// Stored type of [`FailuresReviewed`].
+/// The event type of [`FailuresReviewed`].
 pub const REVIEWED: &str = "FailuresReviewed";
 
-/// Releases of one cluster that are remembered: as many failures in a row can be counted.
+/// The number of releases remembered per cluster, which limits how many consecutive failures can be counted.
 const RELEASES_MAX: usize = 32;
 
-/// A person has looked at the updates that failed before this event: they are not held against new ones any more.
+/// An operator reviewed the updates that failed before this event, so they no longer block new updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailuresReviewed {
-    /// Who.
+    /// The operator who reviewed the failures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// What was found.
+    /// The operator's note on the review.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// How much is done at a time.
+/// A worker's concurrency and failure limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Updates that one worker has in hand.
+    /// The maximum number of updates that one worker runs at a time.
     pub own: usize,
-    /// Updates that run over all clusters that the worker knows.
+    /// The maximum number of updates that run at a time across all of the worker's clusters.
     pub fleet: usize,
-    /// Failed updates in a row after which no new one begins.
+    /// The number of consecutive failed updates after which no new update starts.
     pub failures: Option<usize>,
 }
 
@@ -55,7 +55,7 @@ impl Default for Limits {
     }
 }
 
-/// Where something stands in the whole log. A store too old to say positions (before 22.10) is believed its calendar.
+/// The order of an event in `$all`. Servers before 22.10 report no positions, so their timestamps are used instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     position: Option<Position>,
@@ -69,22 +69,22 @@ impl Place {
     }
 }
 
-/// Why an admitted update does not begin yet.
+/// The reason why an admitted update cannot start yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WhyQueued {
-    /// As many as may run at a time are ahead of it.
+    /// The updates ahead of it use up the concurrency limit.
     Room {
-        /// How many are ahead of it.
+        /// The number of unfinished updates that were admitted earlier.
         ahead: usize,
-        /// How many may run at a time.
+        /// The concurrency limit.
         limit: usize,
     },
     /// Too many updates have failed in a row.
     Failures {
-        /// How many.
+        /// The number of consecutive failures.
         failed: usize,
     },
-    /// Its admission does not stand, or not any more.
+    /// The update is not admitted, or has been released.
     NotAdmitted,
 }
 
@@ -92,13 +92,13 @@ impl fmt::Display for WhyQueued {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             WhyQueued::Room { ahead, limit } => {
-                write!(f, "{ahead} updates are ahead of it, and {limit} may run at a time over all clusters")
+                write!(f, "{ahead} updates are ahead of it, and {limit} may run at a time across all clusters")
             }
             WhyQueued::Failures { failed } => write!(
                 f,
-                "the last {failed} updates failed: look at them, then `esdb-rollout resume --after-failures` lets new ones begin"
+                "the last {failed} updates failed: review them, then run `esdb-rollout resume --after-failures` to allow new updates"
             ),
-            WhyQueued::NotAdmitted => f.write_str("its admission does not stand"),
+            WhyQueued::NotAdmitted => f.write_str("the update is not admitted"),
         }
     }
 }
@@ -107,7 +107,7 @@ impl fmt::Display for WhyQueued {
 struct ClusterQueue {
     last: Option<Revision>,
     active: Option<(Place, UpdateId)>,
-    /// The latest, oldest first.
+    /// The most recent releases, oldest first.
     released: VecDeque<(Place, UpdateId)>,
 }
 
@@ -134,19 +134,19 @@ impl ClusterQueue {
 #[derive(Debug, Default)]
 pub struct Queue {
     clusters: BTreeMap<ClusterName, ClusterQueue>,
-    /// Updates that nobody can go on with, since the store does not hold their streams. They hold their own clusters, and nobody else up.
+    /// Updates that cannot continue because their streams are gone. They block only their own clusters.
     set_aside: BTreeSet<UpdateId>,
-    /// Reads that have begun: told to those who wait for their turn to read.
+    /// The number of reads started. It is shared so that callers can sample it before they lock the queue.
     begun: Arc<AtomicU64>,
-    /// The last read that reached every cluster, by its number.
+    /// The sequence number of the last read that covered every cluster.
     complete: u64,
 }
 
 impl Queue {
-    /// Reads the admission streams of these clusters on.
+    /// Reads new events from the admission streams of these clusters.
     ///
     /// # Errors
-    /// The first stream that could not be read; the others have been read on.
+    /// Returns the first error for an unavailable stream. The other streams are still read.
     pub async fn read(
         &mut self,
         log: &dyn EventLog,
@@ -159,9 +159,10 @@ impl Queue {
             let from = known.last.map_or(Revision(0), Revision::next);
             match read_all(log, &cluster.admission_stream(), from).await {
                 Ok(events) => events.iter().for_each(|stored| known.evolve(stored)),
-                // Deleted, too long, or not ours to read: the others do not wait for it. What was read of it before still counts.
+                // The stream is deleted, too long or forbidden. It must not block the other clusters, and the events
+                // already read from it still count.
                 Err(error @ (ReadError::Refused { .. } | ReadError::Denied { .. })) => {
-                    tracing::error!(%cluster, %error, "passed over");
+                    tracing::error!(%cluster, %error, "skipping the cluster: cannot read its admission stream");
                 }
                 Err(error @ ReadError::Unavailable { .. }) => all_read = all_read.and(Err(error)),
             }
@@ -172,18 +173,18 @@ impl Queue {
         all_read
     }
 
-    /// Reads a cluster's admissions from their beginning the next time.
+    /// Drops a cluster's cached admissions, so that the next read starts from the beginning.
     pub fn forget(&mut self, cluster: &ClusterName) {
         self.clusters.remove(cluster);
         self.complete = 0;
     }
 
-    /// How many reads have begun, for [`Queue::may_begin`].
+    /// The counter of started reads, for [`Queue::may_begin`].
     pub fn reads(&self) -> Arc<AtomicU64> {
         self.begun.clone()
     }
 
-    /// Updates that were admitted and not released, the oldest first.
+    /// The updates that were admitted and not released, oldest first.
     pub fn unfinished(&self) -> Vec<(UpdateId, ClusterName)> {
         let mut found: Vec<(Place, UpdateId, &ClusterName)> =
             self.clusters.iter().filter_map(|(c, k)| k.active.map(|(place, update)| (place, update, c))).collect();
@@ -191,17 +192,17 @@ impl Queue {
         found.into_iter().map(|(_, update, cluster)| (update, cluster.clone())).collect()
     }
 
-    /// The same without those that were set aside.
+    /// The unfinished updates, except those that were set aside.
     pub(super) fn in_line(&self) -> Vec<(UpdateId, ClusterName)> {
         self.unfinished().into_iter().filter(|(update, _)| !self.set_aside.contains(update)).collect()
     }
 
-    /// How many unfinished updates are ahead of this one, by what was read last. `None`: it is none of them.
+    /// The number of updates ahead of this one, as of the last read. `None` if the update is not in the queue.
     pub fn ahead_of(&self, update: UpdateId) -> Option<usize> {
         self.in_line().iter().position(|(u, _)| *u == update)
     }
 
-    /// Sets aside an update whose stream the store does not hold, so that it blocks only its own cluster; or queues it again.
+    /// Sets aside an update whose stream is gone, so that it blocks only its own cluster, or queues it again.
     /// Returns whether that changed anything.
     pub fn put_aside(&mut self, update: UpdateId, aside: bool) -> bool {
         if aside { self.set_aside.insert(update) } else { self.set_aside.remove(&update) }
@@ -218,15 +219,15 @@ impl Queue {
         active.find(|(_, active)| *active == update).and_then(|(place, _)| place.position)
     }
 
-    /// Whether that update has had the cluster, and has it no more.
+    /// Whether the update has released the cluster.
     pub(super) fn is_released(&self, cluster: &ClusterName, update: UpdateId) -> bool {
         self.clusters.get(cluster).is_some_and(|known| known.released.iter().any(|(_, released)| *released == update))
     }
 
-    /// Updates that failed, one after the other, since one completed or a person reviewed them; at most `enough`.
+    /// Counts the updates that failed since the last completed update or review, up to `enough`.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the event store is unavailable or denies a read.
     pub async fn failures_in_a_row(
         &self,
         log: &dyn EventLog,
@@ -243,7 +244,7 @@ impl Queue {
             match end_of(log, clock, *update).await? {
                 Some(End::Completed(_)) => break,
                 Some(End::Failed(_)) => failed += 1,
-                // That says nothing of the next one.
+                // These neither count as failures nor reset the count.
                 Some(End::Cancelled(_) | End::Rejected(_) | End::Superseded(_)) | None => {}
             }
             if failed == enough {
@@ -253,11 +254,13 @@ impl Queue {
         Ok(failed)
     }
 
-    /// Whether an update may begin, by what stands now: the streams are read on first, unless all were since `asked`, the number of reads that had
-    /// begun when this update's admission had been seen. Of a thousand that ask at one moment the first reads for all.
+    /// Checks whether an update may start now.
+    ///
+    /// `asked` is the value of [`Queue::reads`] after the caller saw the update's admission. The streams are read
+    /// again unless a complete read has started since then, so concurrent callers share one read.
     ///
     /// # Errors
-    /// The store does not answer, or not for every cluster: then nothing new begins.
+    /// Fails if the event store is unavailable for any cluster. No new update may start in that case.
     pub async fn may_begin(
         &mut self,
         log: &dyn EventLog,
@@ -272,7 +275,7 @@ impl Queue {
             Some(ahead) if ahead >= limits.fleet => Err(WhyQueued::Room { ahead, limit: limits.fleet }),
             Some(_) => Ok(()),
         };
-        // Its admission has been seen; what is ahead of it is seen from here on.
+        // Only a read that starts after this admission was seen is certain to include all earlier admissions.
         if has_room(self).is_ok() && self.complete <= asked {
             self.read(log, clusters).await?;
         }
@@ -289,7 +292,7 @@ impl Queue {
     }
 }
 
-/// How an update ended. `None` as well where somebody has deleted it since.
+/// The update's result, or `None` if it is unfinished or its stream was deleted.
 async fn end_of(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Option<End>, ReadError> {
     match fold_update(log, update, clock.now()).await {
         Ok(state) => Ok(state.end),

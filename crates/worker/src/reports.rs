@@ -1,4 +1,4 @@
-//! What probes elsewhere report, each every few seconds, and who hears it.
+//! The reports that remote write probes append every few seconds, and the listener that reads them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,52 +14,52 @@ use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::{Clock, EventLog, StoredEvent};
 
-/// Stored type of a [`ProbeReport`].
+/// The event type of a [`ProbeReport`].
 pub const PROBE_REPORTED: &str = "ProbeReported";
 
-/// From one report of a probe to the next.
+/// The interval between a probe's reports.
 pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 
-/// Reports that are kept: those of an hour and more.
+/// The `$maxCount` of the report stream, enough for over an hour of one probe's reports.
 pub const REPORTS_KEPT: u64 = 1000;
 
-/// Who has not reported for so long is silent: a network that is cut, or a machine that is off.
+/// A probe that has not reported for this long is unresponsive, for example after a network or machine failure.
 const SILENT_AFTER: Duration = Duration::from_secs(30);
 
-/// Reports that are read at once.
+/// The number of reports per read.
 const PAGE: usize = 100;
 
-/// What a probe has seen since its report before.
+/// A probe's measurements since its previous report.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ProbeReport {
-    /// Its name.
+    /// The probe's name.
     pub probe: String,
-    /// What became of its writes.
+    /// The measured writes.
     pub writes: ProbedWrites,
-    /// Whether it ends, and reports no more.
+    /// Whether this is the probe's final report.
     #[serde(default)]
     pub ends: bool,
 }
 
 impl ProbeReport {
-    /// A report of the probe with this name.
+    /// Creates a report for the probe with this name.
     pub fn new(probe: &str, writes: ProbedWrites, ends: bool) -> Self {
         Self { probe: probe.to_owned(), writes, ends }
     }
 }
 
-/// The stream in which probes of a cluster report.
+/// The stream to which a cluster's probes append their reports.
 pub fn probe_stream(cluster: &ClusterName) -> StreamName {
     StreamName(format!("probedCluster-{cluster}"))
 }
 
 #[derive(Default)]
 struct HeardReports {
-    /// Since somebody asked last, by probe.
+    /// The measurements not yet collected, by probe.
     news: BTreeMap<String, ProbedWrites>,
-    /// When each was heard last that has not ended.
+    /// When each running probe's last report was read.
     last: BTreeMap<String, Moment>,
     /// When the stream was last read to its end.
     read: Moment,
@@ -69,7 +69,7 @@ impl HeardReports {
     fn take_in(&mut self, stored: &StoredEvent, now: Moment) {
         let report = serde_json::from_value::<ProbeReport>(stored.data.clone());
         let Ok(ProbeReport { probe, writes, ends }) = report.inspect_err(|error| {
-            tracing::warn!(%error, revision = %stored.revision, stream = %stored.stream, "a report of a probe cannot be read");
+            tracing::warn!(%error, revision = %stored.revision, stream = %stored.stream, "cannot decode a probe report");
         }) else {
             return;
         };
@@ -82,7 +82,7 @@ impl HeardReports {
     }
 }
 
-/// Hears the reports of a cluster's probes for as long as this lives.
+/// Polls the reports of a cluster's probes until it is dropped.
 pub(crate) struct ReportListener {
     heard: Arc<Mutex<HeardReports>>,
     _task: JoinSet<()>,
@@ -93,7 +93,7 @@ fn lock(heard: &Mutex<HeardReports>) -> MutexGuard<'_, HeardReports> {
 }
 
 impl ReportListener {
-    /// Hears what was written since then.
+    /// Starts to poll, ignoring reports written before `since`.
     pub fn open(log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, cluster: &ClusterName, since: jiff::Timestamp) -> Self {
         let heard = Arc::new(Mutex::new(HeardReports::default()));
         let (stream, told) = (probe_stream(cluster), heard.clone());
@@ -115,7 +115,7 @@ impl ReportListener {
                         }
                         heard.read = now;
                     }
-                    Err(error) => tracing::debug!(%error, "what probes report cannot be read now"),
+                    Err(error) => tracing::debug!(%error, "cannot read probe reports"),
                 }
                 sleep(REPORT_EVERY).await;
             }
@@ -123,19 +123,20 @@ impl ReportListener {
         Self { heard, _task: task }
     }
 
-    /// What they reported since this was asked last, by probe.
+    /// Takes the measurements reported since the last call, by probe.
     pub fn news(&self) -> BTreeMap<String, ProbedWrites> {
         std::mem::take(&mut lock(&self.heard).news)
     }
 
-    /// A probe that fell silent without a word, and for how long it had been so when its stream was read last.
+    /// The probe that has gone longest without a report, and for how long as of the last read. Considers only
+    /// unresponsive probes that sent no final report.
     pub fn silent(&self) -> Option<(String, Duration)> {
         let heard = lock(&self.heard);
         let silent = heard.last.iter().map(|(probe, last)| (probe.clone(), heard.read.since(*last)));
         silent.filter(|(_, silent)| *silent > SILENT_AFTER).max_by_key(|(_, silent)| *silent)
     }
 
-    /// Nobody waits any more for those that are silent.
+    /// Stops tracking the unresponsive probes.
     pub fn give_up_the_silent(&self) {
         let mut heard = lock(&self.heard);
         let read = heard.read;

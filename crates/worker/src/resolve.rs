@@ -1,10 +1,10 @@
-//! Looks up in a configuration what a plan needs from it: the command of a spec, and the hooks of a cluster.
+//! Resolves a spec's command and a cluster's hooks from the configuration, for planning.
 
 use crate::aggregate::{Disruption, HookNames, Operation, ResolvedSpec, RestartKind, Spec};
 use crate::commands::{AroundNode, Commands};
 use crate::domain::ids::ClusterName;
 
-/// The spec with what its command restarts, or with the reason why the command may not run.
+/// Adds to a spec what its command restarts, or the reason why the command is not allowed.
 pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands) -> ResolvedSpec {
     let resolved = ResolvedSpec::from(spec.clone());
     let Operation::Run(run) = &spec.operation else { return resolved };
@@ -15,7 +15,7 @@ pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands)
     }))
 }
 
-/// The hooks of a cluster, by the names that may be shown.
+/// The display names of a cluster's hooks, which are safe to show.
 pub fn configured_hooks(cluster: &ClusterName, commands: &dyn Commands) -> HookNames {
     let name = |when| commands.around(cluster, when).map(|run| HookNames::display_name(&run.command));
     let mut hooks = HookNames::default();

@@ -1,4 +1,4 @@
-//! Reading the store.
+//! Paged reads of streams and update histories from the event store.
 
 use crate::aggregate::{Entry, History, Update};
 use crate::codec::decode;
@@ -7,16 +7,16 @@ use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::update::state::{Recorded, State};
 
-/// Events asked for at once: the store takes up to 1 MiB each, and all of a page is held.
+/// The number of events per read. A whole page is held in memory, and each event can be up to 1 MiB.
 const PAGE: usize = 100;
 
-/// Events of one stream that this program is willing to hold: an update has a few hundred; more is no history but an attack.
+/// The maximum number of events loaded from one stream. An update has a few hundred, so more indicates abuse.
 const STREAM_MAX: usize = 50_000;
 
-/// Bytes of one stream that this program is willing to hold; a large update has one of them in twenty.
+/// The maximum number of bytes loaded from one stream, about twenty times the size of a large update.
 const BYTES_MAX: usize = 16 << 20;
 
-/// A stream from `from` on, page by page.
+/// Reads a stream from revision `from` to its end. Refuses a stream of over 50,000 events or 16 MiB.
 pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -> Result<Vec<StoredEvent>, ReadError> {
     let mut events: Vec<StoredEvent> = Vec::new();
     let mut next = from;
@@ -41,12 +41,13 @@ pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -
     }
 }
 
-/// Folds an update page by page, so that a flood of commands in its stream cannot keep a worker from bringing its node back.
+/// Folds an update page by page with no size limit, so that a flood of commands in its stream cannot prevent a worker
+/// from bringing a node back.
 pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {
     Ok(fold_aggregate(log, update, seen).await?.state().clone())
 }
 
-/// The same, with the update's spec.
+/// Like [`fold_update`], but returns the whole aggregate, including the spec.
 pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<Update, ReadError> {
     let mut folded = Update::default();
     loop {
@@ -58,15 +59,14 @@ pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: M
     }
 }
 
-/// A part of a history.
+/// One page of an update's history.
 pub(super) struct Page {
-    /// Its events, in order.
     pub events: Vec<Entry>,
-    /// Whether nothing came after it.
+    /// Whether the page reaches the end of the stream.
     pub is_last: bool,
 }
 
-/// The next events of an update after the last that is known, as first seen at `seen`.
+/// Reads the page after revision `last`, marking its events as first seen at `seen`.
 pub(super) async fn read_page(
     log: &dyn EventLog,
     update: UpdateId,
@@ -77,7 +77,7 @@ pub(super) async fn read_page(
     Ok(Page { events: page.iter().map(|stored| Entry::decode(stored, seen)).collect(), is_last: page.len() < PAGE })
 }
 
-/// The history of an update from `from` on, as first seen at `seen`.
+/// Reads an update's history from revision `from`, marking its events as first seen at `seen`.
 pub async fn read_update(
     log: &dyn EventLog,
     update: UpdateId,
@@ -87,7 +87,7 @@ pub async fn read_update(
     Ok(read_all(log, &update.stream(), from).await?.iter().map(|e| decode(e, seen)).collect())
 }
 
-/// The events of an update from `from` on, with the added fields and types, as first seen at `seen`.
+/// Like [`read_update`], but includes extension fields and event types.
 pub async fn read_entries(
     log: &dyn EventLog,
     update: UpdateId,
@@ -97,7 +97,7 @@ pub async fn read_entries(
     Ok(read_all(log, &update.stream(), from).await?.iter().map(|stored| Entry::decode(stored, seen)).collect())
 }
 
-/// All events of an update, and their fold.
+/// Reads and folds all events of an update.
 pub async fn read_history(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<History, ReadError> {
     Ok(read_entries(log, update, Revision(0), seen).await?.into_iter().collect())
 }

@@ -1,5 +1,7 @@
-//! A request that supersedes the active update of its cluster. That one is asked to end in its favour by a `CancelRequested` in its stream, which names the
-//! request and holds its place: nothing of it is kept in memory. One request can wait like this; others are refused.
+//! Decides whether a request can be admitted, including one that supersedes its cluster's active update.
+//!
+//! A superseding request claims the cluster with a `CancelRequested` in the active update's stream. That event names
+//! the request, so no state is kept in memory. Only one request can wait in this way; others are rejected.
 
 use super::store::read_update;
 use crate::codec::Admissions;
@@ -8,36 +10,36 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::{CancelRequested, Event, Reason, UpdateRequested};
 use crate::update::state::{Body, Recorded, State, fold};
 
-/// An update may be asked so often to end in favour of a request: each time after the one before was cancelled.
+/// The maximum number of claims on one update. A new claim is possible only after the previous request is cancelled.
 const CLAIMS_MAX: usize = 32;
 
-/// Where a request stands among the updates of its cluster, by what the streams say.
+/// The admission decision for a request, derived from the streams.
 pub(super) enum InLine {
-    /// It may be admitted.
+    /// The request can be admitted now.
     Now,
-    /// This update is active and has ended: its cluster is about to be released.
+    /// This update has finished but is still active, so its cluster must be released first.
     AfterRelease(UpdateId),
-    /// It takes the place of this update, which has been asked to end.
+    /// The request supersedes this update, which has already been asked to finish.
     Next(UpdateId),
-    /// It may ask the active update to end in its favour, where that one's stream ends with `last`.
+    /// The request may claim the cluster by cancelling the active update.
     MayAsk {
         /// The active update.
         active: UpdateId,
-        /// Its last event.
+        /// The last revision of its stream, which the append must expect.
         last: Option<Revision>,
     },
-    /// It will not be admitted.
+    /// The request is rejected for these reasons.
     Never(Vec<Reason>),
 }
 
-/// An update as its stream says, and the requests in whose favour it was asked to end, the first to ask first.
+/// An update's state, and the requests that have claimed its cluster, oldest first.
 #[derive(Default)]
 struct WithClaims {
     state: State,
     claims: Vec<UpdateId>,
 }
 
-/// Empty where there is no such stream, or none that can be read.
+/// Reads an update and its claims. The result is empty if the stream is missing or permanently unreadable.
 async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<WithClaims, ReadError> {
     match read_update(log, update, Revision(0), clock.now()).await {
         Ok(history) => Ok(WithClaims { claims: history.iter().filter_map(claim).collect(), state: fold(&history) }),
@@ -52,10 +54,10 @@ fn claim(recorded: &Recorded) -> Option<UpdateId> {
     *superseded_by
 }
 
-/// The request that takes the place of an update once that has ended: the first that asked for it and is still wanted.
+/// Returns the update that supersedes update `of`: the first request that claimed it and is still waiting to start.
 ///
 /// # Errors
-/// The store does not answer.
+/// Fails if the event store is unavailable or denies a read.
 pub async fn heir(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -82,10 +84,10 @@ async fn heir_among(
     Ok(None)
 }
 
-/// Where a request stands. `invalid` is what its validation found.
+/// Decides on the admission of a request. `invalid` contains its validation errors.
 ///
 /// # Errors
-/// The store does not answer.
+/// Fails if the event store is unavailable or denies a read.
 pub(super) async fn place_in_line(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -97,7 +99,7 @@ pub(super) async fn place_in_line(
     let cluster = &request.cluster;
     let mut named = None;
     if let Some(old) = request.supersedes {
-        // Refused before anything is asked to end for it.
+        // Reject an invalid request before it cancels anything.
         let mut reasons = invalid.to_vec();
         let theirs = read(log, clock, old).await?;
         reasons.extend(unfit(update, cluster, old, theirs.state.request.as_ref()));
@@ -106,7 +108,7 @@ pub(super) async fn place_in_line(
         }
         named = Some((old, theirs));
     }
-    // The place of an update is its heir's, also between its release and the heir's admission.
+    // The superseding update keeps its claim between the previous update's release and its own admission.
     let Some(newest) = admissions.active.or(admissions.ever.last().copied()) else { return Ok(InLine::Now) };
     let WithClaims { state, claims } = match named {
         Some((old, theirs)) if old == newest => theirs,
@@ -134,13 +136,13 @@ pub(super) async fn place_in_line(
     })
 }
 
-/// What is wrong with superseding the update `old`, whatever is active. `of` is its request, if there is one.
+/// Checks that `old` is another update of the same cluster. `of` is the request of `old`, if it exists.
 fn unfit(update: UpdateId, cluster: &ClusterName, old: UpdateId, of: Option<&UpdateRequested>) -> Option<Reason> {
     let (code, found) = match of {
-        _ if old == update => ("supersedesItself", "the update names itself as the one to supersede".to_owned()),
-        None => ("supersedesUnknown", format!("there is no update {old} in this store")),
+        _ if old == update => ("supersedesItself", "the update is set to supersede itself".to_owned()),
+        None => ("supersedesUnknown", format!("there is no update {old} in this event store")),
         Some(of) if of.cluster != *cluster => {
-            ("supersedesOtherCluster", format!("update {old} is one of cluster {}", of.cluster))
+            ("supersedesOtherCluster", format!("update {old} belongs to cluster {}", of.cluster))
         }
         Some(_) => return None,
     };
@@ -149,13 +151,13 @@ fn unfit(update: UpdateId, cluster: &ClusterName, old: UpdateId, of: Option<&Upd
         found,
         wanted: format!("the active update of cluster {cluster}"),
         remedy:
-            "look for its id with `list`, and ask again with that (`supersedes`, `start --supersede ID`), or without it where none is active"
+            "find the active update's id with `list` and resubmit with it (`supersedes`, `start --supersede ID`), or omit it if no update is active"
                 .into(),
     })
 }
 
-/// Why a request may not supersede an update that is being rolled back: some nodes would be left changed, although a person wants them as they were,
-/// and the request does not change them either.
+/// The rejection reason for a request that would interrupt a rollback and leave some nodes changed: the operator wants
+/// them restored, and the request does not include them.
 pub fn rollback_dropped(old: UpdateId, theirs: &State, request: &UpdateRequested) -> Option<Reason> {
     if theirs.rollback.is_none() || theirs.cancelled.is_some() || theirs.end.is_some() {
         return None;
@@ -165,10 +167,10 @@ pub fn rollback_dropped(old: UpdateId, theirs: &State, request: &UpdateRequested
     let left: Vec<&str> = theirs.to_roll_back().chain(hand).filter(|n| !named(n)).map(NodeName::as_str).collect();
     (!left.is_empty()).then(|| Reason {
         code: "supersedesRollback".into(),
-        found: format!("update {old} is being rolled back, and has yet to bring back {}", left.join(", ")),
-        wanted: "a request that names these nodes as well".into(),
+        found: format!("update {old} is being rolled back, and has not yet restored {}", left.join(", ")),
+        wanted: "a request that includes these nodes".into(),
         remedy: format!(
-            "ask again once it has ended: `esdb-rollout watch {old}`; or give the rollback up first: `esdb-rollout cancel {old}`"
+            "resubmit after the rollback finishes: `esdb-rollout watch {old}`; or cancel the rollback first: `esdb-rollout cancel {old}`"
         ),
     })
 }
@@ -176,15 +178,15 @@ pub fn rollback_dropped(old: UpdateId, theirs: &State, request: &UpdateRequested
 fn busy(cluster: &ClusterName, active: UpdateId, heir: Option<UpdateId>) -> Reason {
     let (found, remedy) = match heir {
         Some(heir) => (
-            format!("update {heir} of cluster {cluster} waits to take the place of update {active}"),
-            format!("wait for it; or cancel it, and ask again: `esdb-rollout cancel {heir}`"),
+            format!("update {heir} of cluster {cluster} is waiting to supersede update {active}"),
+            format!("wait for it, or cancel it and resubmit: `esdb-rollout cancel {heir}`"),
         ),
         None => (
-            format!("update {active} of cluster {cluster} has not ended"),
+            format!("update {active} of cluster {cluster} has not finished"),
             format!(
                 "wait for it, cancel it, or name it in `supersedes` (`start --supersede {active}`): `esdb-rollout status {active}`"
             ),
         ),
     };
-    Reason { code: "clusterBusy".into(), found, wanted: "one update of a cluster at a time".into(), remedy }
+    Reason { code: "clusterBusy".into(), found, wanted: "one update per cluster at a time".into(), remedy }
 }

@@ -1,4 +1,4 @@
-//! Finds the expected members of a cluster and the one instance of each.
+//! Discovers a cluster's members and matches each to exactly one EC2 instance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,13 +19,15 @@ use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Survey, SurveyedMember};
 use crate::update::plan::reason;
 
-/// Surveys a cluster. Whatever did not answer is named in `missing`, and worth another survey; `reasons` are final.
-/// With a request, and the store that holds the cluster's past updates, all that the request's plan is judged by is asked as well.
+/// Surveys a cluster. In the result, `missing` lists failures that a retry may fix, and `reasons` lists permanent ones.
+///
+/// Given a request and the event store with the cluster's past updates, also collects the inputs of the request's
+/// preflight checks.
 pub async fn survey(cluster: &ClusterHandle, asked: Option<(&UpdateRequested, &dyn EventLog)>) -> Survey {
     survey_among(cluster, &Neighbours::new(), asked).await
 }
 
-/// The same, where other clusters are known, which may run on the same machines.
+/// Like [`survey`], and also checks for instances shared with the other clusters in `neighbours`.
 pub async fn survey_among(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
@@ -35,20 +37,20 @@ pub async fn survey_among(
     survey_for(cluster, neighbours, asked.map(|(request, log)| (request, &spec.operation, log))).await
 }
 
-/// A request, its operation, and the store that holds the cluster's past updates.
+/// A request, its operation, and the event store that holds the cluster's past updates.
 pub(super) type Asking<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn EventLog);
 
-/// The same, for any operation.
+/// Like [`survey_among`], for any operation.
 pub(super) async fn survey_for(cluster: &ClusterHandle, neighbours: &Neighbours, asked: Option<Asking<'_>>) -> Survey {
     let mut survey = of_members(cluster, BTreeMap::new());
     let Some((addresses, silent)) = addresses(cluster, &mut survey).await else { return survey };
     let members = resolve(cluster, addresses).await;
-    // Whoever listens under a name that nobody here knows cannot be asked.
+    // A member cannot be queried if its host name does not resolve on this machine.
     let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| ips.is_empty() && silent.contains_key(address);
     let unknown: Vec<&str> = members.iter().filter(is_unknown).map(|(address, _)| address.host.as_str()).collect();
     if !unknown.is_empty() {
         survey.missing.push(format!(
-            "{} cannot be looked up from here: have this machine's resolver, or its /etc/hosts, know the names by which the nodes call each other",
+            "cannot resolve {} on this machine: add the host names that the nodes advertise to DNS or /etc/hosts",
             list(unknown.into_iter())
         ));
         return survey;
@@ -63,7 +65,7 @@ pub(super) async fn survey_for(cluster: &ClusterHandle, neighbours: &Neighbours,
     survey.absent = absent(cluster, &members, silent, &survey.members).await;
     if let Some(asked @ (request, ..)) = asked {
         ask_ec2(cluster, request, &mut survey).await;
-        // What is refused or must be looked at again anyway needs no more questions.
+        // Skip the remaining queries if the request will be rejected or the survey must be repeated anyway.
         if survey.reasons.is_empty() && survey.missing.is_empty() {
             ask_beside(cluster, asked, &mut survey).await;
         }
@@ -71,7 +73,7 @@ pub(super) async fn survey_for(cluster: &ClusterHandle, neighbours: &Neighbours,
     survey
 }
 
-/// What EC2 says now of the members of a plan, and of the types that they may be started with. Whatever it does not say within a minute is missing.
+/// Queries EC2 again for a plan's members and their candidate types. A timeout of one minute is listed in `missing`.
 pub(super) async fn survey_planned(
     cluster: &ClusterHandle,
     request: &UpdateRequested,
@@ -79,7 +81,7 @@ pub(super) async fn survey_planned(
 ) -> Survey {
     let mut survey = of_members(cluster, members);
     if tokio::time::timeout(SURVEY_TIMEOUT, ask_ec2(cluster, request, &mut survey)).await.is_err() {
-        survey.missing.push(format!("EC2 has not answered within {} s", SURVEY_TIMEOUT.as_secs()));
+        survey.missing.push(format!("EC2 did not respond within {} s", SURVEY_TIMEOUT.as_secs()));
     }
     survey
 }
@@ -92,14 +94,14 @@ fn of_members(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMembe
         present_types: BTreeMap::new(),
         inspection: Inspection::default(),
         scavenges: BTreeMap::new(),
-        past: Err("past updates were not asked for".into()),
+        past: Err("past updates were not read".into()),
         absent: Vec::new(),
         reasons: Vec::new(),
         missing: Vec::new(),
     }
 }
 
-/// Asks of the wanted types, and where those are known of the instances as well.
+/// Describes the requested instance types and, if that succeeds, inspects the instances.
 async fn ask_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
     for t in &request.types_to_try() {
         match cluster.fleet.type_info(t).await {
@@ -112,7 +114,7 @@ async fn ask_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mu
     }
 }
 
-/// Rights and credentials do not come by waiting; anything else may.
+/// Classifies an EC2 error. Permission and credential errors are permanent; any other may clear on a retry.
 fn fleet_failed(error: FleetError, survey: &mut Survey) {
     if matches!(error.class, CallClass::Denied | CallClass::Unauthenticated) {
         survey.reasons.push(reason("ec2Denied", error.to_string()));
@@ -121,7 +123,8 @@ fn fleet_failed(error: FleetError, survey: &mut Survey) {
     }
 }
 
-/// Addresses of all members that any seed knows, and the seeds and members that do not answer; and the number of voters where it is not configured.
+/// Returns the addresses of all members in any seed's gossip, and the errors of unresponsive seeds and members. Also
+/// sets the number of voters in `survey`, unless it is configured.
 async fn addresses(
     cluster: &ClusterHandle,
     survey: &mut Survey,
@@ -141,19 +144,19 @@ async fn addresses(
             silent.insert(member.clone(), error);
         }
     }
-    // A seed may be another name of a member, which its certificate need not hold; a member is called by its own.
+    // A seed may be an alias that the member's certificate does not cover. Only a member's own address must verify.
     let is_member = |node: &Address| found.is_empty() || found.contains(node);
     let untrusted = silent.iter().filter(|(node, error)| matches!(error, NodeError::Tls { .. }) && is_member(node));
     let untrusted: BTreeMap<&Address, &NodeError> = untrusted.collect();
-    // That does not come by waiting.
+    // A 404 means that HTTP gossip is disabled, which a retry cannot fix.
     let is_off = |error: &NodeError| matches!(error, NodeError::Status { status: 404, .. });
     let off: Vec<&Address> = silent.iter().filter(|(_, error)| is_off(error)).map(|(node, _)| node).collect();
     if !untrusted.is_empty() {
         survey.reasons.push(not_trusted(&untrusted));
     } else if !off.is_empty() {
-        survey.reasons.push(reason("gossipOff", format!("gossip over HTTP is off (404) at {}", list(off.iter()))));
+        survey.reasons.push(reason("gossipOff", format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))));
     } else if found.is_empty() {
-        survey.missing.push(format!("no seed answers: {}", list(silent.values())));
+        survey.missing.push(format!("no seed responded: {}", list(silent.values())));
     }
     if found.is_empty() || !survey.reasons.is_empty() {
         return None;
@@ -162,15 +165,15 @@ async fn addresses(
     match (cluster.voters, sizes.len(), sizes.first()) {
         (Some(_), ..) => {}
         (None, 1, Some(size)) => survey.voters = Some(Voters(*size)),
-        // That was refused to the user, which is told.
+        // The user was denied access, and that is already among the reasons.
         (None, 0, _) | (None, _, None) if !survey.reasons.is_empty() => {}
         (None, 0, _) | (None, _, None) => {
-            let found = "no node says its ClusterSize (it needs an admin or ops user)";
+            let found = "no node reported its ClusterSize (this requires an admin or ops user)";
             survey.reasons.push(reason("votersUnknown", found.into()));
         }
         (None, _, Some(_)) => survey.reasons.push(Reason {
             code: "votersDiffer".into(),
-            found: format!("nodes say different ClusterSizes: {sizes:?}"),
+            found: format!("nodes report different ClusterSize values: {sizes:?}"),
             wanted: "the same on every node".into(),
             remedy: "correct the nodes' configuration".into(),
         }),
@@ -182,28 +185,29 @@ fn list(what: impl Iterator<Item = impl ToString>) -> String {
     what.map(|one| one.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// Why nodes are not trusted; where all of them are just called the wrong way round, that is what is told.
+/// The rejection reason for TLS failures. If all of them result from the wrong `tls` setting, it names that setting.
 fn not_trusted(untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
     let wanted: BTreeSet<Option<bool>> = untrusted.values().map(|error| error.wants_tls()).collect();
     let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
         return reason("nodeNotTrusted", list(untrusted.values()));
     };
-    let found = if *tls { "called without TLS, and speak nothing else" } else { "called over TLS, and speak none" };
+    let found =
+        if *tls { "require TLS, but were called without it" } else { "do not use TLS, but were called with it" };
     Reason {
-        remedy: format!("set `tls = {tls}` for the cluster in the worker's configuration, and ask again"),
-        ..reason("nodeNotTrusted", format!("the nodes are {found}: {}", list(untrusted.keys())))
+        remedy: format!("set `tls = {tls}` for the cluster in the worker's configuration, then try again"),
+        ..reason("nodeNotTrusted", format!("the nodes {found}: {}", list(untrusted.keys())))
     }
 }
 
-/// Addresses of members, and what each resolves to, seen from here.
+/// The members' addresses, and the IP addresses that each resolves to on this machine.
 type Resolved = BTreeMap<Address, Vec<IpAddr>>;
 
 async fn resolve(cluster: &ClusterHandle, addresses: BTreeSet<Address>) -> Resolved {
     let mut ips = Resolved::new();
     for address in addresses {
-        // A name that does not resolve from here may still be an instance's private DNS name, or its tag.
+        // A name that does not resolve here may still match an instance's private DNS name or `Name` tag.
         let resolved = cluster.admin.resolve(&address.host).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "not resolved");
+            tracing::debug!(%error, "cannot resolve the host name");
             Vec::new()
         });
         ips.insert(address, resolved);
@@ -211,8 +215,8 @@ async fn resolve(cluster: &ClusterHandle, addresses: BTreeSet<Address>) -> Resol
     ips
 }
 
-/// What the configuration names and no member knows. Gossip forgets who is down after half an hour, and with each restart of the others
-/// (`DeadMemberRemovalPeriodSec` of the server): a node that is down may be left out of the update by nothing but that.
+/// Lists the configured seeds and nodes that are missing from gossip. Gossip drops a dead member after half an hour
+/// (the server's `DeadMemberRemovalPeriodSec`) or when the others restart, so the update could silently omit it.
 async fn absent(
     cluster: &ClusterHandle,
     members: &Resolved,
@@ -221,10 +225,10 @@ async fn absent(
 ) -> Vec<String> {
     let mut absent = Vec::new();
     for (seed, error) in silent.into_iter().filter(|(seed, _)| !members.contains_key(seed)) {
-        // A seed may be another name of a member; one that does not resolve is none that we could know of.
+        // A seed may be an alias of a member, so compare IP addresses. A seed that does not resolve matches no member.
         let own = cluster.admin.resolve(&seed.host).await.unwrap_or_default();
         if !members.iter().any(|(member, ips)| member.port == seed.port && ips.iter().any(|ip| own.contains(ip))) {
-            absent.push(format!("no member knows {seed}, a seed, which does not answer: {error}"));
+            absent.push(format!("seed {seed} is not in gossip and did not respond: {error}"));
         }
     }
     for (name, node) in &cluster.nodes {
@@ -233,20 +237,23 @@ async fn absent(
             None => surveyed.values().any(|member| member.instance.id == node.instance),
         };
         if !is_member {
-            absent.push(format!("no member is {name}, on {}", node.instance));
+            absent.push(format!("configured node {name} ({}) is not in gossip", node.instance));
         }
     }
     absent
 }
 
-/// Asks every member what only an operator is told, and what changes nothing: whether the user may set priorities and resign nodes is to be known
-/// before the first is touched, since the leader, which alone is told something, comes last. Gives the numbers of voters that they say.
+/// Checks that the user has operator permissions, with a read-only request to every member. Returns the cluster sizes
+/// that the members report.
+///
+/// The permissions are needed only to set the leader's priority and make it resign. The leader is updated last, so
+/// without this check the update would fail after changing all other nodes.
 async fn ask_as_operator(cluster: &ClusterHandle, members: &BTreeSet<Address>, survey: &mut Survey) -> BTreeSet<u32> {
     let mut sizes = BTreeSet::new();
     let (mut answered, mut untold) = (false, Vec::new());
     for member in members {
         let said = match cluster.admin.cluster_size(member).await {
-            // It may not have the one, and have the other.
+            // A node may lack the options endpoint but have the scavenge endpoint.
             Ok(None) => cluster.admin.scavenge(member).await.map(|_| None),
             said => said,
         };
@@ -264,13 +271,15 @@ async fn ask_as_operator(cluster: &ClusterHandle, members: &BTreeSet<Address>, s
         }
     }
     if !answered {
-        survey.missing.push(format!("no node says whether the user may operate it: {}", untold.join(", ")));
+        survey
+            .missing
+            .push(format!("cannot verify the user's operator permissions on any node: {}", untold.join(", ")));
     }
     sizes
 }
 
-/// Whether an instance has the name of a node, and no address speaks against it: a name that resolves to a machine is that machine's, whatever
-/// an instance of another network is called.
+/// Whether an instance has the node's host name, and the resolved addresses do not contradict that. A name that
+/// resolves to another machine belongs to that machine, even if an instance in another network has the same name.
 fn is_named(instance: &Instance, host: &str, resolved: &[IpAddr]) -> bool {
     let is_host = |name: &Option<String>| name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(host));
     let named = is_host(&instance.private_dns) || is_host(&instance.name_tag);
@@ -278,19 +287,20 @@ fn is_named(instance: &Instance, host: &str, resolved: &[IpAddr]) -> bool {
     named && resolved.iter().all(|ip| ip.is_loopback() || Some(*ip) == public)
 }
 
-/// Why an instance that is configured for a node is not the one that listens at its address, if addresses speak against it. Loopback proves
-/// nothing, and neither does an instance of which no address is known.
+/// The rejection reason if a node's address does not resolve to its configured instance. Loopback addresses, and
+/// instances with no known address, are inconclusive and pass.
 fn is_elsewhere(instance: &Instance, address: &Address, resolved: &[IpAddr]) -> Option<Reason> {
     let own: BTreeSet<IpAddr> = instance.addresses().chain(instance.details.public_ip).collect();
     let told: Vec<&IpAddr> = resolved.iter().filter(|ip| !ip.is_loopback()).collect();
     if own.is_empty() || told.is_empty() || told.iter().any(|ip| own.contains(ip)) {
         return None;
     }
-    let found = format!("{address} is at {}, {} has {}", list(told.iter()), instance.id, list(own.iter()));
+    let found = format!("{address} resolves to {}, but {} has {}", list(told.iter()), instance.id, list(own.iter()));
     Some(reason("instanceAddressDiffers", found))
 }
 
-/// `chosen`: the nodes that are asked for, if not all. Nothing is done to the others, so that EC2 need not know their machines.
+/// Matches each member to an instance. `chosen` lists the requested nodes, or is `None` for all. Other nodes are not
+/// changed, so they do not need an EC2 instance.
 async fn match_instances(
     cluster: &ClusterHandle,
     members: &Resolved,
@@ -349,8 +359,7 @@ async fn match_instances(
         };
         if let Some(other) = owner.insert(instance.id.clone(), address.clone()) {
             let found = format!("{} for both {other} and {address}", instance.id);
-            let remedy =
-                "name them: [clusters.<name>.nodes.<node>] with instance_id and address in the worker's configuration";
+            let remedy = "map each node explicitly: [clusters.<name>.nodes.<node>] with instance_id and address in the worker's configuration";
             survey.reasons.push(Reason { remedy: remedy.into(), ..reason("oneInstanceTwoNodes", found) });
             continue;
         }
@@ -362,7 +371,7 @@ async fn match_instances(
         }
         matched.push((address, instance));
     }
-    // Where EC2 has none of them, it is asked in the wrong place: that is one fault, and not one a node.
+    // If no node matches, the region or account is probably wrong. Report that once instead of once per node.
     if owner.is_empty() && without.len() > 1 && survey.reasons.is_empty() {
         survey.reasons.push(in_another_place(cluster, without.len()));
     } else {
@@ -383,9 +392,9 @@ async fn match_instances(
 fn in_another_place(cluster: &ClusterHandle, nodes: usize) -> Reason {
     let region = cluster.fleet.region().map(|region| format!(" in {region}")).unwrap_or_default();
     Reason {
-        remedy: "correct `aws.region` of the cluster in the worker's configuration, or its profile or role: they lead to another region or account; \
-                 where the nodes have other addresses than their instances (NAT), name each: [clusters.<name>.nodes.<node>] with instance_id and \
-                 address"
+        remedy: "correct the cluster's `aws.region`, profile or role in the worker's configuration, which may point to \
+                 the wrong region or account; if the nodes' addresses differ from their instances' (NAT), map each node: \
+                 [clusters.<name>.nodes.<node>] with instance_id and address"
             .into(),
         ..reason("noInstance", format!("EC2{region} has none of the {nodes} nodes"))
     }
@@ -393,22 +402,23 @@ fn in_another_place(cluster: &ClusterHandle, nodes: usize) -> Reason {
 
 fn without_instance(address: &Address) -> Reason {
     Reason {
-        remedy: "if you do not know this address, find out who that is before you restart any node; if it is one of the cluster's, name it: \
-                 [clusters.<name>.nodes.<node>] with instance_id and address in the worker's configuration; where it is no machine of this account \
-                 and region, leave it out by naming the other nodes (--nodes)"
+        remedy: "if you do not recognize this address, identify it before you restart any node; if it belongs to the \
+                 cluster, map it: [clusters.<name>.nodes.<node>] with instance_id and address in the worker's \
+                 configuration; if it is not an instance in this account and region, exclude it by listing the other \
+                 nodes (--nodes)"
             .into(),
         ..reason("noInstance", format!("no instance for {address}"))
     }
 }
 
-/// What a member is called of which only the address is known.
+/// The name of a member for which only the address is known.
 fn name_by_address(cluster: &ClusterHandle, address: &Address) -> NodeName {
     let configured = cluster.nodes.iter().find(|(_, n)| n.address.as_ref() == Some(address));
     configured.map_or_else(|| NodeName(address.to_string()), |(name, _)| name.clone())
 }
 
-/// What each member is called: as it is configured, else by its tag `Name` where that is nobody else's, else by its address. Whoever asks for one
-/// node by a name that several have would get one of them, and not know which.
+/// Names each member by its configured name, else its `Name` tag if that is unique, else its address. Names must be
+/// unique, or a request for one node could select a different one.
 fn names(cluster: &ClusterHandle, members: &[(&Address, &Instance)]) -> Vec<NodeName> {
     fn tag(instance: &Instance) -> Option<&str> {
         instance.name_tag.as_deref().filter(|t| !t.is_empty())

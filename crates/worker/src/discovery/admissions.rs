@@ -1,4 +1,4 @@
-//! The admission streams of the configured clusters: which updates are unfinished, and whose turn has come.
+//! Polls the admission streams of the configured clusters for unfinished updates that can start or resume.
 
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ use crate::store::{fold_update, read_all};
 use crate::update::event::{self, AdmissionEvent};
 use crate::{Found, Shared, Worker, WorkerError};
 
-/// Rest for each cluster after a look at all of them.
+/// The minimum pause after polling all admission streams, per configured cluster.
 const LOOK_SPARINGLY: Duration = Duration::from_millis(5);
 
-/// Updates that wait for room are looked at again this often: a worker with another configuration may have begun one.
+/// How often queued updates are checked, because a worker with different limits may have started one.
 const WAITING_EVERY: Duration = Duration::from_secs(60);
 
-/// Looks at the admission streams: an admitted update without an end is resumed, or begun where there is room, and one with an end is
-/// released (by its driver). What waits for room is looked at only where somebody may have begun it all the same.
+/// Wakes a driver for each admitted update within the concurrency limit. The driver starts or resumes the update, or
+/// releases its cluster if it has finished. An update beyond the limit gets a driver only if it has already started
+/// or finished.
 pub(crate) async fn poll_admissions(
     worker: Worker,
     shared: Shared,
@@ -32,7 +33,7 @@ pub(crate) async fn poll_admissions(
         let in_line = {
             let mut queue = shared.queue.lock().await;
             if let Err(error) = queue.read(&*worker.log, worker.clusters.keys()).await {
-                tracing::warn!(%error, "admissions cannot be read");
+                tracing::warn!(%error, "cannot read the admission streams");
             }
             queue.in_line()
         };
@@ -58,24 +59,24 @@ fn few(worker: &Worker) -> u32 {
     u32::try_from(worker.clusters.len()).unwrap_or(u32::MAX)
 }
 
-/// Rest between two looks at the admissions of all clusters, where nothing is known to have happened. Many clusters are looked at less
-/// often: a look is one small read each.
+/// The idle interval between polls of all admission streams. It grows with the number of clusters, because each poll
+/// costs one small read per cluster.
 pub(crate) fn rest_after_all(worker: &Worker) -> Duration {
     ADMISSIONS_EVERY.max(LOOK_SPARINGLY * few(worker) * 10)
 }
 
-/// Whether somebody has begun an update, or it has ended, as far as that is known.
+/// Whether an update has started or finished. Returns `false` if its stream cannot be read.
 async fn is_begun_or_ended(worker: &Worker, update: UpdateId) -> bool {
     match fold_update(&*worker.log, update, worker.clock.now()).await {
         Ok(state) => state.holder.is_some() || state.end.is_some(),
         Err(error) => {
-            tracing::debug!(%update, %error, "whether it has begun is not known yet");
+            tracing::debug!(%update, %error, "cannot check whether the update has started");
             false
         }
     }
 }
 
-/// Frees a cluster whose active update has ended. Says whether that update was still active.
+/// Releases the cluster of a finished update. Returns whether the update was still the active one.
 pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &ClusterName) -> Result<bool, Snag> {
     let stream = cluster.admission_stream();
     let admissions = Admissions::fold(&read_all(&*worker.log, &stream, Revision(0)).await?);

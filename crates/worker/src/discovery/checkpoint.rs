@@ -1,4 +1,5 @@
-//! From where commands are obeyed: the checkpoint, which saves reading the whole log again.
+//! The checkpoint: the position in `$all` after which commands are processed. It saves a restarted worker from
+//! reading the whole log again.
 
 use std::time::Duration;
 
@@ -12,26 +13,27 @@ use crate::domain::time::Moment;
 use crate::ports::{EventLog, Expected, Position, ReadError, StartFrom};
 use crate::{Acknowledged, Worker, WorkerError};
 
-/// The checkpoint is moved at most this often: it only saves reading again.
+/// The minimum interval between checkpoint writes. A stale checkpoint only costs a longer read after a restart.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
 
-/// Where nothing of ours was found, the checkpoint is moved at most this often: a log that grows by gigabytes in a minute is no reason for more.
+/// The minimum interval between checkpoint writes while only unrelated events arrive, however fast the log grows.
 const LOOKED_ON_EVERY: Duration = Duration::from_secs(60);
 
-/// Bytes of the log without anything of ours after which the checkpoint is worth moving: a restart reads as many again in a second or so.
-/// Our own heartbeats move the log, too: those of one worker make as much in a week.
+/// The volume of unrelated events that justifies a checkpoint write. A restarted worker reads this much in about a
+/// second. Heartbeats also grow the log: one worker writes this much in a week.
 const LOOKED_ON_BYTES: u64 = 64 << 20;
 
-/// From where commands are obeyed.
+/// The position in the log at which a worker starts to process commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartPoint {
-    /// From the checkpoint; without one the worker refuses.
+    /// Start at the checkpoint, and fail if there is none.
     Checkpoint,
-    /// From the checkpoint, or else from the beginning of the log.
+    /// Start at the checkpoint, or at the beginning of the log if there is none.
     CheckpointOrBeginning,
 }
 
-/// The last event of the checkpoint's stream, and the position after which requests are obeyed; none before `init`.
+/// Returns the last revision of the checkpoint stream and the position after which requests are processed. Both are
+/// `None` before `init`.
 pub async fn checkpoint(log: &dyn EventLog) -> Result<(Option<Revision>, Option<Position>), ReadError> {
     let last = log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await?;
     let position = last.as_ref().filter(|e| e.event_type == CHECKPOINT).and_then(|e| {
@@ -41,8 +43,9 @@ pub async fn checkpoint(log: &dyn EventLog) -> Result<(Option<Revision>, Option<
     Ok((last.map(|e| e.revision), position))
 }
 
-/// The position after which commands are obeyed, once the whole log is known to be readable: a worker that may not read it would see no
-/// request, and say nothing. Waits for the store.
+/// Returns the position after which commands are processed, waiting for the event store if necessary.
+///
+/// First verifies that `$all` is readable, because a worker without that permission would silently miss every request.
 pub(crate) async fn start_position(worker: &Worker, start: StartPoint) -> Result<StartFrom, WorkerError> {
     let mut patience = Patience::default();
     let mut reads_all = false;
@@ -61,41 +64,43 @@ pub(crate) async fn start_position(worker: &Worker, start: StartPoint) -> Result
                 StartPoint::CheckpointOrBeginning => return Ok(StartFrom::Beginning),
             },
             Err(error @ ReadError::Denied { .. }) if patience.is_left(worker.clock.now()) => {
-                tracing::warn!(%error, "waiting for the store");
+                tracing::warn!(%error, "waiting for the event store");
             }
             Err(error @ ReadError::Denied { .. }) if !reads_all => return Err(WorkerError::MayNotReadAll(error)),
             Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
                 return Err(WorkerError::Store(error.to_string()));
             }
-            Err(error @ ReadError::Unavailable { .. }) => tracing::warn!(%error, "waiting for the store"),
+            Err(error @ ReadError::Unavailable { .. }) => tracing::warn!(%error, "waiting for the event store"),
         }
         tokio::time::sleep(RETRY_EVERY).await;
     }
 }
 
-/// Where the checkpoint stands at least, and when it was moved.
+/// Advances the stored checkpoint as the subscription progresses.
 pub(super) struct Checkpoint {
     stands: Option<Position>,
     moved: Moment,
     beats: watch::Receiver<Acknowledged>,
-    /// It stays where it is until so many heartbeats were acknowledged: they tell whether the store is still the one that was followed.
+    /// The checkpoint is not written until this many heartbeats are acknowledged. Heartbeats detect a replaced event
+    /// store.
     beats_awaited: u64,
 }
 
 impl Checkpoint {
-    /// It stands there when the log begins to be followed.
+    /// Starts from the position at which the subscription starts.
     pub fn new(stands: Option<Position>, now: Moment, beats: watch::Receiver<Acknowledged>) -> Self {
         Self { stands, moved: now, beats, beats_awaited: 0 }
     }
 
-    /// What comes next may be of another store, in which requests stand before it.
+    /// Suspends checkpoint writes after a reconnect. The event store may have been replaced by one with unprocessed
+    /// requests before the current position.
     pub fn may_be_anothers(&mut self) {
-        // One may have been under way.
+        // Wait for two heartbeats, because one may already have been in flight.
         self.beats_awaited = self.beats.borrow().beats + 2;
     }
 
-    /// Everything up to `safe` has been handled. Moves the checkpoint there, where that is worth it; `ours` says whether the last that was
-    /// handled was anything of ours.
+    /// Moves the checkpoint to `safe`, up to which all events are handled, if a write is due. `ours` is whether the
+    /// last item was an update or admission event.
     pub async fn follow(&mut self, worker: &Worker, safe: Option<Position>, ours: bool) {
         let Some(position) = safe.filter(|_| safe > self.stands) else { return };
         if self.beats.borrow().beats < self.beats_awaited {
@@ -111,7 +116,7 @@ impl Checkpoint {
     }
 }
 
-/// Moves the checkpoint, if it stands at least so many bytes before that. Says where it stands, if that is known.
+/// Moves the checkpoint to `to` if that advances it by at least `least` bytes. Returns its position, if known.
 async fn move_checkpoint(worker: &Worker, to: Position, least: u64) -> Option<Position> {
     let stream = StreamName::from(CHECKPOINT_STREAM);
     let (last, at) = checkpoint(&*worker.log).await.ok()?;
@@ -124,7 +129,7 @@ async fn move_checkpoint(worker: &Worker, to: Position, least: u64) -> Option<Po
     match worker.log.append(&stream, Expected::after(last), vec![event]).await {
         Ok(_) => Some(to),
         Err(error) => {
-            tracing::debug!(%error, "the checkpoint stays where it is");
+            tracing::debug!(%error, "cannot advance the checkpoint");
             None
         }
     }

@@ -1,4 +1,5 @@
-//! Looks at a command. A request is admitted or answered. Every other command is answered by the worker that holds the update.
+//! Processes the commands that the subscription finds. A request is admitted or rejected here. Once an update has a
+//! lease holder, that worker responds to its other commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,26 +18,26 @@ use crate::update::react::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
 use crate::{Commands, Worker, resolve_spec};
 
-/// The commands behind one that cannot be looked at wait for it no longer than this. An election, which keeps all of them waiting, is over by then:
-/// their order is kept. After that it is perhaps this stream alone that cannot be read.
+/// How long a failing command may block the commands after it. This outlasts a leader election, which affects all
+/// commands, so their order is preserved. A longer failure may be specific to this one stream.
 const IN_THE_WAY: Duration = Duration::from_secs(10);
 
-/// What one look at a command came to.
+/// The outcome of one attempt to process a command.
 enum Looked {
-    /// Nothing is left to do: its update is admitted, or has a holder, or it was answered.
+    /// Nothing is left to do: the update is admitted or has a lease holder, or the command has a response.
     Settled,
-    /// Something was written: look again.
+    /// An event was appended, so the command must be evaluated again.
     Again,
-    /// Its update begins when another one has ended.
+    /// The update must wait until another one finishes.
     Waits,
 }
 
-/// A command, and what is known of it.
+/// A command that is being processed.
 pub(super) struct Case {
     pub update: UpdateId,
-    /// Where it stands in the update's stream.
+    /// The command's revision in the update's stream.
     pub at: Revision,
-    /// How far that stream was read.
+    /// The last revision that was read from that stream.
     pub seen: Option<Revision>,
     patience: Patience,
     commands: Arc<dyn Commands>,
@@ -47,7 +48,8 @@ impl Case {
         Case { update, at, seen: None, patience: Patience::default(), commands }
     }
 
-    /// Looks at the command until it is settled, and says whether it is. `in_the_way`: others wait for this one, so it gives up early.
+    /// Retries until the command is settled, and returns whether it is. With `blocks_others`, returns `false` instead
+    /// of waiting for long, so that the caller can continue in the background.
     pub async fn settle(&mut self, worker: &Worker, in_the_way: bool) -> bool {
         let update = self.update;
         let began = worker.clock.now();
@@ -62,15 +64,15 @@ impl Case {
                 Ok(Looked::Again) => continue,
                 Ok(Looked::Waits) => (true, ADMISSIONS_EVERY),
                 Err(Snag::Away(why)) => {
-                    tracing::info!(%update, why, "the command is looked at again");
+                    tracing::info!(%update, why, "cannot process the command yet; retrying");
                     (now.since(began) >= IN_THE_WAY, RETRY_EVERY)
                 }
                 Err(Snag::NotYet(why)) if self.patience.is_left(now) => {
-                    tracing::debug!(%update, why, "the command is looked at again");
+                    tracing::debug!(%update, why, "cannot process the command yet; retrying");
                     (true, RETRY_EVERY)
                 }
                 Err(Snag::NotYet(why) | Snag::Never(why)) => {
-                    tracing::error!(%update, revision = %self.at, why, "passed over");
+                    tracing::error!(%update, revision = %self.at, why, "skipping the command");
                     return true;
                 }
             };
@@ -87,14 +89,14 @@ impl Case {
         let state = folded.state();
         self.seen = state.last_revision();
         if self.seen < Some(self.at) {
-            return Err(Snag::NotYet("no read shows it; was it deleted?".into()));
+            return Err(Snag::NotYet("the command is not in its stream; the stream may have been deleted".into()));
         }
         let is_ours = |request: &&UpdateRequested| worker.clusters.contains_key(&request.cluster);
         if state.end.is_some() {
             if let Some(answer) = answer_command(state) {
                 return append(worker, update, state, answer).await;
             }
-            // An update that was never held has no holder who releases its cluster.
+            // An update that never had a lease holder has no driver to release its cluster.
             if let Some(request) = state.request.as_ref().filter(is_ours).filter(|_| state.holder.is_none()) {
                 release(worker, update, &request.cluster).await?;
             }
@@ -115,11 +117,12 @@ impl Case {
         }
         let cluster = &request.cluster;
         if !is_ours(&request) {
-            // A worker that knows the cluster may be starting. Until it has taken the request, the checkpoint stays before it.
+            // A worker that is configured for the cluster may be starting. Keep the checkpoint before the request for a
+            // grace period, so that such a worker still finds it.
             if self.patience.is_left(worker.clock.now()) {
-                return Err(Snag::NotYet(format!("this worker has no cluster {cluster}")));
+                return Err(Snag::NotYet(format!("cluster {cluster} is not configured on this worker")));
             }
-            tracing::warn!(%update, %cluster, "not answered: this worker has no such cluster; another may have taken the request");
+            tracing::warn!(%update, %cluster, "ignoring the request: its cluster is not configured on this worker; another worker may handle it");
             return Ok(Looked::Settled);
         }
         let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
@@ -128,26 +131,26 @@ impl Case {
             Err(Snag::Never(why)) => why,
             looked => return looked,
         };
-        tracing::error!(%update, %cluster, why, "the store refuses what admitting an update of this cluster takes");
+        tracing::error!(%update, %cluster, why, "cannot admit the update: the event store refused a required read or write");
         reject(not_admissible(cluster, why)).await
     }
 }
 
-/// Why nothing of a cluster can be admitted.
+/// The rejection reason when the event store refuses the reads or writes that admission needs.
 fn not_admissible(cluster: &ClusterName, found: String) -> Reason {
     let stream = cluster.admission_stream();
     Reason {
         code: "admissionRefused".into(),
         found,
-        wanted: format!("a store that lets worker and clusters' streams be read and written, {stream} above all"),
+        wanted: format!("read and write access to the worker and cluster streams, in particular {stream}"),
         remedy: format!(
-            "give the worker's user the right to read and write it, and ask again in a fresh stream; {stream} once deleted for good, or with \
-             more events than anybody reads, the cluster needs another name in the configuration of every worker"
+            "grant the worker's user read and write permission, then submit the request in a new stream; if {stream} \
+             was hard-deleted or exceeds the read limit, rename the cluster in the configuration of every worker"
         ),
     }
 }
 
-/// Admits a request of one of our clusters, or answers it.
+/// Takes the next step towards admitting or rejecting a request for a configured cluster.
 async fn admit(
     worker: &Worker,
     spec: &ResolvedSpec,
@@ -185,7 +188,7 @@ async fn admit(
     Ok(Looked::Again)
 }
 
-/// Appends a fact to an update that nobody holds.
+/// Appends an event to an update that has no active lease holder.
 async fn append(worker: &Worker, update: UpdateId, state: &State, fact: Event) -> Result<Looked, Snag> {
     let facts = encode_facts(update, &[fact], state.last, &worker.writer, worker.clock.wall())?;
     worker.log.append(&update.stream(), Expected::after(state.last_revision()), facts).await?;

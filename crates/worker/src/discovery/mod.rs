@@ -1,5 +1,6 @@
-//! Finds what there is to do: new commands by a subscription to the whole log from a checkpoint, unfinished updates by the admission
-//! streams of the configured clusters. Each command is admitted or answered before the checkpoint passes it.
+//! Finds work for the worker. New commands come from a subscription to `$all` that starts at the checkpoint.
+//! Unfinished updates come from the admission streams of the configured clusters. Each command is processed before the
+//! checkpoint passes it.
 
 mod admissions;
 mod checkpoint;
@@ -25,20 +26,21 @@ pub(super) use self::checkpoint::start_position;
 pub use self::checkpoint::{StartPoint, checkpoint};
 pub(super) use self::snag::{Patience, Snag};
 
-/// Rest between two looks at the admission streams: a look is one small read a cluster.
+/// The interval between polls of the admission streams. Each poll costs one small read per cluster.
 const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
 
-/// Rest before a failed look is repeated. The store's client has tried for seconds by then, with pauses that grow and are drawn, so that this
-/// one needs neither.
+/// The delay before a failed event store call is retried. It is constant because the event store client has already
+/// retried for seconds with exponential backoff and jitter.
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
-/// Streams of which it is remembered how far they have been looked at: less than a megabyte of them. Forgotten, one is looked at once more.
+/// The maximum number of streams whose last processed revision is cached (under 1 MB). A miss costs one extra read.
 const LOOKED_MAX: usize = 10_000;
 
-/// Updates whose commands wait at a time. With more of them the log is not read on, so that a flood of them does not fill the memory.
+/// The maximum number of updates with a pending command. At this limit the subscription pauses, so that a flood of
+/// commands cannot exhaust memory.
 const WAITERS_MAX: usize = 2_000;
 
-/// Follows the whole log.
+/// Subscribes to `$all` and processes commands. Returns only with an error.
 pub(super) async fn subscribe(
     worker: Worker,
     commands: Arc<dyn Commands>,
@@ -68,7 +70,7 @@ pub(super) async fn subscribe(
             Some(ended) = follower.waiters.join_next() => {
                 match ended {
                     Ok(case) => follower.settled(case),
-                    Err(panic) => tracing::error!(error = %panic, "a command that waits is no longer looked at"),
+                    Err(panic) => tracing::error!(error = %panic, "the task for a pending command panicked; it will not be retried"),
                 }
                 continue;
             }
@@ -83,7 +85,7 @@ pub(super) async fn subscribe(
             Feed::Looked(position) => handled = handled.max(Some(position)),
             Feed::CaughtUp => {}
             Feed::Reconnecting(why) => {
-                tracing::debug!(why, "the subscription is made anew");
+                tracing::debug!(why, "reconnecting the subscription");
                 checkpoint.may_be_anothers();
             }
         }
@@ -92,27 +94,28 @@ pub(super) async fn subscribe(
     Err(WorkerError::Died("the subscription ended".into()))
 }
 
-/// Sees to what the log tells of.
+/// Handles the events that the subscription delivers.
 struct Follower {
     worker: Worker,
     commands: Arc<dyn Commands>,
-    /// Rings when the admissions are worth a look.
+    /// Triggers a poll of the admission streams.
     bell: Arc<Notify>,
     wake: mpsc::Sender<Found>,
-    /// How far streams have been looked at: of many commands in one stream the first look answers all.
+    /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
     looked: BTreeMap<UpdateId, Revision>,
-    /// Updates with a command that waits: the last command that was heard of, and the position that was handled before the first.
+    /// For each update with a pending command: the revision of its latest command, and the last position handled
+    /// before its first pending one.
     open: BTreeMap<UpdateId, (Revision, Option<Position>)>,
-    /// One for each of them. The checkpoint does not pass what they look at.
+    /// One task per entry of `open`. The checkpoint does not pass their commands.
     waiters: JoinSet<Case>,
 }
 
 impl Follower {
-    /// An event of the log, before which everything up to `handled` was looked at.
+    /// Handles one event. `handled` is the position up to which the log has been handled so far.
     async fn hear(&mut self, event: &StoredEvent, handled: Option<Position>) {
         let kind = Event::kind_of(&event.event_type);
         if let Some(update) = UpdateId::from_stream(&event.stream) {
-            // If it has a driver, that reads on.
+            // Wake the update's driver, if it has one, so that it reads the new event.
             let _ = self.wake.send(Found { update, cluster: None }).await;
             let looked = self.looked.get(&update).is_some_and(|at| *at >= event.revision);
             if kind == Some(Kind::Fact) || looked {
@@ -134,16 +137,16 @@ impl Follower {
                     stream = ?event.stream.0,
                     revision = %event.revision,
                     command = event.event_type,
-                    "passed over: the name of an update's stream ends with a UUID in lower case, with hyphens; append it to such a stream"
+                    "skipping the command: append it to a stream whose name ends with a lowercase, hyphenated UUID"
                 );
             }
         } else {
-            // An admission or a release: somebody may begin.
+            // An admission or a release may allow an update to start.
             self.bell.notify_one();
         }
     }
 
-    /// Looks at a command again and again, beside those that come after it.
+    /// Keeps retrying a command in the background, so that later commands are not blocked.
     fn wait(&mut self, mut case: Case, handled: Option<Position>) {
         self.open.insert(case.update, (case.at, handled));
         let worker = self.worker.clone();
@@ -153,7 +156,7 @@ impl Follower {
         });
     }
 
-    /// Nothing is left to do for a command, nor for those before it in its stream.
+    /// Notes that a command, and every earlier one in its stream, has been processed.
     fn settled(&mut self, case: Case) {
         if self.looked.len() >= LOOKED_MAX {
             self.looked.clear();
@@ -163,13 +166,13 @@ impl Follower {
             && last > case.at
             && case.seen < Some(last)
         {
-            // That one came meanwhile.
+            // A newer command arrived in the meantime.
             self.wait(Case::new(case.update, last, self.commands.clone()), handled);
         }
         self.bell.notify_one();
     }
 
-    /// Up to where everything has been settled, if all up to `handled` was looked at.
+    /// The position up to which no command is pending, given that the log has been handled up to `handled`.
     fn settled_before(&self, handled: Option<Position>) -> Option<Position> {
         self.open.values().map(|(_, before)| *before).min().unwrap_or(handled)
     }

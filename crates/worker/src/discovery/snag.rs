@@ -1,4 +1,4 @@
-//! What keeps this worker from reading or writing what a command takes, and for how long it tries again.
+//! Classifies event store errors by how long the failed call should be retried.
 
 use std::time::Duration;
 
@@ -6,14 +6,15 @@ use crate::codec::EncodeError;
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, ReadError};
 
-/// Why a look at the store came to nothing.
+/// A failed event store call, by retry policy.
 #[derive(Debug)]
 pub(crate) enum Snag {
-    /// The store does not answer, or somebody else wrote: it is tried again for as long as it takes.
+    /// The event store is unavailable, or the append conflicted. Retried indefinitely.
     Away(String),
-    /// The store denies it, or does not show it. A node does so for seconds when it starts, and when it led until a moment ago.
+    /// Access was denied, or an expected event is not visible. Retried for a grace period, because a node behaves this
+    /// way for a few seconds after it starts or loses leadership.
     NotYet(String),
-    /// The store refuses it for good.
+    /// The event store refuses the call permanently. Not retried.
     Never(String),
 }
 
@@ -45,15 +46,15 @@ impl From<EncodeError> for Snag {
     }
 }
 
-/// What the store denies, or does not show, is tried again for so long.
+/// How long to retry when the event store denies access or does not return an expected event.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Since when the store has denied something, or not shown it.
+/// Tracks the grace period for such failures, from the first one.
 #[derive(Debug, Default)]
 pub(crate) struct Patience(Option<Moment>);
 
 impl Patience {
-    /// Whether it is worth another try. The time counts from the first call.
+    /// Whether the grace period is still running. The first call starts it.
     pub fn is_left(&mut self, now: Moment) -> bool {
         now.since(*self.0.get_or_insert(now)) <= PATIENCE
     }

@@ -1,4 +1,4 @@
-//! Audits a call or an effect, and makes the calls of the node lifecycle.
+//! Audits a call or side effect just before it runs, and makes the node lifecycle's calls to EC2 and the nodes.
 
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use crate::update::action::{Action, Call, CallOutcome, Warrant};
 use crate::update::audit::Violation;
 use crate::update::react::waiting;
 
-/// Rest before an audit that failed is repeated with what has been seen since: as often as nodes are looked at (`Cadence::BUSY`).
+/// The delay before a failed audit is repeated with new observations. It matches the node polling interval of
+/// `Cadence::BUSY`.
 const AFTER_VIOLATION: Duration = Duration::from_millis(250);
 
-/// An objection that has lasted for this long is told to people: by then the nodes were looked at several times.
+/// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
 const OBJECTION_TOLD_AFTER: Duration = Duration::from_secs(3);
 
 impl Driver {
-    /// Makes one call or executes one effect, after the audit.
+    /// Makes one call or executes one side effect, if it passes the audit.
     pub(super) async fn act(&mut self, decision: Decision) -> After {
         self.take_sights();
         let now = self.now();
@@ -52,9 +53,9 @@ impl Driver {
         match &outcome {
             CallOutcome::Accepted { .. } => {}
             CallOutcome::Refused { code, message, .. } => {
-                tracing::warn!(action = %action.call, code, message, "refused");
+                tracing::warn!(action = %action.call, code, message, "call refused");
             }
-            CallOutcome::Unknown { message } => tracing::warn!(action = %action.call, message, "outcome unknown"),
+            CallOutcome::Unknown { message } => tracing::warn!(action = %action.call, message, "call outcome unknown"),
         }
         let answered = self.now();
         if let Warrant::Intent(intent) = action.warrant {
@@ -63,12 +64,13 @@ impl Driver {
         self.sights.after_call();
     }
 
-    /// What decides and the last look disagree. Most such moments pass with the next look; one that lasts is told to people.
+    /// Handles a decision that the audit rejected. Most violations clear with the next observation, so only a lasting
+    /// one is recorded as a delay.
     async fn objected_to(&mut self, action: String, violations: &[Violation], now: Moment) -> After {
         let found = violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-        tracing::warn!(action, violations = found, "not done: it would break a rule");
+        tracing::warn!(action, violations = found, "call blocked: it would violate a safety rule");
         if self.intent.own().is_some_and(|intent| now.since(intent.first_sent) >= OBJECTION_TOLD_AFTER) {
-            let detail = format!("the last look before the call to {action} speaks against it: {found}");
+            let detail = format!("the final safety check blocked the call to {action}: {found}");
             if let After::Again =
                 self.wait(waiting(self.aggregate.state(), "lastLookObjects", detail, vec![], true)).await
             {

@@ -1,4 +1,5 @@
-//! Processes that earlier updates of the cluster began. A voter that one of them brought back a moment ago has not restarted by itself.
+//! Identifies the node processes that updates of this cluster started, so that a voter which an update has just
+//! restarted is not mistaken for one that restarted unexpectedly.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,17 +14,17 @@ use crate::update::event::{AdmissionEvent, Event};
 use crate::update::limits::RESTART_REST;
 use crate::update::state::{Body, Recorded};
 
-/// The latest updates are always read, in case the store's clock has jumped.
+/// This many of the latest updates are always read, in case the event store's clock has jumped.
 const ALWAYS_READ: usize = 4;
 
 /// At most this many updates are read.
 const MAX_READ: usize = 64;
 
-/// The processes with which nodes came back from their turns, by the history of an update.
+/// The processes with which nodes rejoined after their node updates, folded from one update's history.
 #[derive(Default)]
 pub(super) struct OurProcesses {
     pub processes: BTreeSet<ProcessId>,
-    /// The process of the node in hand before its task. It may have run on.
+    /// The current node's process before its task. A task does not necessarily restart it.
     before: Option<ProcessId>,
 }
 
@@ -40,8 +41,8 @@ impl OurProcesses {
     }
 }
 
-/// The updates that may have started a process younger than [`RESTART_REST`], the latest first. Only the store's clock is used: the last
-/// admission event stands in for the present.
+/// The updates that may have started a process younger than [`RESTART_REST`], latest first. Only the event store's
+/// clock is used: the time of the last admission event counts as the present.
 fn recent_updates(admissions: &[StoredEvent]) -> Vec<UpdateId> {
     let Some(last) = admissions.last() else { return Vec::new() };
     let mut updates = Vec::new();
@@ -76,7 +77,7 @@ async fn begun_lately(cluster: &ClusterName, log: &dyn EventLog) -> Result<BTree
 }
 
 impl Observations {
-    /// Looks up which processes earlier updates started, unless that is known.
+    /// Loads the processes that earlier updates started, unless they are already loaded.
     pub async fn look_up_earlier(&mut self, cluster: &ClusterName, log: &dyn EventLog) {
         if self.earlier.is_some() {
             return;
@@ -86,13 +87,14 @@ impl Observations {
                 self.watch.mark_started_by_an_update(&found);
                 self.earlier = Some(found);
             }
-            Err(error) => tracing::debug!(%error, "which voters earlier updates restarted cannot be read"),
+            Err(error) => tracing::debug!(%error, "cannot read which voters earlier updates restarted"),
         }
     }
 }
 
 impl Driver {
-    /// Looks up which processes earlier updates started: before the plan, or after a takeover. It never delays the return of a node.
+    /// Loads the processes that earlier updates started, before planning or after a takeover. Skipped while a node is
+    /// out of service, so that it never delays the node's return.
     pub(super) async fn look_up_earlier(&mut self) {
         let state = self.aggregate.state();
         let is_out = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
@@ -101,7 +103,7 @@ impl Driver {
         }
         self.sights.look_up_earlier(&self.cluster, &*self.worker.log).await;
         if state.plan.is_some() {
-            // One attempt: without the answer the update only waits for such a voter.
+            // Try only once. Without the result, the update merely waits longer for such a voter.
             self.sights.earlier.get_or_insert_default();
         }
     }

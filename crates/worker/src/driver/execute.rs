@@ -1,4 +1,5 @@
-//! Executes the effects of tasks, hooks and held capacity, and reports what each has returned.
+//! Executes hooks and the other side effects (commands, reboots, scavenges and capacity reservations), and reports
+//! their results to the aggregate.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use crate::perform::{self, ec2, node_call};
 use crate::resolve::resolve_spec;
 use crate::update::action::CallOutcome;
 
-/// The time limit of a hook that is no configured command, such as an address.
+/// The timeout of a hook that is not a configured command, such as a URL.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A command that runs in the background. It is not killed when this is dropped, just as it outlives a worker that crashes.
+/// A command that runs in the background. Dropping this does not kill it, just as a worker crash would not.
 pub(super) struct RunningCommand(JoinHandle<(Moment, RunResult)>);
 
 impl RunningCommand {
@@ -24,7 +25,7 @@ impl RunningCommand {
         self.0.is_finished()
     }
 
-    /// When it exited, and how. `Err`: the task that ran it has panicked.
+    /// Returns the command's exit time and result, or `Err` if the task that ran it panicked.
     pub async fn report(self) -> Result<(Moment, CommandReport), String> {
         let (at, result) = self.0.await.map_err(|panic| panic.to_string())?;
         let mut report = CommandReport::default();
@@ -35,7 +36,7 @@ impl RunningCommand {
 }
 
 impl Driver {
-    /// What this worker's configuration says about the update.
+    /// Resolves the update's command, hooks and reservation limit from this worker's configuration.
     pub(super) fn setup(&self) -> WorkerSetup {
         let commands = &self.shared.commands;
         let mut setup = WorkerSetup::default();
@@ -56,7 +57,7 @@ impl Driver {
         setup
     }
 
-    /// Executes an effect that has passed the audit.
+    /// Executes a side effect that has passed the audit.
     pub(super) async fn execute(&mut self, execution: Execution) {
         let Execution { intent, deadline, node, effect, .. } = execution;
         tracing::info!(action = %effect, %node, "calling");
@@ -69,7 +70,7 @@ impl Driver {
         let report = match &effect {
             SideEffect::RunTask(job) | SideEffect::RunHook(job) => match self.spawn_command(job) {
                 Some(running) => return self.commands.push((intent, running)),
-                None => not_executed("the plan does not know the node"),
+                None => not_executed("the node is not in the plan"),
             },
             SideEffect::Reboot(instance) => EffectReport::Call(ec2(fleet.reboot(instance)).await),
             SideEffect::StartScavenge { node, options, sync_only } => {
@@ -81,20 +82,20 @@ impl Driver {
             }
             SideEffect::Reserve(place) => EffectReport::Call(ec2(fleet.reserve(place)).await),
             SideEffect::Release(reservations) => EffectReport::Call(self.release(reservations, deadline).await),
-            _ => not_executed("this worker cannot execute it"),
+            _ => not_executed("this worker does not support the action"),
         };
         if let EffectReport::Call(CallOutcome::Refused { message, .. } | CallOutcome::Unknown { message }) = &report {
-            tracing::warn!(action = %effect, message, "refused, or outcome unknown");
+            tracing::warn!(action = %effect, message, "call refused or outcome unknown");
         }
         self.signals.attempts.finished(intent, self.now(), report);
     }
 
-    /// Cancels reservations until the deadline. Gives the last outcome that was no success, if there is one.
+    /// Cancels reservations until the deadline. Returns the last unsuccessful outcome, if there is one.
     async fn release(&mut self, reservations: &[Reservation], deadline: Moment) -> CallOutcome {
         let mut worst = CallOutcome::Accepted { request_id: None };
         for reservation in reservations {
             if self.now() > deadline {
-                return CallOutcome::Unknown { message: "EC2 is slow".into() };
+                return CallOutcome::Unknown { message: "timed out cancelling the capacity reservations".into() };
             }
             match ec2(self.handle.fleet.cancel_reservation(&reservation.id)).await {
                 CallOutcome::Accepted { .. } => self.signals.reservations.note_cancelled(reservation),
@@ -104,7 +105,7 @@ impl Driver {
         worst
     }
 
-    /// `None`: the plan does not know the node.
+    /// Starts a command or hook in the background. Returns `None` if the node is not in the plan.
     pub(super) fn spawn_command(&self, job: &CommandJob) -> Option<RunningCommand> {
         let member = self.aggregate.state().member(&job.node)?;
         let job = Job {
@@ -124,14 +125,14 @@ impl Driver {
         })))
     }
 
-    /// Reports the commands that have exited.
+    /// Reports the results of commands that have exited to the aggregate.
     pub(super) async fn collect_commands(&mut self) {
         while let Some(exited) = self.commands.iter().position(|(_, running)| running.has_exited()) {
             let (intent, running) = self.commands.remove(exited);
             let (at, report) = match running.report().await {
                 Ok((at, report)) => (at, EffectReport::Command(report)),
                 Err(message) => {
-                    tracing::error!(message, "the task that ran a command has died");
+                    tracing::error!(message, "the task running a command panicked");
                     (self.now(), EffectReport::Call(CallOutcome::Unknown { message }))
                 }
             };

@@ -1,4 +1,5 @@
-//! An update that is to end in favour of another, while its node is down for want of capacity: what the other one wants is tried on that node.
+//! Loads the instance type that a superseding update requests. If the current node cannot start for lack of capacity
+//! while its update is being superseded, that type is tried too.
 
 use super::Driver;
 use crate::domain::ec2::lacks_capacity;
@@ -7,7 +8,7 @@ use crate::store::read_page;
 use crate::update::plan::check_request;
 use crate::update::state::{InHand, fold};
 
-/// What the update that comes next wants for the node in hand.
+/// The superseding update, and the instance type that it requests for the current node.
 #[derive(Default)]
 pub(super) struct Heir(Option<(UpdateId, Option<InstanceType>)>);
 
@@ -18,7 +19,7 @@ fn finds_no_room(hand: &InHand) -> bool {
 }
 
 impl Driver {
-    /// Reads the request in whose favour this update is to end, once, where that may help the node in hand.
+    /// Reads the superseding request once, if the current node is down for lack of capacity.
     pub(super) async fn ask_the_heir(&mut self) {
         let heir = self.aggregate.state().cancelled.as_ref().and_then(|cancel| cancel.superseded_by);
         let Some((heir, hand)) = heir.zip(self.aggregate.state().in_hand.as_ref().filter(|hand| finds_no_room(hand)))
@@ -38,11 +39,11 @@ impl Driver {
                     .filter(|request| check_request(request, allowed).is_empty());
                 self.heir = Heir(Some((heir, request.and_then(|request| request.wanted_type(&hand.node)))));
             }
-            Err(error) => tracing::debug!(%error, "what the next update wants cannot be read yet"),
+            Err(error) => tracing::debug!(%error, "cannot read the superseding request yet"),
         }
     }
 
-    /// The type that the next update wants for the node in hand.
+    /// The instance type that the superseding update requests for the current node.
     pub(super) fn type_of_the_heir(&self) -> Option<&InstanceType> {
         self.heir.0.as_ref()?.1.as_ref()
     }

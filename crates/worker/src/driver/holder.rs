@@ -1,4 +1,7 @@
-//! Who holds the update: it is begun where nobody does, watched where another does, and taken over where that one is silent.
+//! The lease on an update: acquiring it, monitoring another holder, handing it over, and taking it over on expiry.
+//!
+//! A worker acquires the lease by appending `WorkerAssigned`, and renews it with its heartbeats (`crate::heartbeat`).
+//! The expiry rules are in [`crate::lease`].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,46 +20,46 @@ use crate::update::react::Waiting;
 use crate::update::state::{Holder, State};
 use crate::{Acknowledged, Stop};
 
-/// A worker whose hands are full looks again after this long. As a rule it is woken before, as soon as a hand is free.
+/// How often a worker with no free slot checks for one.
 const HANDS_EVERY: Duration = Duration::from_secs(5);
 
-/// Whoever has given no sign of life for so long has missed one.
+/// A worker that has sent no heartbeat for this long has missed one.
 const MISSED: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_millis(2500));
 
-/// What this worker knows of the holder, itself or another.
+/// This worker's view of the lease, whichever worker holds it.
 #[derive(Default)]
 pub(super) struct Holding {
-    /// Of another holder.
+    /// Tracks the expiry of another worker's lease.
     silence: Silence,
-    /// When the holder's heartbeat was last asked for.
+    /// When the lease holder's heartbeat was last read.
     read_at: Option<Moment>,
-    /// When this worker last began to send a `WorkerAssigned`.
+    /// When this worker last started to append a `WorkerAssigned`.
     take_over_sent: Option<Moment>,
-    /// The `WorkerAssigned` by which this worker took the update from another, by its revision, and when it was sent.
+    /// The revision and send time of the `WorkerAssigned` with which this worker took over from another.
     took_over: Option<(Revision, Moment)>,
-    /// The node that made this worker offer the update to the others, and that node's result at the time.
+    /// The node that made this worker offer the update for handover, and that node's result at the time.
     offered: Option<(NodeName, Option<NodeOutcome>)>,
 }
 
 impl Holding {
-    /// When this worker took the update from another, if it did.
+    /// When this worker took over from another, if it did.
     pub fn took_over_at(&self) -> Option<Moment> {
         self.took_over.map(|(_, at)| at)
     }
 
-    /// Whether this worker offered the update because of a node, and that node is still to be done. Then it does not take back what another worker offers:
-    /// two that cannot go on would pass the update to and fro.
+    /// Whether this worker offered the update because of a node that is still pending. If so, it declines other
+    /// workers' offers, because two workers that both cannot continue would pass the update back and forth.
     fn is_for_another(&self, state: &State) -> bool {
         self.offered.as_ref().is_some_and(|(node, outcome)| state.results.get(node) == outcome.as_ref())
     }
 
-    /// Notices that this worker holds an update that it took from another, whether its append was acknowledged or found by reading.
+    /// Detects a takeover by this worker, whether its append was acknowledged or only found by a later read.
     fn note_take_over(&mut self, state: &State, me: Incarnation) {
         let taken = |h: &&Holder| h.incarnation == me && h.reason != AssignedBecause::Admitted;
         self.took_over = match (state.holder.as_ref().filter(taken), self.took_over) {
             (Some(holder), Some((revision, at))) if holder.revision == revision => Some((revision, at)),
             (Some(holder), _) => {
-                tracing::info!("took the update over");
+                tracing::info!("took over the update");
                 Some((holder.revision, self.take_over_sent.unwrap_or(holder.seen)))
             }
             (None, _) => None,
@@ -65,12 +68,12 @@ impl Holding {
 }
 
 impl Driver {
-    /// Whether this worker holds the update.
+    /// Whether this worker holds the lease.
     pub(super) fn is_mine(&self) -> bool {
         self.aggregate.state().holder.as_ref().is_some_and(|h| h.incarnation == self.worker.writer.incarnation)
     }
 
-    /// Notices who holds the update now.
+    /// Updates the worker slots and the takeover state to match the current lease holder.
     pub(super) fn note_holder(&mut self) {
         let me = self.worker.writer.incarnation;
         if self.is_mine() {
@@ -82,13 +85,13 @@ impl Driver {
         self.holding.note_take_over(self.aggregate.state(), me);
     }
 
-    /// Takes an update that nobody has begun, where a hand is free, and the limits let it.
+    /// Acquires the lease on an update that has not started, if a slot is free and the limits allow it.
     pub(super) async fn begin(&mut self) -> After {
         if *self.stop.borrow() != Stop::No || self.aggregate.state().end.is_some() {
             return self.take(AssignedBecause::Admitted).await;
         }
         if !self.shared.hands.reserve(self.update) {
-            self.notices.say("noFreeHand", "this worker has as many updates in hand as it may");
+            self.notices.say("noFreeHand", "this worker is running its maximum number of updates");
             return After::Rest(HANDS_EVERY);
         }
         let asked = self.shared.reads.load(Ordering::SeqCst);
@@ -108,7 +111,7 @@ impl Driver {
                 }
                 return after;
             }
-            // It is driven again when there is room.
+            // Discovery starts a new driver when the update reaches the front of the queue.
             Ok(Err(WhyQueued::Room { .. } | WhyQueued::NotAdmitted)) => return After::Leave,
             Ok(Err(waits @ WhyQueued::Failures { .. })) => waits.to_string(),
             Err(error) => error.to_string(),
@@ -118,7 +121,7 @@ impl Driver {
         After::Rest(rest_after_all(&self.worker))
     }
 
-    /// Takes an update that nobody holds, or whose holder fell silent.
+    /// Acquires the lease by appending `WorkerAssigned`, unless this worker is stopping or the update has finished.
     async fn take(&mut self, reason: AssignedBecause) -> After {
         if *self.stop.borrow() != Stop::No {
             return After::Leave;
@@ -135,7 +138,7 @@ impl Driver {
         self.record(assigned).await
     }
 
-    /// Offers the update to the other workers for as long as this one must not do what comes next.
+    /// Offers the update for handover for as long as its next step must be done by another worker.
     pub(super) fn offer(&mut self, decision: &Decision) {
         let node = match decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
@@ -148,7 +151,7 @@ impl Driver {
         }
     }
 
-    /// Another holds the update: listens for its heartbeats, and takes the update over when it offers it or is silent.
+    /// Monitors the heartbeats of the lease holder, and takes over when it offers the update or its lease expires.
     pub(super) async fn watch_holder(&mut self) -> After {
         let Some(holder) = self.aggregate.state().holder.clone() else { return After::Again };
         let now = self.now();
@@ -169,8 +172,10 @@ impl Driver {
             }
             Ok(last) => {
                 self.holding.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
-                // While a node is down, a process that has just begun waits for no lease, for which it may not live. Its predecessor under the same name has missed a
-                // heartbeat by then; anybody else had been silent for a whole lease, as the store's clock says. It does so once: the holder may live all the same.
+                // While a node is down, a newly started process does not wait for a full lease, because it may not
+                // live that long. It takes over if the holder is a previous incarnation of this worker that has missed
+                // a heartbeat, or if, by the event store's clock, the lease had expired before this process's first
+                // heartbeat. It does so only once, because the holder may still be alive.
                 let is_new = self.holding.take_over_sent.is_none() && self.node_in_hand_is_down();
                 let of_elder = elders.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED);
                 let silent = last.zip(first_written).map(|(last, first)| first.duration_since(last.created));
@@ -179,20 +184,20 @@ impl Driver {
                     return self.take(AssignedBecause::Silent).await;
                 }
             }
-            // The leader's answer: nobody beats there, nor ever will.
+            // The leader refuses the stream permanently, so the holder can never write another heartbeat.
             Err(ReadError::Refused { .. }) => {
                 self.holding.silence.read(holder.incarnation, None, beats, self.worker.clock.now());
             }
             Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => {
-                tracing::warn!(%error, "the holder's heartbeat cannot be read");
-                // What is known of its silence is as old as the last read: it may beat again, or another may hold the update.
+                tracing::warn!(%error, "cannot read the lease holder's heartbeat");
+                // The expiry state is as stale as the last read. The holder may have resumed, or been replaced.
                 return After::Rest(READ_EVERY);
             }
         }
         if self.holding.silence.expired() {
             return self.take(AssignedBecause::Silent).await;
         }
-        self.notices.say("heldByAnother", &format!("held by {} ({})", holder.worker, holder.incarnation));
+        self.notices.say("heldByAnother", &format!("lease held by {} ({})", holder.worker, holder.incarnation));
         After::Rest(READ_EVERY)
     }
 }

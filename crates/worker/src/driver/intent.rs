@@ -1,5 +1,5 @@
-//! What this process has sent to the store, and the fence of time between an intent and its call: the call follows the first send of the intent
-//! within seconds, once, or never.
+//! Tracks the events that this process has sent, to bound the time between an intent and its call. The call is made
+//! at most once, and only within seconds of the first attempt to append the intent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use crate::update::action::CallOutcome;
 use crate::update::observed::IntentInHand;
 use crate::update::state::{Recorded, State};
 
-/// What was sent so long ago and does not stand will never stand: the store has had another leader since. A store may be away for days.
+/// How long an unacknowledged event is tracked. One that is still not stored by then never will be, because the event
+/// store has changed leader since. The limit bounds memory, as an outage can last for days.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60 * 60);
 
-/// What this process knows of what it sent.
+/// This process's open intent and unacknowledged events.
 #[derive(Debug, Default)]
 pub(super) struct Intent {
     /// The open intent, if this process wrote it.
     own: Option<IntentInHand>,
-    /// Facts whose append was not acknowledged, by id, and when each was first sent: the same fact sent again is that fact.
+    /// The first send time of each unacknowledged event, by id. A retry has the same id and keeps the first time.
     sent: BTreeMap<Uuid, Moment>,
 }
 
@@ -30,14 +31,14 @@ impl Intent {
         self.own.as_ref()
     }
 
-    /// These facts are sent now, perhaps again. Says when the first of them was first sent.
+    /// Notes that these events are being sent, possibly as a retry. Returns the earliest of their first send times.
     pub fn send(&mut self, ids: &[Uuid], now: Moment) -> Moment {
         self.sent.retain(|_, first| now.since(*first) < REMEMBERED_FOR);
         ids.iter().map(|id| *self.sent.entry(*id).or_insert(now)).min().unwrap_or(now)
     }
 
-    /// An event was folded. An intent that is not the open one any more has been answered, or replaced. If this process sent the event, says
-    /// when it first did.
+    /// Notes a folded event, and forgets an intent that is no longer open. If this process sent the event, returns its
+    /// first send time.
     pub fn folded(&mut self, recorded: &Recorded, state: &State) -> Option<Moment> {
         let open = state.in_hand.as_ref().and_then(|hand| hand.intent.as_ref()).map(|intent| intent.revision);
         self.own = self.own.take().filter(|own| Some(own.revision) == open);
@@ -48,8 +49,8 @@ impl Intent {
         Some(first_sent)
     }
 
-    /// The store acknowledged an append whose facts stand from `first` on, and were folded. What was sent before it stands, and was read, or never
-    /// will.
+    /// Notes an acknowledged append whose events start at revision `first` and have been folded. Every event sent
+    /// earlier has either been read by now or will never be stored.
     pub fn acknowledged(&mut self, first: Revision, at: Moment) {
         self.sent.clear();
         if let Some(intent) = self.own.as_mut().filter(|i| i.revision >= first) {
@@ -57,14 +58,14 @@ impl Intent {
         }
     }
 
-    /// Its call is made now.
+    /// Notes that the open intent's call is being made.
     pub fn note_call(&mut self, now: Moment) {
         if let Some(intent) = &mut self.own {
             intent.called = Some((now, None));
         }
     }
 
-    /// What came of the call of an intent.
+    /// Notes the outcome of the call for the intent at `revision`.
     pub fn note_outcome(&mut self, revision: Revision, at: Moment, outcome: CallOutcome) {
         if let Some(intent) = self.own.as_mut().filter(|i| i.revision == revision) {
             intent.called = Some((at, Some(outcome)));

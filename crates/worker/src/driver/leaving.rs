@@ -1,30 +1,31 @@
-//! How an update is left: its cluster is released once it has ended, and it is set aside where the store does not hold its stream.
+//! Ends a driver: releases the cluster of a finished update, or sets aside an update whose stream is gone.
 
 use super::{After, Driver, READ_EVERY};
 use crate::discovery::{Snag, release};
 
 impl Driver {
-    /// Releases the cluster, and says how the update ended.
+    /// Releases the cluster and logs the update's result.
     pub(super) async fn leave_ended(&mut self) -> After {
         match release(&self.worker, self.update, &self.cluster).await {
             Ok(true) => {}
-            // Another worker released it; or somebody deleted the stream that said it was active, and reading on tells nobody.
+            // Either another worker released the cluster, or the admission stream was deleted. An incremental read
+            // would not reveal a deletion, so drop the cached state.
             Ok(false) => self.shared.queue.lock().await.forget(&self.cluster),
             Err(Snag::Away(why) | Snag::NotYet(why)) => {
                 self.notices.say("notReleased", &why);
                 return After::Rest(READ_EVERY);
             }
             Err(Snag::Never(why)) => {
-                tracing::error!(why, "the cluster cannot be released: no other update of it begins");
+                tracing::error!(why, "cannot release the cluster: no other update of it can start");
                 self.shared.queue.lock().await.forget(&self.cluster);
             }
         }
-        tracing::info!(verdict = crate::update::react::verdict_word(self.aggregate.state()), "the update has ended");
+        tracing::info!(verdict = crate::update::react::verdict_word(self.aggregate.state()), "update finished");
         After::Leave
     }
 
-    /// Somebody has deleted the update's stream. Nothing can be written there, so nothing is done for the update. Perhaps a node is out of service by it: its
-    /// cluster stays taken until a person releases it, and the other clusters go on.
+    /// Abandons an update whose stream was deleted, because nothing more can be recorded for it. It may have left a
+    /// node out of service, so its cluster stays locked until an operator releases it. Other clusters are unaffected.
     pub(super) async fn set_aside(&mut self, found: &str) -> After {
         if self.aggregate.state().end.is_some() {
             return self.leave_ended().await;
@@ -32,7 +33,7 @@ impl Driver {
         self.shared.queue.lock().await.put_aside(self.update, true);
         let node = self.aggregate.state().in_hand.as_ref().map(|hand| format!("{} was {}", hand.node, hand.step));
         let remedy = format!(
-            "see that every instance of the cluster runs, then append UpdateReleased with {{\"update\":\"{}\"}} to {}",
+            "check that every instance of the cluster is running, then append UpdateReleased with {{\"update\":\"{}\"}} to {}",
             self.update,
             self.cluster.admission_stream()
         );
@@ -40,7 +41,7 @@ impl Driver {
             found,
             node,
             remedy,
-            "nothing can be done for the update any more, and perhaps a node is out of service by it: no other of this cluster begins"
+            "the update cannot continue and may have left a node out of service; no other update of this cluster can start"
         );
         After::Leave
     }

@@ -1,4 +1,5 @@
-//! Drives one update: wake → read on and fold → observe → decide → audit → execute → append. It decides nothing itself.
+//! Drives one update: wake → read and fold → observe → decide → audit → execute → append. The aggregate makes every
+//! decision; the driver only performs the I/O.
 
 mod act;
 mod earlier;
@@ -33,13 +34,13 @@ use crate::update::react::{Verdict, Waiting, serves_unheard};
 use crate::update::state::round_ms;
 use crate::views::trouble::STORE_AWAY;
 
-/// The stream is read on at least this often. The subscription tells of news sooner, and may fail.
+/// The interval at which the update's stream is polled. The subscription reports new events sooner, but can fail.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// The same for an update whose time has not come. A command wakes its driver.
+/// The polling interval for an update that is scheduled for later. A command wakes its driver at once.
 const UNTIMELY_EVERY: Duration = Duration::from_secs(60);
 
-/// Reads that one decision may ask for. With more, the stream is read again first.
+/// The maximum number of queries for one decision. After that, the stream is read again first.
 const QUERIES_MAX: usize = 4;
 
 pub(super) struct Driver {
@@ -60,20 +61,20 @@ pub(super) struct Driver {
     ticket: ticket::Ticket,
     holding: holder::Holding,
     notices: notices::Notices,
-    /// The tasks and hooks that this process is running, by their intents.
+    /// The tasks and hooks that this process is running, with the revisions of their intents.
     commands: Vec<(Revision, execute::RunningCommand)>,
     health: polls::HealthPoller,
     probes: probing::Probes,
     heir: heir::Heir,
 }
 
-/// What the loop does after one look.
+/// What the loop does after an iteration.
 enum After {
-    /// Look again at once: something has changed.
+    /// Run again immediately, because the state has changed.
     Again,
-    /// Look again when something is seen, or after this long.
+    /// Run again on the next observation or wake-up, or after this delay.
     Rest(Duration),
-    /// Nothing more to do here.
+    /// Stop driving this update.
     Leave,
 }
 
@@ -126,7 +127,7 @@ impl Driver {
                 After::Leave => return,
                 After::Rest(rest) => self.rest(rest).await,
             }
-            // What another holds is the other's to bring to a safe point.
+            // Only the lease holder must bring the update to a safe point before it stops.
             let is_needed = self.node_in_hand_is_down()
                 && !self.is_back_unrecorded()
                 && !serves_unheard(self.aggregate.state(), &self.sights.watch, self.now());
@@ -141,7 +142,7 @@ impl Driver {
         }
     }
 
-    /// Waits until something is seen, somebody wakes us, or `rest` has passed.
+    /// Waits for an observation, a wake-up or a stop request, for at most `delay`.
     async fn rest(&mut self, rest: Duration) {
         tokio::select! {
             sight = self.sights.next() => {
@@ -187,7 +188,7 @@ impl Driver {
             Some(_) => {}
         }
         if self.aggregate.state().plan.is_none() && self.aggregate.state().end.is_none() {
-            // What is found before its time says nothing of what is there when it has come.
+            // Do not survey before the scheduled start, because the results would be stale by then.
             if self.untimely().is_none() {
                 self.look_up_earlier().await;
                 let (request, operation) = (self.aggregate.state().request.as_ref(), &self.aggregate.spec().operation);
@@ -217,14 +218,14 @@ impl Driver {
         }
     }
 
-    /// Has the aggregate decide, and makes the reads that it asks for on the way.
+    /// Gets the aggregate's next decision, running the queries that it requests first.
     async fn decide(&mut self) -> Decision {
         self.collect_commands().await;
         self.collect_health().await;
         self.signals.freeze = None;
         let mut queries = 0;
         loop {
-            // A read may take seconds, and what brings a node back rests on what was seen just now.
+            // A query can take seconds, and decisions that bring a node back need fresh observations.
             self.take_sights();
             self.sights.collect_survey(self.now());
             self.collect_writes();
@@ -277,7 +278,7 @@ impl Driver {
         if let Some((from, to)) = outage {
             self.reach.outages_told = to;
             let at = |moment| (self.worker.clock.wall() - now.since(moment)).strftime("%H:%M:%S");
-            let detail = format!("the store took no writes in time from {} to {} UTC", at(from), at(to));
+            let detail = format!("the event store was unavailable for writes from {} to {} UTC", at(from), at(to));
             let numbers = vec![Number { name: "seconds".into(), value: round_ms(to.since(from).as_secs_f64()) }];
             let fact = StepDelayed { reason: STORE_AWAY.into(), detail, numbers, ..waiting.into() };
             return self.record(fact).await;
@@ -289,7 +290,7 @@ impl Driver {
         After::Rest(self.untimely().map_or(READ_EVERY, |left| left.min(UNTIMELY_EVERY)))
     }
 
-    /// How long it is until the update may be planned, if its request names a time that has not come.
+    /// The time until the request's `not_before`, if that is in the future and the update has no plan yet.
     fn untimely(&self) -> Option<Duration> {
         let at =
             self.aggregate.state().request.as_ref()?.not_before.filter(|_| self.aggregate.state().plan.is_none())?;
@@ -301,19 +302,21 @@ impl Driver {
         self.aggregate.node_is_out_of_service()
     }
 
-    /// Whether this process is to record the outcome of a hook before it stops. It does not wait for a store that stays unavailable.
+    /// Whether this process should record a hook's outcome before it stops. It does not wait through a lasting event
+    /// store outage.
     fn can_record_own_hook(&self) -> bool {
         let (now, failing_since) = (self.now(), self.shared.beats.borrow().failing_since);
         self.aggregate.awaits_own_hook(&self.signals, now) && failing_since.is_none_or(|at| now.since(at) < LASTING)
     }
 
-    /// Whether the node in hand runs again, and the store takes nothing that says so: it may be another store by now.
+    /// Whether the current node is running again, but that cannot be recorded because appends fail. The event store
+    /// may have been replaced, so a stopping worker does not wait for it.
     fn is_back_unrecorded(&self) -> bool {
         let is_back = self.ticket.in_hand(self.aggregate.state()).is_some_and(|ticket| ticket.spent);
         is_back && self.shared.beats.borrow().failing_since.is_some()
     }
 
-    /// A call to the store that began then failed.
+    /// Notes that an event store call which started at `since` failed.
     async fn store_is_away(&mut self, since: Moment) {
         let node_is_down = self.node_in_hand_is_down();
         self.reach.is_away(since, &*self.worker.log, node_is_down).await;
@@ -322,7 +325,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // However it ends: what is not driven is not in hand.
+        // Free the slot however the driver ends, including by a panic.
         self.shared.hands.let_go(self.update);
     }
 }

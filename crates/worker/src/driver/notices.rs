@@ -1,4 +1,4 @@
-//! What people are told of an update that waits: facts in its stream, and lines in the log.
+//! Logs an update's events and waits, and limits how often a delay is recorded in its stream.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,18 +11,19 @@ use crate::update::react::Waiting;
 use crate::update::state::{CANCELLED, FOREIGN_CHANGE, ROLLED_BACK, State, node_of};
 use crate::views::timeline::essence;
 
-/// The same delay is not recorded again within this, unless something was done meanwhile: two that take turns would fill the stream.
+/// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
+/// alternating delays would flood the stream.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
 
-/// An ordinary wait is logged once it has lasted this long: most end within seconds, by a fact.
+/// An ordinary wait is logged only after this long, because most waits end within seconds.
 const LOGGED_AFTER: Duration = Duration::from_secs(10);
 
-/// Logs a fact that stands in the stream.
+/// Logs a recorded event at a level that matches its severity.
 fn log_recorded(event: &Event) {
     let (fact, node, what) = (event.type_name(), node_of(event).map(NodeName::as_str), essence(event));
     match event {
         Event::UpdateParked(_) | Event::UpdateFailed(_) | Event::NodeFailed(_) => {
-            tracing::error!(fact, node, what, "recorded: nothing goes on without a person");
+            tracing::error!(fact, node, what, "recorded: needs attention");
         }
         Event::NodeRolledBack(e) if [CANCELLED, ROLLED_BACK, FOREIGN_CHANGE].contains(&e.code.as_str()) => {
             tracing::info!(fact, node, what, "recorded");
@@ -31,12 +32,12 @@ fn log_recorded(event: &Event) {
         | Event::ApprovalAwaited(_)
         | Event::ForeignChangeSeen(_)
         | Event::InstanceStartFailed(_)
-        | Event::UpdateRejected(_) => tracing::warn!(fact, node, what, "recorded: somebody should look"),
+        | Event::UpdateRejected(_) => tracing::warn!(fact, node, what, "recorded: review recommended"),
         _ => tracing::info!(fact, node, what, "recorded"),
     }
 }
 
-/// The same of an added event type.
+/// Logs a recorded [`Extension`] event at a level that matches its severity.
 fn log_added(added: &Extension, entry: &NewEntry) {
     let (fact, node) = (added.type_name(), added.node().map(NodeName::as_str));
     let what = entry.data().map_or_else(|error| error.to_string(), |data| data.to_string());
@@ -46,27 +47,27 @@ fn log_added(added: &Extension, entry: &NewEntry) {
         _ => matches!(added, Extension::HookSkipped(_) | Extension::RestartNotSeen(_)),
     };
     if is_warning {
-        tracing::warn!(fact, node, what, "recorded: somebody should look");
+        tracing::warn!(fact, node, what, "recorded: review recommended");
     } else {
         tracing::info!(fact, node, what, "recorded");
     }
 }
 
-/// What people have been told.
+/// Remembers what was logged and recorded, to suppress repeats.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
-    /// The reason that was logged last.
+    /// The code of the last logged wait.
     said: Option<&'static str>,
-    /// What it waits for now, and since when.
+    /// The code and start time of the current wait.
     waits: Option<(&'static str, Moment)>,
-    /// Whether the last facts said already that a person is needed.
+    /// Whether the last recorded events already logged that an operator is needed.
     called: bool,
-    /// When each delay was recorded last: two that take turns are not recorded at every turn.
+    /// When each delay was last recorded.
     recorded: BTreeMap<(&'static str, Option<NodeName>), Moment>,
 }
 
 impl Notices {
-    /// Logs what the update waits for, once for each reason: at once where that is a person.
+    /// Logs the update's current wait once per code. A wait for an operator is logged immediately.
     pub fn say_waits(&mut self, state: &State, waiting: &Waiting, now: Moment) {
         let since = self.waits.filter(|(code, _)| *code == waiting.code).map_or(now, |(_, since)| since);
         self.waits = Some((waiting.code, since));
@@ -75,23 +76,23 @@ impl Notices {
                 self.say(waiting.code, &waiting.detail);
             }
         } else if !self.called && self.is_news(waiting.code) {
-            tracing::warn!(code = waiting.code, detail = waiting.detail, "waiting for a person");
+            tracing::warn!(code = waiting.code, detail = waiting.detail, "waiting for an operator");
         }
     }
 
-    /// Logs why nothing is done, once for each reason.
+    /// Logs a wait, unless its code was the last one logged.
     pub fn say(&mut self, code: &'static str, detail: &str) {
         if self.is_news(code) {
             tracing::info!(code, detail, "waiting");
         }
     }
 
-    /// Whether another reason was logged last. This one is, now.
+    /// Stores `code` as the last logged one, and returns whether it differs from the previous one.
     pub fn is_news(&mut self, code: &'static str) -> bool {
         self.said.replace(code) != Some(code)
     }
 
-    /// Facts were recorded. What the update waits for after that is told anew.
+    /// Logs newly recorded events, and resets the state so that the next wait is logged again.
     pub fn went_on(&mut self, facts: &[NewEntry]) {
         for fact in facts {
             match (fact.event(), fact.extension()) {
@@ -106,7 +107,8 @@ impl Notices {
             .any(|f| matches!(f, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
     }
 
-    /// Whether a delay is to be recorded now: it is one, and the stream does not say so already.
+    /// Whether to record this wait now: it counts as a delay, is not the stream's current delay, and was not recorded
+    /// recently.
     pub fn records(&mut self, state: &State, waiting: &Waiting, now: Moment) -> bool {
         if state.delayed.is_none() {
             self.recorded.clear();

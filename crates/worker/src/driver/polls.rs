@@ -1,4 +1,5 @@
-//! The reads that a decision asks for: the freeze, reservations, a scavenge, the survey and the `while_out` hook.
+//! Runs the reads that a decision requests: the change freeze, capacity reservations, scavenge progress, the survey
+//! and the `while_out` health hook.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::update::react::left_to_do;
 
 const HEALTH_EVERY: Duration = Duration::from_secs(20);
 
-/// The polls of `while_out`.
+/// The running `while_out` hook, and when the hook last started.
 #[derive(Default)]
 pub(super) struct HealthPoller {
     running: Option<(NodeName, RunningCommand)>,
@@ -24,7 +25,7 @@ pub(super) struct HealthPoller {
 }
 
 impl Driver {
-    /// Makes a read that the next decision needs.
+    /// Runs a query that the next decision needs.
     pub(super) async fn query(&mut self, query: Query) {
         let asked = self.now();
         match query {
@@ -36,12 +37,12 @@ impl Driver {
             Query::Reservations => {
                 let listed = match timeout(EC2_CALL_TIMEOUT, self.handle.fleet.reserved(self.update)).await {
                     Ok(listed) => listed.map_err(|error| error.to_string()),
-                    Err(_) => Err("it does not answer".into()),
+                    Err(_) => Err("the request timed out".into()),
                 };
                 self.signals.reservations.observe(asked, self.now(), listed);
             }
             Query::Scavenge { node, id } => self.poll_scavenge(&node, id.as_deref()).await,
-            other => tracing::error!(query = ?other, "this worker cannot make that read"),
+            other => tracing::error!(query = ?other, "this worker does not support the query"),
         }
     }
 
@@ -49,7 +50,7 @@ impl Driver {
         let (asked, admin) = (self.now(), &self.handle.admin);
         let running = match timeout(NODE_CALL_TIMEOUT, admin.scavenge(node)).await {
             Ok(running) => running.map_err(|error| error.to_string()),
-            Err(_) => Err("the node does not answer".into()),
+            Err(_) => Err("the node did not respond".into()),
         };
         let result = match id.filter(|id| running.as_ref().is_ok_and(|running| running.as_deref() != Some(id))) {
             Some(ended) => told(node, admin.scavenged(node, ended)).await.flatten(),
@@ -84,7 +85,7 @@ impl Driver {
         }
     }
 
-    /// Reports the answer of `while_out`, if there is a new one.
+    /// Reports the result of the `while_out` hook to the aggregate, if the hook has exited.
     pub(super) async fn collect_health(&mut self) {
         let Some((node, running)) = self.health.running.take_if(|(_, running)| running.has_exited()) else { return };
         let (at, report) = running.report().await.unwrap_or_else(|panic| {

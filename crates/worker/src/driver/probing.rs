@@ -1,4 +1,5 @@
-//! Runs this worker's write probe, listens to remote probes, and adds up what they measure until it is recorded.
+//! Runs this worker's write probe, reads the reports of remote probes, and accumulates their measurements until they
+//! are recorded.
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ struct RunningProbe {
 }
 
 impl Driver {
-    /// Drops the measurements that an event has recorded.
+    /// Drops the measurements that a `WritesProbed` event recorded. On `NodeSelected`, stops waiting for unresponsive
+    /// remote probes.
     pub(super) fn note_recorded_writes(&mut self, recorded: &Recorded) {
         let Body::Event(event) = &recorded.body else { return };
         if let Event::WritesProbed(_) = &**event {
@@ -72,7 +74,7 @@ impl Driver {
         self.probes.running = Some(RunningProbe { name, started: now, unrecorded_from: wall, probe, remote });
     }
 
-    /// Reports what the probes have measured since the last call.
+    /// Reports the probes' measurements since the last call to the aggregate.
     pub(super) fn collect_writes(&mut self) {
         let (Some(running), watch) = (&self.probes.running, &mut self.signals.probe) else { return };
         let limit_seconds = self.aggregate.spec().probe.and_then(|probe| probe.max_write_gap_seconds);

@@ -1,41 +1,43 @@
-//! Whether the store can be reached, and whether it takes anything.
+//! Tracks whether the event store is reachable and accepts writes.
 
 use crate::domain::time::Moment;
 use crate::ports::EventLog;
 use crate::update::observed::StoreSeen;
 
-/// What this worker has met when it called the store.
+/// The event store's health, as observed through this driver's calls.
 #[derive(Debug, Default)]
 pub(super) struct Reach {
-    /// Since when the store is away, and what its nodes say of that.
+    /// Since when the event store has been unavailable, and what its nodes report about a leader.
     pub seen: StoreSeen,
-    /// When the store last took something of this update in time for a call, or its node was started: it does not keep the node down.
+    /// The last time the event store was not keeping a node down: it acknowledged an append for this update in time
+    /// for a call, or the node was started.
     pub served_at: Moment,
-    /// What was before that of when it took nothing was told, or was not of this update's time.
+    /// Outages that ended by this time are already recorded, or predate this driver.
     pub outages_told: Moment,
 }
 
 impl Reach {
-    /// Tells of what is after that moment.
+    /// Creates a tracker that ignores outages which ended before `now`.
     pub fn since(now: Moment) -> Self {
         Self { outages_told: now, ..Self::default() }
     }
 
-    /// A call did what it should.
+    /// Notes a successful call.
     pub fn is_there(&mut self) {
         self.seen = StoreSeen::default();
     }
 
-    /// A call to the store failed: since when, and whether anybody in it reports a leader.
+    /// Notes a failed call that started at `since`, and checks whether any event store node reports a leader.
     pub async fn is_away(&mut self, since: Moment, log: &dyn EventLog, node_is_down: bool) {
         self.seen.away_since.get_or_insert(since);
         let probe = log.probe().await;
-        // A store of which nobody answers may be cut off from us alone: that counts as leaderless only where a node of ours is down.
+        // If no node responds, only this worker may be cut off. That counts as leaderless only while our node is down.
         self.seen.leader_reported = Some(probe.leader_reported || probe.answered == 0 && !node_is_down);
         self.seen.voters = probe.voters;
     }
 
-    /// The store answered a call, though with no. It is there again where a leader is: a node that starts says no by itself.
+    /// Notes a denied or refused call. The response ends an outage only if there is a leader, because a starting node
+    /// denies calls on its own.
     pub async fn says_no(&mut self, log: &dyn EventLog) {
         if self.seen.away_since.is_some() && log.probe().await.leader_reported {
             self.is_there();

@@ -1,4 +1,4 @@
-//! Reads the update's stream on, and folds what stands there.
+//! Reads new events from the update's stream and folds them into the aggregate.
 
 use super::{After, Driver, READ_EVERY};
 use crate::aggregate::Entry;
@@ -9,31 +9,31 @@ use crate::ports::ReadError;
 use crate::queue::Queue;
 use crate::store::{Page, read_page};
 
-/// How far the stream was read.
+/// The driver's progress in reading the stream.
 #[derive(Debug, Default)]
 pub(super) struct Reading {
     /// When the stream was last read to its end.
     at: Option<Moment>,
-    /// The last revision that was folded when an append met another.
+    /// The last folded revision at the time of an append conflict.
     conflicted_at: Option<Option<Revision>>,
-    /// Nothing is appended before then: what the last append met cannot be read yet.
+    /// Appends are delayed until this time, because the conflicting event is not readable yet.
     pub append_from: Moment,
-    /// For how long nothing at all has stood there. One who led until a moment ago shows less for seconds.
+    /// The grace period for an empty stream. A node that has just lost leadership returns stale reads for seconds.
     empty: Patience,
 }
 
 impl Reading {
-    /// All of the stream was known then.
+    /// Notes that the whole stream was known at `now`.
     pub fn is_at_end(&mut self, now: Moment) {
         self.at = Some(now);
     }
 
-    /// There may be more: it is read on at the next look.
+    /// Forces a read in the next iteration.
     pub fn may_have_more(&mut self) {
         self.at = None;
     }
 
-    /// An append met another revision than this one, the last that was folded.
+    /// Notes that an append which expected revision `last` conflicted.
     pub fn conflicted(&mut self, last: Option<Revision>) {
         self.conflicted_at = Some(last);
         self.may_have_more();
@@ -41,7 +41,8 @@ impl Reading {
 }
 
 impl Driver {
-    /// Reads the stream on and folds. Says what to do instead of going on, where nothing is known, or nothing can be written now.
+    /// Reads and folds new events. Returns `Some` if the iteration must end here, because the stream is unknown or
+    /// cannot be appended to now.
     pub(super) async fn read_on(&mut self) -> Option<After> {
         let began = self.now();
         if self.reading.at.is_none_or(|at| began.since(at) >= READ_EVERY) {
@@ -51,37 +52,38 @@ impl Driver {
                     let now = self.now();
                     self.reading.is_at_end(now);
                     if self.reading.conflicted_at.take() == Some(self.aggregate.state().last_revision()) {
-                        // What the append met shows in no read: no quorum has acknowledged it yet, or the store is another one.
+                        // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store
+                        // was replaced.
                         self.reading.append_from = now.after(READ_EVERY);
                         return Some(After::Rest(READ_EVERY));
                     }
                     if self.aggregate.state().last.is_none() && !self.reading.empty.is_left(now) {
-                        return Some(self.set_aside("its stream holds nothing").await);
+                        return Some(self.set_aside("the update's stream is empty").await);
                     }
                     let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
                     let goes_on = self.node_in_hand_is_down() || self.aggregate.state().end.is_some();
                     if !goes_on && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue)) {
-                        tracing::warn!("somebody has released the cluster: nothing more is done for the update");
+                        tracing::warn!("the cluster was released externally; abandoning the update");
                         return Some(After::Leave);
                     }
                 }
                 Err(error @ ReadError::Unavailable { .. }) => {
-                    tracing::warn!(%error, "the update's stream cannot be read");
+                    tracing::warn!(%error, "cannot read the update's stream");
                     self.store_is_away(began).await;
                 }
-                // That is an answer, and the rights may be given again.
+                // The event store responded, so this is not an outage, and the permission may be restored.
                 Err(error @ ReadError::Denied { .. }) => {
-                    tracing::error!(%error, "the update's stream cannot be read");
+                    tracing::error!(%error, "cannot read the update's stream");
                     self.reach.says_no(&*self.worker.log).await;
                 }
                 Err(error @ ReadError::Refused { .. }) => return Some(self.set_aside(&error.to_string()).await),
             }
         }
-        // Where nothing stands, nothing is to be begun.
+        // Never start an update whose stream is empty.
         self.aggregate.state().last.is_none().then_some(After::Rest(READ_EVERY))
     }
 
-    /// Folds what came after the last that is known.
+    /// Reads and folds all events after the last known one.
     async fn read_pages(&mut self, seen: Moment) -> Result<(), ReadError> {
         loop {
             let last = self.aggregate.state().last_revision();
@@ -93,7 +95,7 @@ impl Driver {
         }
     }
 
-    /// Folds what stands in the stream after all that was folded.
+    /// Folds events that directly follow the last folded one.
     pub(super) fn fold_on(&mut self, news: Vec<Entry>) {
         for entry in &news {
             let recorded = &entry.recorded;

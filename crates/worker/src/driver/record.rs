@@ -1,4 +1,4 @@
-//! Appends what was decided, at exactly the revision that was folded: the append is the fence among workers.
+//! Appends decided events, expecting exactly the folded revision. This concurrency check fences off other workers.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::ports::{AppendError, Expected};
 use crate::update::event::Event;
 use crate::update::limits::ACT_WINDOW;
 
-/// Rest after the store refused a fact: that is mended by a person, if at all, and a node may be down meanwhile.
+/// The delay after the event store refuses an append. Only an operator can fix that, but the delay is short because a
+/// node may be down.
 const REFUSED_EVERY: Duration = Duration::from_secs(5);
 
 impl Driver {
@@ -20,7 +21,7 @@ impl Driver {
         self.record_entries(vec![NewEntry::from(event.into())]).await
     }
 
-    /// Appends facts at exactly the revision that was folded, and folds them when they stand.
+    /// Appends events at exactly the folded revision, and folds them once they are acknowledged.
     pub(super) async fn record_entries(&mut self, facts: Vec<NewEntry>) -> After {
         let sent = self.now();
         if sent < self.reading.append_from {
@@ -33,7 +34,7 @@ impl Driver {
         let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {
             Ok(events) => events,
             Err(error) => {
-                tracing::error!(%error, "facts cannot be written down");
+                tracing::error!(%error, "cannot encode events");
                 return After::Rest(READ_EVERY);
             }
         };
@@ -53,7 +54,8 @@ impl Driver {
                     .enumerate()
                     .map(|(i, (fact, id))| Entry::appended(fact, Revision(first.0 + i as u64), id, wall, seen));
                 self.fold_on(news.collect());
-                // A store that crawls acknowledges what it was sent before at once.
+                // Measure from the first send, because a slow event store acknowledges the retry of an earlier append
+                // immediately.
                 if seen.since(first_sent) <= ACT_WINDOW {
                     self.reach.served_at = seen;
                 }
@@ -61,23 +63,22 @@ impl Driver {
                 self.signals.attempts.acknowledged(first);
                 After::Again
             }
-            // No verdict: read on, fold, decide again.
+            // A conflict is not a failure: read the new events and decide again.
             Err(AppendError::Conflict { .. }) => {
                 self.reading.conflicted(self.aggregate.state().last_revision());
                 After::Again
             }
             Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => {
-                tracing::warn!(%error, "not recorded");
+                tracing::warn!(%error, "cannot record events");
                 self.store_is_away(sent).await;
-                // Whether it stands is told by reading; an intent found there is not acted upon.
+                // A read shows whether the append succeeded. An intent that is only found that way is not executed.
                 self.reading.may_have_more();
-                // The store's client has tried for seconds: this only keeps a store that refuses at once from being asked without a rest.
                 After::Rest(Duration::from_millis(200))
             }
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
-                tracing::error!(%error, "the store refuses this update's facts");
+                tracing::error!(%error, "the event store refused this update's events");
                 self.reach.says_no(&*self.worker.log).await;
-                // Whether it is deleted is told by reading.
+                // A read shows whether the stream was deleted.
                 self.reading.may_have_more();
                 After::Rest(REFUSED_EVERY)
             }

@@ -1,4 +1,4 @@
-//! What this worker sees of the cluster and of EC2.
+//! Accumulates a driver's observations of the cluster's nodes and EC2 instances.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,10 +24,11 @@ use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember
 use crate::update::state::{Body, Recorded, State, Step};
 use crate::{ClusterHandle, Neighbours};
 
-/// Rest between two surveys: as often as a node's gossip changes. What it lacks comes by itself, or the request is refused within a minute.
+/// The interval between surveys, which matches how often a node's gossip changes. Missing data either appears on its
+/// own, or the request is rejected within a minute.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 
-/// What was seen, and the eyes that see it.
+/// The latest observations, and the background observer that produces them.
 #[derive(Default)]
 pub(crate) struct Observations {
     eyes: Option<Observer>,
@@ -36,20 +37,20 @@ pub(crate) struct Observations {
     pub fleet_trouble: Option<FleetTrouble>,
     /// The instance that this worker runs on, if it is one of the cluster's.
     pub own_instance: Option<InstanceId>,
-    /// The processes with which nodes came back from their turns: by this update's doing they are young.
+    /// The node processes that this update started. Their recent start is expected.
     begun: OurProcesses,
-    /// The same of earlier updates, once that was looked up.
+    /// The node processes that earlier updates started, once loaded.
     pub earlier: Option<BTreeSet<ProcessId>>,
-    /// The disks on which nodes had their databases before their stops.
+    /// The disk that held each node's database before the node was stopped.
     disks: BTreeMap<NodeName, Disk>,
-    /// What the plan rests on, and when it was found.
+    /// The latest survey, which planning uses, and its time.
     survey: Option<(Moment, Survey)>,
     unanswered_since: Option<Moment>,
     asking: JoinSet<Survey>,
 }
 
 impl Observations {
-    /// Looks at these from now on.
+    /// Starts to poll these nodes and instances, replacing any previous observer.
     pub fn open_eyes(
         &mut self,
         nodes: BTreeMap<NodeName, Address>,
@@ -62,12 +63,12 @@ impl Observations {
         self.eyes = Some(Observer::new(nodes, instances, handle, clock));
     }
 
-    /// Whether anything is looked at.
+    /// Whether the observer is running.
     pub fn are_open(&self) -> bool {
         self.eyes.is_some()
     }
 
-    /// Looks no more, and forgets what was seen: it says nothing later.
+    /// Stops the observer and discards the observations, which would become stale.
     pub fn forget(&mut self) {
         self.eyes = None;
         self.watch = ClusterWatch::default();
@@ -76,7 +77,7 @@ impl Observations {
         (self.survey, self.unanswered_since, self.asking) = Default::default();
     }
 
-    /// Waits until something is seen.
+    /// Waits for the next observation.
     pub async fn next(&mut self) -> Option<Sight> {
         match &mut self.eyes {
             Some(eyes) => eyes.sights.recv().await,
@@ -84,17 +85,17 @@ impl Observations {
         }
     }
 
-    /// What has been seen already.
+    /// Returns a queued observation without waiting.
     pub fn waiting(&mut self) -> Option<Sight> {
         self.eyes.as_mut().and_then(|eyes| eyes.sights.try_recv().ok())
     }
 
-    /// Takes in what stands in the stream.
+    /// Tracks the process ids and disks that a recorded event names.
     pub fn folded(&mut self, recorded: &Recorded) {
         self.begun.fold(recorded);
         let Body::Event(event) = &recorded.body else { return };
         if let Event::NodeSelected(selected) = &**event {
-            // Nothing is known yet.
+            // The node's disk is unknown until its stop is recorded.
             self.watch.set_disk_before(&selected.node, None);
             self.disks.remove(&selected.node);
         } else if let Event::InstanceStopRequested(stop) = &**event
@@ -105,7 +106,7 @@ impl Observations {
         }
     }
 
-    /// Takes in what was seen.
+    /// Applies one observation.
     pub fn absorb(&mut self, sight: Sight, state: &State, fleet: &dyn Fleet) {
         match sight {
             Sight::Node(node, at, answer) => self.watch.absorb(&node, at, answer),
@@ -122,14 +123,14 @@ impl Observations {
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
             Sight::Instances(at, Ok(found)) => {
-                // One that EC2 does not know at the moment may be there all the same: that proves nothing, but it was not seen.
+                // An instance that EC2 omits may still exist, so treat it as unobserved, not as gone.
                 let planned =
                     state.plan.iter().flat_map(|p| &p.members).map(|m| &m.instance).filter(|id| id.is_known());
-                // It forgets what was terminated, within an hour.
+                // EC2 stops listing a terminated instance within an hour.
                 let gone = |id: &&InstanceId| self.instances.get(*id).is_some_and(InstanceSeen::is_gone);
                 let missing = planned.filter(|id| !found.iter().any(|i| i.id == **id) && !gone(id));
                 let missing: Vec<&str> = missing.map(|id| id.as_str()).collect();
-                let trouble = (!missing.is_empty()).then(|| format!("EC2 does not describe {}", missing.join(", ")));
+                let trouble = (!missing.is_empty()).then(|| format!("EC2 did not return {}", missing.join(", ")));
                 self.describing_fails(at, trouble);
                 found.into_iter().for_each(|instance| self.absorb_instance(at, instance, fleet));
             }
@@ -169,7 +170,7 @@ impl Observations {
         }
     }
 
-    /// A call is about to be made: what EC2 said before it proves nothing about what came of it.
+    /// Resets the confirmation counts before a call, because earlier EC2 responses prove nothing about its outcome.
     pub fn before_call(&mut self, call: &Call) {
         match call {
             Call::StopInstance { instance } | Call::ModifyType { instance, .. } | Call::StartInstance { instance } => {
@@ -187,14 +188,14 @@ impl Observations {
         }
     }
 
-    /// A call was made: what came of it is looked for at once.
+    /// Polls the instances immediately, to observe the outcome of a call.
     pub fn after_call(&self) {
         if let Some(eyes) = &self.eyes {
             eyes.look_at_instances_now();
         }
     }
 
-    /// Looks as often as what is in hand asks for, and knows whose restarts are meant.
+    /// Adapts the polling intervals to the current step, and marks the current node, whose restarts are expected.
     pub fn set_cadence(&mut self, state: &State) {
         self.watch.set_in_hand(state.in_hand.as_ref().map(|h| &h.node));
         let Some(eyes) = &self.eyes else { return };
@@ -203,12 +204,12 @@ impl Observations {
             Some((process, own.address.clone()))
         });
         eyes.set_leader(leader);
-        // In service nothing is done to it unless all are described.
+        // Only an out-of-service node needs this fallback. No other node is touched unless EC2 describes all instances.
         eyes.set_in_hand(state.in_hand.as_ref().filter(|h| h.step.out_of_service()).map(|h| &h.instance));
         eyes.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
-            // Until a person has said something.
+            // The update is waiting for an operator.
             None if state.stands_still() || state.parked.is_some() => Cadence::IDLE,
-            // What is told is waited for, perhaps for hours.
+            // A recorded delay can last for hours, so poll EC2 less often.
             None if state.delayed.is_some() => Cadence::BUSY,
             Some(Step::Started | Step::Rejoined) => Cadence::RETURNING,
             Some(step) if step.out_of_service() || matches!(step, Step::Tagging | Step::Untagging) => Cadence::TAKING,
@@ -218,17 +219,17 @@ impl Observations {
         });
     }
 
-    /// What the plan is made of, if it was looked for.
+    /// The latest survey, if one has finished.
     pub fn survey(&self) -> Option<&Survey> {
         self.dated_survey().map(|(_, survey)| survey)
     }
 
-    /// The same, and when it was made.
+    /// The latest survey and its time.
     pub fn dated_survey(&self) -> Option<(Moment, &Survey)> {
         self.survey.as_ref().map(|(at, survey)| (*at, survey))
     }
 
-    /// Takes the survey that was made in the background, if it has finished.
+    /// Stores the result of the background survey, if it has finished.
     pub fn collect_survey(&mut self, now: Moment) {
         while let Some(found) = self.asking.try_join_next() {
             let found = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
@@ -236,7 +237,7 @@ impl Observations {
         }
     }
 
-    /// For how long some of it has been asked for in vain.
+    /// How long surveys have been incomplete.
     pub fn unanswered_for(&self, now: Moment) -> Duration {
         self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since))
     }
@@ -247,7 +248,8 @@ impl Observations {
         self.survey = Some((now, found));
     }
 
-    /// Where there is a plan: asks EC2 anew, beside the loop, what it said before the moment `outdated`, and for a minute what it left unanswered.
+    /// Surveys EC2 again in the background, for a planned update. This happens if the last survey is older than
+    /// `outdated`, and for up to a minute while it is incomplete.
     pub fn survey_again(
         &mut self,
         outdated: Moment,
@@ -270,14 +272,14 @@ impl Observations {
             let address = m.address.clone();
             Some((m.node.clone(), SurveyedMember { address, resolved: vec![], instance, is_own_machine: None }))
         };
-        // Whoever is not described yet is not touched either.
+        // Skip the survey until every instance is described. No node is touched before then either.
         if let Some(members) = plan.members.iter().map(member).collect() {
             let handle = handle.clone();
             self.asking.spawn(async move { survey_planned(&handle, &left_to_do, members).await });
         }
     }
 
-    /// Before there is a plan: who is there, and on which instances.
+    /// Surveys the cluster's members and their instances before planning, and starts to observe them.
     pub async fn look_around(
         &mut self,
         handle: &ClusterHandle,

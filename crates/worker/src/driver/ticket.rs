@@ -1,4 +1,5 @@
-//! The return ticket: with the intent to stop a node comes the right to start it without the store, until it runs again.
+//! Tracks the recovery start (`Warrant::ReturnTicket`). A recorded intent to stop a node also authorizes starting that
+//! node without the event store, until the node runs again.
 
 use crate::domain::ids::Revision;
 use crate::domain::instance::InstanceState;
@@ -6,20 +7,20 @@ use crate::domain::time::Moment;
 use crate::update::observed::InstanceSeen;
 use crate::update::state::State;
 
-/// What has become of a return ticket, as far as this worker has to do with it.
+/// This worker's use of one recovery start authorization.
 #[derive(Debug, Default)]
 pub(super) struct Ticket {
-    /// Its stop intent.
+    /// The revision of the stop intent that grants it.
     intent: Option<Revision>,
     /// When it was last used.
     pub called: Option<Moment>,
-    /// Whether EC2 has said that its node is stopped, and whether that was seen to run again since.
+    /// Whether EC2 has reported the instance as stopped. `spent` is set once it is seen running after that.
     seen_down: bool,
     pub spent: bool,
 }
 
 impl Ticket {
-    /// That of this intent: a new one, where it was of another.
+    /// Returns the state for this stop intent, resetting it if it belonged to another.
     pub fn of(&mut self, intent: Revision) -> &mut Self {
         if self.intent != Some(intent) {
             *self = Self { intent: Some(intent), ..Self::default() };
@@ -27,19 +28,19 @@ impl Ticket {
         self
     }
 
-    /// That of the node in hand, if it has been used or seen: what was done with the ticket of a node before says nothing of this one.
+    /// Returns the state only if it belongs to the current node's stop intent, not to a previous node's.
     pub fn in_hand(&self, state: &State) -> Option<&Self> {
         let ticket = state.in_hand.as_ref().and_then(|h| h.ticket);
         Some(self).filter(|t| t.intent.is_some() && t.intent == ticket)
     }
 
-    /// Notices that the node in hand, which was stopped, is back, by whomever.
+    /// Detects that the current node's instance runs again after its stop, whoever started it.
     pub fn note_return(&mut self, state: &State, seen: &InstanceSeen) {
         let hand = state.in_hand.as_ref().filter(|h| h.step.out_of_service() && h.instance == seen.instance.id);
         let Some(intent) = hand.and_then(|h| h.ticket) else { return };
         let ticket = self.of(intent);
         ticket.seen_down |= seen.instance.state == InstanceState::Stopped;
-        // Said once, it may be what was true before the stop.
+        // Require two observations, because a single one may be stale data from before the stop.
         ticket.spent |= ticket.seen_down && seen.instance.state == InstanceState::Running && seen.times >= 2;
     }
 }
