@@ -99,7 +99,7 @@ impl Job {
         instance: InstanceId,
         role: Role,
     ) -> Self {
-        Self { id, run, update, cluster, node, address: Option::None, instance, role }
+        Self { id, run, update, cluster, node, address: None, instance, role }
     }
 }
 
@@ -159,7 +159,7 @@ pub trait Commands: Send + Sync {
 
     /// Returns the cluster's hook for this point in a node update, if one is configured.
     fn around(&self, _cluster: &ClusterName, _when: AroundNode) -> Option<Run> {
-        Option::None
+        None
     }
 
     /// The maximum number of instances of one type that may be reserved at once for the cluster, when a request uses
@@ -171,7 +171,7 @@ pub trait Commands: Send + Sync {
     /// The client through which the write probe writes to the cluster, as an application would. `None` means that the
     /// cluster is the worker's own event store.
     fn client(&self, _cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {
-        Option::None
+        None
     }
 
     /// Runs the job until it exits or times out.
@@ -179,10 +179,10 @@ pub trait Commands: Send + Sync {
 }
 
 /// The [`Commands`] of a worker that has none configured.
-pub(super) struct None;
+pub(super) struct NoCommands;
 
 #[async_trait]
-impl Commands for None {
+impl Commands for NoCommands {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         Err(unknown(run, &[]))
     }

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::hands::Hands;
 use super::perform::perform;
-use super::{Acknowledged, ClusterHandle, Worker, WorkerError};
+use super::slots::WorkerSlots;
+use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
 use crate::domain::ids::{ClusterName, InstanceId, UpdateId};
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState};
 use crate::domain::time::Moment;
@@ -27,7 +27,7 @@ use crate::update::action::Call;
 use crate::update::limits::{EC2_CALL_TIMEOUT, TICKET_AFTER, TICKET_AFTER_REPLACEMENT};
 
 /// The interval between checks.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The instances that an update left stopped, and when EC2 first reported each as stopped.
 type Stopped = BTreeMap<InstanceId, Moment>;
@@ -35,19 +35,19 @@ type Stopped = BTreeMap<InstanceId, Moment>;
 /// Guards the nodes of all configured clusters. Never returns.
 pub(super) async fn run(
     worker: Worker,
-    hands: Arc<Hands>,
-    beats: watch::Receiver<Acknowledged>,
+    slots: Arc<WorkerSlots>,
+    beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
     let mut stopped = Stopped::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         // If no event store node responds, this worker may just be cut off from a healthy event store.
-        if !takes_nothing(&worker, &beats, TICKET_AFTER) || worker.log.probe().await.answered == 0 {
+        if !writes_failing_for(&worker, &beats, TICKET_AFTER) || worker.log.probe().await.answered == 0 {
             stopped.clear();
             continue;
         }
         for (name, cluster) in worker.clusters.iter().filter(|(_, cluster)| cluster.policy.fence) {
-            if let Err(error) = start_what_was_left(&worker, &hands, &beats, name, cluster, &mut stopped).await {
+            if let Err(error) = start_stopped_nodes(&worker, &slots, &beats, name, cluster, &mut stopped).await {
                 tracing::warn!(cluster = %name, %error, "the event store is not accepting writes, and the EC2 check for stopped nodes failed");
             }
         }
@@ -55,23 +55,23 @@ pub(super) async fn run(
 }
 
 /// Whether the event store has accepted no heartbeat in time for at least `lasting`.
-fn takes_nothing(worker: &Worker, beats: &watch::Receiver<Acknowledged>, lasting: Duration) -> bool {
+fn writes_failing_for(worker: &Worker, beats: &watch::Receiver<HeartbeatStatus>, lasting: Duration) -> bool {
     beats.borrow().failing_since.is_some_and(|since| worker.clock.now().since(since) >= lasting)
 }
 
 /// Starts the tagged instances of one cluster that have been stopped for a minute.
-async fn start_what_was_left(
+async fn start_stopped_nodes(
     worker: &Worker,
-    hands: &Hands,
-    beats: &watch::Receiver<Acknowledged>,
+    slots: &WorkerSlots,
+    beats: &watch::Receiver<HeartbeatStatus>,
     name: &ClusterName,
     cluster: &ClusterHandle,
     stopped: &mut Stopped,
 ) -> Result<(), FleetError> {
     let asked = worker.clock.now();
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
-    for instance in tagged.into_iter().filter(|instance| is_of(instance, name, cluster)) {
-        let is_ours = instance.fence().and_then(update_of).is_some_and(|update| hands.hold_it(update));
+    for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
+        let is_ours = instance.fence().and_then(update_of).is_some_and(|update| slots.contains(update));
         // An operator can tag an instance to keep it stopped.
         if instance.state != InstanceState::Stopped || instance.is_held() || is_ours {
             stopped.remove(&instance.id);
@@ -80,7 +80,7 @@ async fn start_what_was_left(
         let now = worker.clock.now();
         let since = *stopped.entry(instance.id.clone()).or_insert(now);
         let lasts =
-            now.since(since) >= TICKET_AFTER_REPLACEMENT && takes_nothing(worker, beats, TICKET_AFTER_REPLACEMENT);
+            now.since(since) >= TICKET_AFTER_REPLACEMENT && writes_failing_for(worker, beats, TICKET_AFTER_REPLACEMENT);
         // Do not act on a stale EC2 response.
         if lasts && now.since(asked) <= EC2_CALL_TIMEOUT {
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
@@ -101,7 +101,7 @@ fn update_of(tag: &str) -> Option<UpdateId> {
 
 /// Whether an instance belongs to the cluster, according to its fencing tag. Tags written by older versions name no
 /// cluster, so the configuration must list such an instance.
-fn is_of(instance: &Instance, name: &ClusterName, cluster: &ClusterHandle) -> bool {
+fn belongs_to_cluster(instance: &Instance, name: &ClusterName, cluster: &ClusterHandle) -> bool {
     match instance.fence().and_then(|tag| tag.split_once(" of ")) {
         Some((_, named)) => named == name.as_str(),
         None => cluster.nodes.values().any(|node| node.instance == instance.id),

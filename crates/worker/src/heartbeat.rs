@@ -8,9 +8,9 @@ use serde_json::from_value;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-use super::discovery::{Patience, Snag};
-use super::hands::{Hands, InHands};
-use super::{Acknowledged, Worker, WorkerError};
+use super::discovery::{GracePeriod, StoreFailure};
+use super::slots::{SlotState, WorkerSlots};
+use super::{HeartbeatStatus, Worker, WorkerError};
 use crate::codec::{HEARTBEAT, Heartbeat, SilentFor, WorkerHeartbeat, encode_record};
 use crate::domain::ids::{Incarnation, Revision, StreamName};
 use crate::domain::time::Moment;
@@ -23,10 +23,10 @@ use crate::update::state::round_ms;
 const OUTAGE_AFTER: Duration = Duration::from_secs(30);
 
 /// The minimum pause between heartbeats.
-const AT_LEAST: Duration = Duration::from_millis(500);
+const MIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// The number of acknowledged heartbeat ids to remember: five hours' worth, since a leader may hang for that long.
-const STAND_KEPT: usize = 4096;
+const MAX_REMEMBERED_IDS: usize = 4096;
 
 /// Decodes a stored heartbeat.
 pub(super) fn heartbeat_of(stored: Option<&StoredEvent>) -> Option<WorkerHeartbeat> {
@@ -35,7 +35,7 @@ pub(super) fn heartbeat_of(stored: Option<&StoredEvent>) -> Option<WorkerHeartbe
 }
 
 /// The worker's previous incarnations, and how long each had been unresponsive when this heartbeat was written.
-pub(super) fn elders_of(stored: Option<&StoredEvent>) -> Elders {
+pub(super) fn previous_incarnations(stored: Option<&StoredEvent>) -> Elders {
     let stored = stored.filter(|stored| stored.event_type == HEARTBEAT);
     let beat = stored.and_then(|stored| from_value::<Heartbeat>(stored.data.clone()).ok()).zip(stored);
     let Some((Heartbeat { silent, after, .. }, stored)) = beat else { return Elders::default() };
@@ -56,28 +56,28 @@ pub fn beat_of(stored: Option<&StoredEvent>) -> Option<(Incarnation, Revision)> 
 /// `acknowledged`. Returns only with an error.
 pub(super) async fn run(
     worker: Worker,
-    hands: Arc<Hands>,
-    acknowledged: watch::Sender<Acknowledged>,
+    slots: Arc<WorkerSlots>,
+    acknowledged: watch::Sender<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
-    let mut pulse = OwnHeartbeats::new(worker, hands, acknowledged);
+    let mut heartbeats = OwnHeartbeats::new(worker, slots, acknowledged);
     loop {
-        let began = pulse.now();
-        let beaten = pulse.beat().await;
+        let began = heartbeats.now();
+        let beaten = heartbeats.beat().await;
         if let Err(WorkerError::Store(_)) = &beaten {
             // The event store was replaced, so none of this worker's updates can be recorded in it.
-            pulse.tried(began, false);
+            heartbeats.note_attempt(began, false);
         }
         beaten?;
-        let spent = pulse.now().since(began);
-        tokio::time::sleep(AT_LEAST).await;
-        if pulse.is_answered && pulse.acknowledged.borrow().failing_since.is_some() {
+        let spent = heartbeats.now().since(began);
+        tokio::time::sleep(MIN_PAUSE).await;
+        if heartbeats.is_acknowledged && heartbeats.acknowledged.borrow().failing_since.is_some() {
             // The event store responds, but only a second timely heartbeat confirms that it is healthy, so send one
             // now. Its read also provides the event store's time.
             continue;
         }
         tokio::select! {
-            () = tokio::time::sleep(HEARTBEAT_EVERY.saturating_sub(spent + AT_LEAST)) => {}
-            Ok(()) = pulse.told.changed() => {}
+            () = tokio::time::sleep(HEARTBEAT_EVERY.saturating_sub(spent + MIN_PAUSE)) => {}
+            Ok(()) = heartbeats.slot_state.changed() => {}
         }
     }
 }
@@ -86,43 +86,43 @@ pub(super) async fn run(
 struct OwnHeartbeats {
     worker: Worker,
     stream: StreamName,
-    hands: Arc<Hands>,
+    slots: Arc<WorkerSlots>,
     /// The slot state to publish.
-    told: watch::Receiver<InHands>,
-    acknowledged: watch::Sender<Acknowledged>,
+    slot_state: watch::Receiver<SlotState>,
+    acknowledged: watch::Sender<HeartbeatStatus>,
     /// The revision of the last acknowledged heartbeat.
     written: Option<Revision>,
     /// The id and first send time of the last heartbeat sent.
     sent: Option<(Uuid, Moment)>,
     /// The ids of recently acknowledged heartbeats.
-    stand: VecDeque<Uuid>,
+    stored_ids: VecDeque<Uuid>,
     /// The previous incarnation with this worker's name, and the revision of its latest heartbeat. The next field
     /// counts the heartbeats that it has written since this process's first.
-    elder: Option<(Incarnation, Revision)>,
-    elders_beats: u32,
-    patience: Patience,
+    previous: Option<(Incarnation, Revision)>,
+    previous_beats: u32,
+    grace_period: GracePeriod,
     /// Whether the last heartbeat was acknowledged. `in_time` adds that this took no longer than `ACT_WINDOW`.
-    is_answered: bool,
+    is_acknowledged: bool,
     in_time: bool,
     /// Whether setting the stream's `$maxCount` has succeeded, or failed permanently.
     is_limited: bool,
 }
 
 impl OwnHeartbeats {
-    fn new(worker: Worker, hands: Arc<Hands>, acknowledged: watch::Sender<Acknowledged>) -> Self {
+    fn new(worker: Worker, slots: Arc<WorkerSlots>, acknowledged: watch::Sender<HeartbeatStatus>) -> Self {
         Self {
             stream: worker.writer.worker.stream(),
             worker,
-            told: hands.told(),
-            hands,
+            slot_state: slots.subscribe(),
+            slots,
             acknowledged,
             written: None,
             sent: None,
-            stand: VecDeque::new(),
-            elder: None,
-            elders_beats: 0,
-            patience: Patience::default(),
-            is_answered: false,
+            stored_ids: VecDeque::new(),
+            previous: None,
+            previous_beats: 0,
+            grace_period: GracePeriod::default(),
+            is_acknowledged: false,
             in_time: false,
             is_limited: false,
         }
@@ -150,15 +150,15 @@ impl OwnHeartbeats {
 
     /// Notes the outcome of a heartbeat sent at `sent`. A slow event store acknowledges an occasional heartbeat in
     /// time, so it counts as healthy only after two in a row.
-    fn tried(&mut self, sent: Moment, acknowledged: bool) {
+    fn note_attempt(&mut self, sent: Moment, acknowledged: bool) {
         let in_time = acknowledged && self.now().since(sent) <= ACT_WINDOW;
-        let is_well = in_time && self.in_time;
-        (self.is_answered, self.in_time) = (acknowledged, in_time);
+        let is_healthy = in_time && self.in_time;
+        (self.is_acknowledged, self.in_time) = (acknowledged, in_time);
         let now = self.now();
         self.acknowledged.send_modify(|a| {
             let since = a.failing_since.or((!in_time).then_some(sent));
-            a.failing_since = since.filter(|_| !is_well);
-            if let Some(from) = since.filter(|from| is_well && now.since(*from) >= OUTAGE_AFTER) {
+            a.failing_since = since.filter(|_| !is_healthy);
+            if let Some(from) = since.filter(|from| is_healthy && now.since(*from) >= OUTAGE_AFTER) {
                 a.outage = Some((from, now));
             }
         });
@@ -166,7 +166,7 @@ impl OwnHeartbeats {
 
     /// Updates the previous incarnations from the last heartbeat under this name. Fails if one of them is still alive.
     fn read(&mut self, last: Option<&StoredEvent>) -> Result<Elders, WorkerError> {
-        let mut elders = elders_of(last);
+        let mut elders = previous_incarnations(last);
         let other = beat_of(last).filter(|(incarnation, _)| *incarnation != self.worker.writer.incarnation);
         match (last, other) {
             (_, Some((incarnation, _))) => elders.beat(incarnation),
@@ -180,34 +180,34 @@ impl OwnHeartbeats {
         }
         if self.written.is_none() {
             // The other process may be dead or alive. Only further heartbeats from it can show which.
-            if self.elder.is_none() && other.is_some() {
-                self.hands.inherit(heartbeat_of(last).map(|beat| beat.handed_over).unwrap_or_default());
+            if self.previous.is_none() && other.is_some() {
+                self.slots.inherit(heartbeat_of(last).map(|beat| beat.handed_over).unwrap_or_default());
             }
-            self.elder = other;
-        } else if let (Some((incarnation, revision)), Some((of_elder, newest))) = (other, self.elder)
-            && incarnation == of_elder
+            self.previous = other;
+        } else if let (Some((incarnation, revision)), Some((previous_incarnation, newest))) = (other, self.previous)
+            && incarnation == previous_incarnation
             && revision > newest
         {
-            self.elder = other;
-            self.elders_beats += 1;
+            self.previous = other;
+            self.previous_beats += 1;
         }
         // One late heartbeat may be the final append of a killed process. Two prove that the process is alive.
-        if self.elders_beats >= 2 {
+        if self.previous_beats >= 2 {
             return Err(WorkerError::NamesakeAlive(self.worker.writer.worker.clone()));
         }
         Ok(elders)
     }
 
     async fn append(&mut self, last: Option<&StoredEvent>, elders: &Elders) -> Result<(), WorkerError> {
-        let told = self.told.borrow_and_update().clone();
+        let slot_state = self.slot_state.borrow_and_update().clone();
         let Worker { writer, clusters, log, clock, .. } = &self.worker;
         let beat = WorkerHeartbeat {
             worker: writer.worker.clone(),
             incarnation: writer.incarnation,
             clusters: clusters.keys().cloned().collect(),
             tool_version: env!("CARGO_PKG_VERSION").into(),
-            updates_in_hand: u32::try_from(told.in_hand.len()).ok(),
-            handed_over: told.handed_over.clone(),
+            updates_in_hand: u32::try_from(slot_state.in_hand.len()).ok(),
+            handed_over: slot_state.handed_over.clone(),
         };
         let silent =
             |(incarnation, silent): (_, Duration)| SilentFor { incarnation, seconds: round_ms(silent.as_secs_f64()) };
@@ -224,7 +224,7 @@ impl OwnHeartbeats {
         match appended {
             // A leader that hung and was replaced briefly returns stale reads. The heartbeat derived from such a read
             // is already stored, and the event store acknowledges it again.
-            Ok(_) if self.stand.contains(&id) => self.tried(sent, true),
+            Ok(_) if self.stored_ids.contains(&id) => self.note_attempt(sent, true),
             // Revisions only increase, even after a soft delete, so the event store must have been replaced.
             Ok(appended) if self.written >= Some(appended.last) => {
                 return Err(WorkerError::Store(format!(
@@ -235,17 +235,17 @@ impl OwnHeartbeats {
             }
             Ok(appended) => {
                 self.written = Some(appended.last);
-                self.stand.push_back(id);
-                if self.stand.len() > STAND_KEPT {
-                    self.stand.pop_front();
+                self.stored_ids.push_back(id);
+                if self.stored_ids.len() > MAX_REMEMBERED_IDS {
+                    self.stored_ids.pop_front();
                 }
-                self.patience = Patience::default();
-                self.tried(sent, true);
-                self.acknowledged.send_modify(|a| (a.beats, a.told) = (a.beats + 1, told));
+                self.grace_period = GracePeriod::default();
+                self.note_attempt(sent, true);
+                self.acknowledged.send_modify(|a| (a.beats, a.published) = (a.beats + 1, slot_state));
             }
             // Either another process wrote between the read and the append, which the next read will show, or an
             // earlier append of this process is not acknowledged yet.
-            Err(AppendError::Conflict { .. }) => self.tried(sent, false),
+            Err(AppendError::Conflict { .. }) => self.note_attempt(sent, false),
             Err(error) => self.failed(error.into(), sent)?,
         }
         Ok(())
@@ -265,14 +265,16 @@ impl OwnHeartbeats {
 
     /// Handles a failed heartbeat. A worker that is not allowed to write heartbeats must exit, because the other
     /// workers consider it dead and take over its updates.
-    fn failed(&mut self, snag: Snag, sent: Moment) -> Result<(), WorkerError> {
-        match snag {
-            Snag::Away(why) => {
+    fn failed(&mut self, failure: StoreFailure, sent: Moment) -> Result<(), WorkerError> {
+        match failure {
+            StoreFailure::Unavailable(why) => {
                 tracing::warn!(why, "heartbeat failed");
-                self.tried(sent, false);
+                self.note_attempt(sent, false);
             }
-            Snag::NotYet(why) if self.patience.is_left(self.now()) => tracing::error!(why, "heartbeat failed"),
-            Snag::NotYet(why) | Snag::Never(why) => return Err(WorkerError::NoHeartbeat(why)),
+            StoreFailure::Transient(why) if self.grace_period.is_running(self.now()) => {
+                tracing::error!(why, "heartbeat failed")
+            }
+            StoreFailure::Transient(why) | StoreFailure::Permanent(why) => return Err(WorkerError::NoHeartbeat(why)),
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ClusterHandle;
 use super::store::{read_all, read_update};
-use super::survey::Asking;
+use super::survey::SurveyRequest;
 use crate::aggregate::{Entry, Operation};
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName, Revision};
@@ -29,7 +29,7 @@ const PAST_READS: usize = 8;
 const PAST_REQUESTS: usize = 32;
 
 /// The timeout for reading past updates, equal to two slow event store calls. Planning continues without them.
-const PAST_TIME: Duration = Duration::from_secs(10);
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the read-only EC2 queries and dry runs.
 pub(super) async fn inspect(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
@@ -49,17 +49,21 @@ pub(super) async fn inspect(cluster: &ClusterHandle, request: &UpdateRequested, 
 }
 
 /// Queries the nodes for running scavenges, and the event store for the durations of past updates.
-pub(super) async fn ask_beside(cluster: &ClusterHandle, (request, operation, log): Asking<'_>, survey: &mut Survey) {
+pub(super) async fn query_scavenges_and_history(
+    cluster: &ClusterHandle,
+    (request, operation, log): SurveyRequest<'_>,
+    survey: &mut Survey,
+) {
     for (name, member) in &survey.members {
-        let said = cluster.admin.scavenge(&member.address).await;
-        survey.scavenges.insert(name.clone(), said.map_err(|error| error.to_string()));
+        let response = cluster.admin.scavenge(&member.address).await;
+        survey.scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
     }
     if operation.leaves_the_node_serving() {
         return;
     }
-    survey.past = match tokio::time::timeout(PAST_TIME, past(&request.cluster, operation, log)).await {
+    survey.past = match tokio::time::timeout(HISTORY_TIMEOUT, past(&request.cluster, operation, log)).await {
         Ok(past) => past,
-        Err(_) => Err(format!("past updates could not be read within {} s", PAST_TIME.as_secs())),
+        Err(_) => Err(format!("past updates could not be read within {} s", HISTORY_TIMEOUT.as_secs())),
     };
 }
 
@@ -73,7 +77,7 @@ fn started_with(request: &UpdateRequested, node: &NodeName, instance: &Instance)
 }
 
 /// Whether the duration of one operation predicts that of the other.
-fn takes_as_long(a: &Operation, b: &Operation) -> bool {
+fn has_similar_duration(a: &Operation, b: &Operation) -> bool {
     match (a, b) {
         (Operation::Run(a), Operation::Run(b)) => a.command == b.command,
         _ => a.name() == b.name() || a.stops_the_instance() && b.stops_the_instance(),
@@ -88,7 +92,7 @@ async fn past(cluster: &ClusterName, operation: &Operation, log: &dyn EventLog) 
     for update in Admissions::fold(&admissions).ever.iter().rev().take(PAST_REQUESTS) {
         let first = log.read(&update.stream(), Revision(0), 1).await.map_err(|e| e.to_string())?;
         let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
-        if !spec.is_some_and(|spec| takes_as_long(&spec.operation, operation)) {
+        if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
             continue;
         }
         let history = read_update(log, *update, Revision(0), Moment::default()).await.map_err(|e| e.to_string())?;

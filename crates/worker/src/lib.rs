@@ -12,20 +12,20 @@ mod discovery;
 mod driver;
 mod freeze;
 mod guard;
-mod hands;
 mod heartbeat;
 mod inspect;
-mod listening;
-mod maintenance;
-mod neighbours;
+mod liveness;
 mod observer;
-mod own_machine;
+mod own_instance;
 mod perform;
 mod preview;
 mod probe;
+mod probe_reports;
 mod queue;
-mod reports;
 mod resolve;
+mod scheduled_events;
+mod shared_instances;
+mod slots;
 mod store;
 mod supersede;
 mod survey;
@@ -48,14 +48,14 @@ pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unkno
 pub use discovery::{StartPoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
-pub use listening::{hear_without_leader, listen, read_without_leader};
-pub use maintenance::{AwsEvent, events_of_aws, look_for_events_of_aws};
-pub use neighbours::{Neighbours, neighbours};
+pub use liveness::{hear_without_leader, listen, read_without_leader};
 pub use preview::{Preview, preview, preview_among, preview_for};
 pub use probe::Probe;
+pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
-pub use reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use resolve::{configured_hooks, resolve_spec};
+pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
+pub use shared_instances::{Neighbours, neighbours};
 pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{survey, survey_among};
@@ -110,16 +110,16 @@ pub struct Worker {
 /// State shared by the tasks of one worker.
 #[derive(Clone)]
 struct Shared {
-    hands: Arc<hands::Hands>,
+    slots: Arc<slots::WorkerSlots>,
     queue: Arc<Mutex<Queue>>,
     /// The number of queue reads started so far.
     reads: Arc<AtomicU64>,
     /// Triggers a poll of the admission streams.
-    bell: Arc<Notify>,
+    admission_signal: Arc<Notify>,
     /// The configured commands and hooks.
     commands: Arc<dyn Commands>,
     /// The status of this worker's own heartbeats.
-    beats: watch::Receiver<Acknowledged>,
+    beats: watch::Receiver<HeartbeatStatus>,
 }
 
 /// The reason why a worker stopped without being asked to.
@@ -166,7 +166,7 @@ impl Worker {
     /// Fails if the worker cannot continue. If the event store was restored from a backup or recreated
     /// ([`WorkerError::Store`]), a restarted worker continues from the new contents.
     pub async fn run(self, start: StartPoint, stop: watch::Receiver<Stop>) -> Result<(), WorkerError> {
-        self.run_with(Arc::new(commands::None), start, stop).await
+        self.run_with(Arc::new(commands::NoCommands), start, stop).await
     }
 
     /// Like [`Worker::run`], with configured commands and hooks.
@@ -179,45 +179,45 @@ impl Worker {
         start: StartPoint,
         mut stop: watch::Receiver<Stop>,
     ) -> Result<(), WorkerError> {
-        self.clock = Arc::new(HeadStart(self.clock));
-        let (wake, woken) = mpsc::channel::<Found>(256);
+        self.clock = Arc::new(OffsetClock(self.clock));
+        let (wake, woken) = mpsc::channel::<WakeUp>(256);
         let failing_since = Some(self.clock.now());
-        let (beats_tx, beats) = watch::channel(Acknowledged { failing_since, ..Acknowledged::default() });
+        let (beats_tx, beats) = watch::channel(HeartbeatStatus { failing_since, ..HeartbeatStatus::default() });
         let queue = Queue::default();
-        let hands = Arc::new(hands::Hands::new(self.limits.own));
+        let slots = Arc::new(slots::WorkerSlots::new(self.limits.own));
         let shared = Shared {
-            hands: hands.clone(),
+            slots: slots.clone(),
             reads: queue.reads(),
             queue: Arc::new(Mutex::new(queue)),
-            bell: Arc::default(),
+            admission_signal: Arc::default(),
             commands,
             beats: beats.clone(),
         };
         let mut services: JoinSet<Result<(), WorkerError>> = JoinSet::new();
         // Start the guard before anything that waits for the event store, which may itself need a stopped node back.
-        services.spawn(guard::run(self.clone(), hands.clone(), beats.clone()));
+        services.spawn(guard::run(self.clone(), slots.clone(), beats.clone()));
         let position = tokio::select! {
             biased;
             // No update is running yet, so it is safe to stop.
-            () = asked_to_stop(&mut stop) => return Ok(()),
+            () = stop_requested(&mut stop) => return Ok(()),
             position = discovery::start_position(&self, start) => position?,
         };
         let clusters = self.clusters.keys().map(ClusterName::as_str).collect::<Vec<_>>().join(", ");
         tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "worker started");
-        let (worker, bell) = (|| self.clone(), shared.bell.clone());
-        services.spawn(heartbeat::run(worker(), shared.hands.clone(), beats_tx));
+        let (worker, waker) = (|| self.clone(), shared.admission_signal.clone());
+        services.spawn(heartbeat::run(worker(), shared.slots.clone(), beats_tx));
         services.spawn(discovery::subscribe(
             worker(),
             shared.commands.clone(),
             position,
-            bell,
+            waker,
             wake.clone(),
             beats.clone(),
         ));
         // Keep a sender, so that the channel stays open while the drivers reach a safe point after the services end.
         services.spawn(discovery::poll_admissions(worker(), shared.clone(), wake.clone()));
         let ended = Drivers::new(self, shared).run(woken, &mut services, stop).await;
-        say_what_was_handed_over(&hands, beats).await;
+        publish_handovers(&slots, beats).await;
         ended
     }
 }
@@ -227,7 +227,7 @@ struct Drivers {
     worker: Worker,
     shared: Shared,
     /// Wakes an update's driver when its stream has new events.
-    bells: BTreeMap<UpdateId, mpsc::Sender<()>>,
+    wakers: BTreeMap<UpdateId, mpsc::Sender<()>>,
     running: JoinSet<UpdateId>,
     /// Asks all drivers to stop.
     halt: watch::Sender<Stop>,
@@ -235,13 +235,13 @@ struct Drivers {
 
 impl Drivers {
     fn new(worker: Worker, shared: Shared) -> Self {
-        Self { worker, shared, bells: BTreeMap::new(), running: JoinSet::new(), halt: watch::Sender::new(Stop::No) }
+        Self { worker, shared, wakers: BTreeMap::new(), running: JoinSet::new(), halt: watch::Sender::new(Stop::No) }
     }
 
     /// Runs until a stop is requested or a service ends, and then until every driver has reached a safe point.
     async fn run(
         mut self,
-        mut woken: mpsc::Receiver<Found>,
+        mut woken: mpsc::Receiver<WakeUp>,
         services: &mut JoinSet<Result<(), WorkerError>>,
         mut stop: watch::Receiver<Stop>,
     ) -> Result<(), WorkerError> {
@@ -261,7 +261,7 @@ impl Drivers {
                     result = result.and(Err(error));
                     self.halt.send_replace(Stop::AtSafePoint);
                 }
-                () = asked(&mut stop) => {
+                () = stop_changed(&mut stop) => {
                     if *stop.borrow() == Stop::AtSafePoint {
                         self.halt.send_replace(Stop::AtSafePoint);
                     }
@@ -272,20 +272,20 @@ impl Drivers {
     }
 
     /// Wakes the update's driver, or starts one if the wake-up names a cluster.
-    fn wake(&mut self, Found { update, cluster }: Found) {
-        if let Some(bell) = self.bells.get(&update) {
+    fn wake(&mut self, WakeUp { update, cluster }: WakeUp) {
+        if let Some(waker) = self.wakers.get(&update) {
             if cluster.is_none() {
                 // If the channel is full, the driver already has a wake-up pending.
-                let _ = bell.try_send(());
+                let _ = waker.try_send(());
             }
         } else if *self.halt.borrow() == Stop::No
             && let Some(cluster) = cluster
             && let Some(handle) = self.worker.clusters.get(&cluster).cloned()
         {
-            let (bell, rung) = mpsc::channel(8);
-            self.bells.insert(update, bell);
+            let (waker, wake_ups) = mpsc::channel(8);
+            self.wakers.insert(update, waker);
             let (worker, stop, shared) = (self.worker.clone(), self.halt.subscribe(), self.shared.clone());
-            let driver = driver::Driver::new(worker, update, cluster, handle, stop, shared, rung);
+            let driver = driver::Driver::new(worker, update, cluster, handle, stop, shared, wake_ups);
             self.running.spawn(async move {
                 driver.run().await;
                 update
@@ -297,40 +297,40 @@ impl Drivers {
     fn ended(&mut self, ended: Result<UpdateId, JoinError>) {
         match ended {
             Ok(update) => {
-                self.bells.remove(&update);
+                self.wakers.remove(&update);
                 // A queued update may be able to start now.
-                self.shared.bell.notify_one();
+                self.shared.admission_signal.notify_one();
             }
             Err(panic) => {
                 tracing::error!(error = %panic, "an update's driver panicked; the update will resume from its stream");
-                self.bells.retain(|_, bell| !bell.is_closed());
+                self.wakers.retain(|_, waker| !waker.is_closed());
             }
         }
     }
 }
 
 /// Waits until a heartbeat has published the handover offers. If that fails, other workers wait for lease expiry.
-async fn say_what_was_handed_over(hands: &hands::Hands, mut beats: watch::Receiver<Acknowledged>) {
-    let last = hands.told().borrow().clone();
+async fn publish_handovers(slots: &slots::WorkerSlots, mut beats: watch::Receiver<HeartbeatStatus>) {
+    let last = slots.subscribe().borrow().clone();
     if last.handed_over.is_empty() {
         return;
     }
-    let said = beats.wait_for(|acknowledged| acknowledged.told == last);
-    if !matches!(tokio::time::timeout(LAST_WORD_WITHIN, said).await, Ok(Ok(_))) {
+    let said = beats.wait_for(|acknowledged| acknowledged.published == last);
+    if !matches!(tokio::time::timeout(FINAL_HEARTBEAT_TIMEOUT, said).await, Ok(Ok(_))) {
         tracing::warn!("cannot write the final heartbeat: other workers take over when the lease expires");
     }
 }
 
 /// How long a stopping worker waits for its final heartbeat. This allows two attempts by the event store client, and
 /// is half the lease that other workers would otherwise wait for.
-const LAST_WORD_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
+const FINAL_HEARTBEAT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The status of this worker's heartbeats: how many were acknowledged, the slot state in the last one, and since when
 /// they have been failing or late.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Acknowledged {
+struct HeartbeatStatus {
     beats: u64,
-    told: hands::InHands,
+    published: slots::SlotState,
     failing_since: Option<Moment>,
     /// The start and end of the last event store outage.
     outage: Option<(Moment, Moment)>,
@@ -342,14 +342,14 @@ struct Acknowledged {
 
 /// Offsets the monotonic clock so that it can represent times before the process started, such as those of stored
 /// events.
-struct HeadStart(Arc<dyn Clock>);
+struct OffsetClock(Arc<dyn Clock>);
 
 /// The offset. It exceeds every wait that another process may have started.
-const HEAD_START: std::time::Duration = std::time::Duration::from_secs(3600);
+const CLOCK_OFFSET: std::time::Duration = std::time::Duration::from_secs(3600);
 
-impl Clock for HeadStart {
+impl Clock for OffsetClock {
     fn now(&self) -> Moment {
-        self.0.now().after(HEAD_START)
+        self.0.now().after(CLOCK_OFFSET)
     }
 
     fn wall(&self) -> jiff::Timestamp {
@@ -358,14 +358,14 @@ impl Clock for HeadStart {
 }
 
 /// Waits until a stop is requested. Never returns if the sender is dropped first.
-async fn asked_to_stop(stop: &mut watch::Receiver<Stop>) {
+async fn stop_requested(stop: &mut watch::Receiver<Stop>) {
     if stop.wait_for(|stop| *stop != Stop::No).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
 /// Waits until the stop signal changes. Never returns if the sender is dropped first.
-pub(crate) async fn asked(stop: &mut watch::Receiver<Stop>) {
+pub(crate) async fn stop_changed(stop: &mut watch::Receiver<Stop>) {
     if stop.changed().await.is_err() {
         std::future::pending::<()>().await;
     }
@@ -373,7 +373,7 @@ pub(crate) async fn asked(stop: &mut watch::Receiver<Stop>) {
 
 /// A wake-up for an update.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct WakeUp {
     pub update: UpdateId,
     /// The update's cluster, if a driver should be started. `None` only wakes an existing driver.
     pub cluster: Option<ClusterName>,

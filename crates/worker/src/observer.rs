@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::ClusterHandle;
-use super::perform::told;
+use super::perform::query_node;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
@@ -49,7 +49,7 @@ impl Cadence {
 
 /// The result of one poll.
 #[derive(Clone, Debug)]
-pub(super) enum Sight {
+pub(super) enum PollResult {
     /// A node's gossip, or its failure to respond.
     Node(NodeName, Moment, Answer),
     /// A poll of a node failed in the TLS handshake.
@@ -68,7 +68,7 @@ pub(super) enum Sight {
 
 /// The interval for polling the leader's projections. A projection that fails to start after a leader change stays
 /// stopped.
-const PROJECTIONS_EVERY: Duration = Duration::from_secs(15);
+const PROJECTIONS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The maximum backoff for querying a node's uptime and disk. The first delay is only a second, because the next stop
 /// may be imminent.
@@ -81,11 +81,11 @@ pub(super) type Leader = (ProcessId, Address);
 pub(super) struct Observer {
     _tasks: JoinSet<()>,
     /// The poll results, in order of arrival.
-    pub sights: mpsc::Receiver<Sight>,
+    pub results: mpsc::Receiver<PollResult>,
     cadence: watch::Sender<Cadence>,
-    in_hand: watch::Sender<Option<InstanceId>>,
+    current_instance: watch::Sender<Option<InstanceId>>,
     leader: watch::Sender<Option<Leader>>,
-    look_now: Arc<Notify>,
+    poll_now: Arc<Notify>,
 }
 
 impl Observer {
@@ -96,47 +96,47 @@ impl Observer {
         handle: &ClusterHandle,
         clock: &Arc<dyn Clock>,
     ) -> Self {
-        let (out, sights) = mpsc::channel(1024);
+        let (out, results) = mpsc::channel(1024);
         let (cadence, rx) = watch::channel(Cadence::IDLE);
-        let (in_hand, instance) = watch::channel(None);
+        let (current_instance, instance) = watch::channel(None);
         let (leader, leads) = watch::channel(None);
-        let look_now = Arc::new(Notify::new());
+        let poll_now = Arc::new(Notify::new());
         let mut tasks = JoinSet::new();
         tasks.spawn(watch_projections(leads, handle.admin.clone(), out.clone()));
         for (node, address) in nodes {
-            let eye = Eye { node, address, admin: handle.admin.clone(), out: out.clone() };
-            tasks.spawn(eye.watch(clock.clone(), rx.clone()));
+            let poller = NodePoller { node, address, admin: handle.admin.clone(), out: out.clone() };
+            tasks.spawn(poller.watch(clock.clone(), rx.clone()));
         }
-        let ids = Ids { all: instances.into_iter().filter(InstanceId::is_known).collect(), in_hand: instance };
-        tasks.spawn(watch_instances(ids, handle.fleet.clone(), clock.clone(), rx, out, look_now.clone()));
-        Self { _tasks: tasks, sights, cadence, in_hand, leader, look_now }
+        let ids = Ids { all: instances.into_iter().filter(InstanceId::is_known).collect(), current_instance: instance };
+        tasks.spawn(watch_instances(ids, handle.fleet.clone(), clock.clone(), rx, out, poll_now.clone()));
+        Self { _tasks: tasks, results, cadence, current_instance, leader, poll_now }
     }
 
     /// Sets the leader whose projections are polled. `None` keeps the previous one.
     pub fn set_leader(&self, leader: Option<Leader>) {
         if leader.is_some() {
-            tell(&self.leader, leader);
+            publish(&self.leader, leader);
         }
     }
 
     /// Sets the polling intervals.
     pub fn set_cadence(&self, cadence: Cadence) {
-        tell(&self.cadence, cadence);
+        publish(&self.cadence, cadence);
     }
 
     /// Sets the instance that is described on its own if describing all of them fails.
-    pub fn set_in_hand(&self, instance: Option<&InstanceId>) {
-        tell(&self.in_hand, instance.cloned());
+    pub fn set_current_instance(&self, instance: Option<&InstanceId>) {
+        publish(&self.current_instance, instance.cloned());
     }
 
     /// Describes the instances immediately.
-    pub fn look_at_instances_now(&self) {
-        self.look_now.notify_one();
+    pub fn poll_instances_now(&self) {
+        self.poll_now.notify_one();
     }
 }
 
 /// Publishes a value, waking the receivers only if it changed.
-fn tell<T: PartialEq>(whom: &watch::Sender<T>, what: T) {
+fn publish<T: PartialEq>(whom: &watch::Sender<T>, what: T) {
     whom.send_if_modified(|known| {
         let is_new = *known != what;
         *known = what;
@@ -164,14 +164,14 @@ fn in_time<T>(answer: T, took: Duration, within: Duration) -> Result<T, String> 
 
 /// Polls one node. Send errors are ignored because they occur only after the observer is dropped.
 #[derive(Clone)]
-struct Eye {
+struct NodePoller {
     node: NodeName,
     address: Address,
     admin: Arc<dyn ClusterAdmin>,
-    out: mpsc::Sender<Sight>,
+    out: mpsc::Sender<PollResult>,
 }
 
-impl Eye {
+impl NodePoller {
     async fn watch(self, clock: Arc<dyn Clock>, mut cadence: watch::Receiver<Cadence>) {
         // A subtask queries each process's uptime and disk once, while polling continues. It ends with this task.
         let mut asked: Option<(ProcessId, JoinSet<()>)> = None;
@@ -190,16 +190,16 @@ impl Eye {
             let own = answer.as_ref().ok().and_then(View::own).cloned();
             let state = own.as_ref().map(|own| own.state);
             let seen = match &answer {
-                Ok(view) => Sight::Node(self.node.clone(), at, Answer::View { view: view.clone(), live: None }),
-                Err(why) if tls_failed => Sight::TlsError(self.node.clone(), at, why.clone()),
-                Err(why) => Sight::Node(self.node.clone(), at, Answer::Silent { why: why.clone() }),
+                Ok(view) => PollResult::Node(self.node.clone(), at, Answer::View { view: view.clone(), live: None }),
+                Err(why) if tls_failed => PollResult::TlsError(self.node.clone(), at, why.clone()),
+                Err(why) => PollResult::Node(self.node.clone(), at, Answer::Silent { why: why.clone() }),
             };
             _ = self.out.send(seen).await;
             if let Some(own) = own.filter(|own| asked.as_ref().is_none_or(|(process, _)| *process != own.process)) {
                 // Only the first process needs an uptime query. The start of later ones is observed directly.
                 let (process, is_first) = (own.process, asked.is_none());
                 let mut asks = JoinSet::new();
-                asks.spawn(self.clone().ask_process(at, own, is_first));
+                asks.spawn(self.clone().query_process(at, own, is_first));
                 asked = Some((process, asks));
             }
             let serves = matches!(state, Some(NodeState::Follower | NodeState::ReadOnlyReplica | NodeState::Leader));
@@ -209,45 +209,45 @@ impl Eye {
             {
                 // Send the view again with the liveness result, keeping its original timestamp.
                 let alive = Answer::View { view, live: Some(live) };
-                _ = self.out.send(Sight::Node(self.node.clone(), at, alive)).await;
+                _ = self.out.send(PollResult::Node(self.node.clone(), at, alive)).await;
             }
             if now.replication && state == Some(NodeState::Leader) {
                 // Timestamp before the call. The count of bytes sent only grows, so an early timestamp can overestimate
                 // how much the node had to replicate, but never underestimate it.
                 let asked = clock.now();
                 if let Ok(subscriptions) = self.admin.replication(&self.address).await {
-                    _ = self.out.send(Sight::Replication(asked, subscriptions)).await;
+                    _ = self.out.send(PollResult::Replication(asked, subscriptions)).await;
                 }
             }
-            let rest = now.nodes.saturating_sub(clock.now().since(began)).max(Duration::from_millis(20));
-            pause(rest, &mut cadence).await;
+            let delay = now.nodes.saturating_sub(clock.now().since(began)).max(Duration::from_millis(20));
+            pause(delay, &mut cadence).await;
         }
     }
 
     /// Queries a process for its uptime at `at` and for its database disk, retrying until it responds. A node that
     /// starts without its data has no users yet, and denies these requests at first.
-    async fn ask_process(self, at: Moment, heard: MemberEntry, mut asks_age: bool) {
-        let (mut asks_disk, mut rest) = (true, Duration::from_secs(1));
+    async fn query_process(self, at: Moment, heard: MemberEntry, mut asks_age: bool) {
+        let (mut asks_disk, mut delay) = (true, Duration::from_secs(1));
         loop {
-            if asks_age && let Some(began) = told(&self.address, self.admin.process_start(&self.address)).await {
+            if asks_age && let Some(began) = query_node(&self.address, self.admin.process_start(&self.address)).await {
                 asks_age = false;
                 // Both times come from the node, so no two clocks are compared. The HTTP `Date` header is not used,
                 // because a proxy may write its own.
                 let now = heard.time_stamp.parse::<jiff::Timestamp>().ok();
                 let ran_for = began.zip(now).and_then(|(began, now)| now.duration_since(began).try_into().ok());
                 if let Some(ran_for) = ran_for {
-                    _ = self.out.send(Sight::Age(self.node.clone(), heard.process, at, ran_for)).await;
+                    _ = self.out.send(PollResult::Age(self.node.clone(), heard.process, at, ran_for)).await;
                 }
             }
-            if asks_disk && let Some(Some(disk)) = told(&self.address, self.admin.disk(&self.address)).await {
+            if asks_disk && let Some(Some(disk)) = query_node(&self.address, self.admin.disk(&self.address)).await {
                 asks_disk = false;
-                _ = self.out.send(Sight::Disk(self.node.clone(), heard.process, disk)).await;
+                _ = self.out.send(PollResult::Disk(self.node.clone(), heard.process, disk)).await;
             }
             if !(asks_age || asks_disk) {
                 return;
             }
-            tokio::time::sleep(rest).await;
-            rest = (2 * rest).min(START_EVERY);
+            tokio::time::sleep(delay).await;
+            delay = (2 * delay).min(START_EVERY);
         }
     }
 }
@@ -257,23 +257,23 @@ impl Eye {
 async fn watch_projections(
     mut leads: watch::Receiver<Option<Leader>>,
     admin: Arc<dyn ClusterAdmin>,
-    out: mpsc::Sender<Sight>,
+    out: mpsc::Sender<PollResult>,
 ) {
     loop {
         let leader = leads.borrow_and_update().clone();
         if let Some((process, address)) = leader
-            && let Some(status) = told(&address, admin.projections(&address)).await
+            && let Some(status) = query_node(&address, admin.projections(&address)).await
         {
-            _ = out.send(Sight::Projections(process, status)).await;
+            _ = out.send(PollResult::Projections(process, status)).await;
         }
-        pause(PROJECTIONS_EVERY, &mut leads).await;
+        pause(PROJECTIONS_INTERVAL, &mut leads).await;
     }
 }
 
 /// The instances to poll.
 struct Ids {
     all: Vec<InstanceId>,
-    in_hand: watch::Receiver<Option<InstanceId>>,
+    current_instance: watch::Receiver<Option<InstanceId>>,
 }
 
 /// Describes the instances, within the EC2 call timeout.
@@ -298,17 +298,17 @@ async fn watch_instances(
     fleet: Arc<dyn Fleet>,
     clock: Arc<dyn Clock>,
     mut cadence: watch::Receiver<Cadence>,
-    out: mpsc::Sender<Sight>,
-    look_now: Arc<Notify>,
+    out: mpsc::Sender<PollResult>,
+    poll_now: Arc<Notify>,
 ) {
     let mut failures: u32 = 0;
     loop {
         let now = *cadence.borrow_and_update();
         let mut found = described(&ids.all, &*fleet, &*clock).await;
-        let in_hand = ids.in_hand.borrow().clone();
+        let current_instance = ids.current_instance.borrow().clone();
         // An impaired availability zone can fail a call that spans zones, so try the current node's instance alone.
-        if let (Err((CallClass::Unknown, _)), Some(in_hand)) = (&found, in_hand)
-            && let Ok(alone) = described(&[in_hand], &*fleet, &*clock).await
+        if let (Err((CallClass::Unknown, _)), Some(current_instance)) = (&found, current_instance)
+            && let Ok(alone) = described(&[current_instance], &*fleet, &*clock).await
             && !alone.is_empty()
         {
             found = Ok(alone);
@@ -318,15 +318,15 @@ async fn watch_instances(
             Err((CallClass::Retry | CallClass::Unknown | CallClass::Denied | CallClass::Unauthenticated, _))
         );
         failures = if slow_down { (failures + 1).min(5) } else { 0 };
-        _ = out.send(Sight::Instances(clock.now(), found.map_err(|(_, why)| why))).await;
+        _ = out.send(PollResult::Instances(clock.now(), found.map_err(|(_, why)| why))).await;
         // The whole account shares EC2's rate limit, so callers that were throttled together must not retry together.
-        let rest = match ids.all.first() {
+        let delay = match ids.all.first() {
             Some(id) if failures > 0 => spread(now.instances * (1 + failures), id, failures),
             Some(_) | None => now.instances,
         };
         tokio::select! {
-            () = pause(rest, &mut cadence) => {}
-            () = look_now.notified() => {}
+            () = pause(delay, &mut cadence) => {}
+            () = poll_now.notified() => {}
         }
     }
 }
@@ -346,11 +346,11 @@ mod tests {
 
     /// A leader that responds to `/gossip` once, after 200 ms, and then hangs.
     #[derive(Default)]
-    struct Freezes(std::sync::atomic::AtomicBool);
+    struct HangingLeader(std::sync::atomic::AtomicBool);
 
     const CALL: Duration = Duration::from_secs(3);
 
-    impl Freezes {
+    impl HangingLeader {
         async fn silent<T>(&self, node: &Address) -> Result<T, NodeError> {
             tokio::time::sleep(CALL).await;
             Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 })
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[async_trait]
-    impl ClusterAdmin for Freezes {
+    impl ClusterAdmin for HangingLeader {
         async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
             if self.0.swap(true, std::sync::atomic::Ordering::Relaxed) {
                 return self.silent(node).await;
@@ -408,17 +408,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_view_is_as_old_as_the_answer_that_brought_it_whatever_is_asked_after_it() {
+    async fn gossip_view_keeps_its_response_time_when_later_calls_are_slow() {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::start_at(jiff::Timestamp::UNIX_EPOCH));
         let node = NodeName::from("a");
-        let (tx, mut sights) = mpsc::channel(16);
+        let (tx, mut results) = mpsc::channel(16);
         let (_cadence, cadence) = watch::channel(Cadence::RETURNING);
-        let (address, admin) = (Address::new("10.0.0.1", 2113), Arc::new(Freezes::default()));
-        let eye = Eye { node: node.clone(), address, admin, out: tx };
-        let _looks = tokio::spawn(eye.watch(clock.clone(), cadence));
+        let (address, admin) = (Address::new("10.0.0.1", 2113), Arc::new(HangingLeader::default()));
+        let poller = NodePoller { node: node.clone(), address, admin, out: tx };
+        let _looks = tokio::spawn(poller.watch(clock.clone(), cadence));
         let answered = Moment(Duration::from_millis(200));
 
-        let Some(Sight::Node(_, at, answer)) = sights.recv().await else { panic!("expected the gossip view first") };
+        let Some(PollResult::Node(_, at, answer)) = results.recv().await else {
+            panic!("expected the gossip view first")
+        };
         assert_eq!((at, clock.now()), (answered, answered), "sent immediately, with the response time");
         let mut watch = ClusterWatch::new([node.clone()]);
         watch.absorb(&node, at, answer);
@@ -426,8 +428,12 @@ mod tests {
         let limit = answered.after(ANSWER_MAX_AGE);
         assert!(track.own(limit).is_some() && track.own(limit.after(Duration::from_millis(1))).is_none());
 
-        let Some(Sight::Replication(at, _)) = sights.recv().await else { panic!("expected replication statistics") };
+        let Some(PollResult::Replication(at, _)) = results.recv().await else {
+            panic!("expected replication statistics")
+        };
         assert_eq!(at, answered.after(CALL), "timestamped before the call");
-        let Some(Sight::Node(_, _, Answer::Silent { .. })) = sights.recv().await else { panic!("expected a timeout") };
+        let Some(PollResult::Node(_, _, Answer::Silent { .. })) = results.recv().await else {
+            panic!("expected a timeout")
+        };
     }
 }

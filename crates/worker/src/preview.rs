@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::driver::Observations;
 use super::store::read_all;
-use super::supersede::{InLine, place_in_line};
+use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
 use crate::aggregate::ResolvedSpec;
 use crate::codec::Admissions;
@@ -17,10 +17,10 @@ use crate::update::plan::{Assessment, Waiver};
 use crate::update::state::State;
 
 /// The interval at which the observations are evaluated.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A placeholder id for the previewed update, which does not exist.
-const NOBODY: UpdateId = UpdateId(uuid::Uuid::nil());
+const PLACEHOLDER_ID: UpdateId = UpdateId(uuid::Uuid::nil());
 
 /// The result of previewing a request.
 #[derive(Clone, Debug)]
@@ -66,23 +66,25 @@ pub async fn preview_for(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
-    let mut sights = Observations::default();
-    let ((refused, ahead), ()) =
-        tokio::join!(place(cluster, log, &**clock, spec, request), sights.look_up_earlier(&request.cluster, log));
+    let mut observations = Observations::default();
+    let ((refused, ahead), ()) = tokio::join!(
+        check_admission(cluster, log, &**clock, spec, request),
+        observations.load_known_restarts(&request.cluster, log)
+    );
     let (state, since) = (State::default(), clock.now());
     loop {
-        sights.look_around(cluster, neighbours, clock, Some((request, spec.operation(), log))).await;
-        sights.set_cadence(&state);
-        while let Some(sight) = sights.waiting() {
-            sights.absorb(sight, &state, &*cluster.fleet);
+        observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log))).await;
+        observations.set_cadence(&state);
+        while let Some(result) = observations.waiting() {
+            observations.absorb(result, &state, &*cluster.fleet);
         }
         let observed = Observed {
             // A placeholder, because a preview holds no lease and makes no changes.
             me: Incarnation(uuid::Uuid::nil()),
             // Accept the tag of the update ahead, which will have removed it by the time this one starts.
-            update: ahead.unwrap_or(NOBODY),
-            watch: &sights.watch,
-            instances: &sights.instances,
+            update: ahead.unwrap_or(PLACEHOLDER_ID),
+            watch: &observations.watch,
+            instances: &observations.instances,
             fleet_trouble: None,
             intent: None,
             ticket_called: None,
@@ -98,18 +100,18 @@ pub async fn preview_for(
             wall: clock.wall(),
         };
         let now = clock.now();
-        if let Some(survey) = sights.survey() {
+        if let Some(survey) = observations.survey() {
             let assessment = spec.assess(request, survey, waivers, &observed, since, now);
             if assessment.missing.is_empty() || !survey.reasons.is_empty() || now.since(since) > SURVEY_TIMEOUT {
                 return Preview { refused, assessment, survey: survey.clone() };
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the reasons why the request would not be admitted, and the update that must finish before it starts.
-async fn place(
+async fn check_admission(
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -119,15 +121,15 @@ async fn place(
     let mut refused = spec.validate(request, &cluster.policy.allowed_types);
     let found = async {
         let admissions = read_all(log, &request.cluster.admission_stream(), Revision(0)).await?;
-        place_in_line(log, clock, NOBODY, request, &refused, &Admissions::fold(&admissions)).await
+        decide_admission(log, clock, PLACEHOLDER_ID, request, &refused, &Admissions::fold(&admissions)).await
     };
     let ahead = match found.await {
-        Ok(InLine::Now | InLine::AfterRelease(_)) => None,
-        Ok(InLine::Never(reasons)) => {
+        Ok(AdmissionDecision::Admit | AdmissionDecision::AfterRelease(_)) => None,
+        Ok(AdmissionDecision::Reject(reasons)) => {
             refused.extend(reasons.into_iter().filter(|r| !refused.contains(r)).collect::<Vec<_>>());
             None
         }
-        Ok(InLine::Next(active) | InLine::MayAsk { active, .. }) => Some(active),
+        Ok(AdmissionDecision::Wait(active) | AdmissionDecision::Claim { active, .. }) => Some(active),
         Err(error) => {
             refused.push(not_read(&error));
             None

@@ -21,29 +21,29 @@ use crate::domain::writes::ProbedWrites;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, StoredEvent};
 
 /// The interval between writes.
-const EVERY: Duration = Duration::from_millis(100);
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between writes at the reduced rate, for waits that can last for days.
-const SELDOM: Duration = Duration::from_secs(1);
+const REDUCED_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The `$maxCount` of the probe's stream.
-const KEPT: u64 = 1000;
+const MAX_COUNT: u64 = 1000;
 
 /// The maximum number of writes awaiting verification. It is below the stream's `$maxCount`, so that an expired event
 /// is not counted as lost.
-const LOOKED_FOR: usize = 500;
+const MAX_UNVERIFIED: usize = 500;
 
 /// The interval between verification reads.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An acknowledged write that is not readable within this time counts as lost.
-const SHOWS_WITHIN: Duration = Duration::from_secs(10);
+const LOST_AFTER: Duration = Duration::from_secs(10);
 
 /// The time allowed for connecting. Only the first write's wait beyond this counts as a write gap.
-const CONNECTS_WITHIN: Duration = Duration::from_secs(10);
+const CONNECT_ALLOWANCE: Duration = Duration::from_secs(10);
 
 /// The delay after a failed probe call. The event store client has already retried for seconds.
-const PAUSE: Duration = Duration::from_millis(200);
+const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The event type that the probe writes.
 const PROBE_WRITTEN: &str = "ProbeWritten";
@@ -87,11 +87,11 @@ impl ProbeFindings {
 
     /// Counts lost and duplicated writes by comparing the acknowledged ones with a read that started at `asked`.
     fn compare(&mut self, there: &[StoredEvent], asked: Moment) {
-        let due = self.written.iter().take_while(|written| asked.since(written.at) >= LOOK_EVERY).count();
+        let due = self.written.iter().take_while(|written| asked.since(written.at) >= VERIFY_INTERVAL).count();
         let mut later = VecDeque::new();
         for written in self.written.drain(..due).collect::<Vec<_>>() {
             match there.iter().filter(|event| event.id == written.id).count() {
-                0 if asked.since(written.at) < SHOWS_WITHIN => later.push_back(written),
+                0 if asked.since(written.at) < LOST_AFTER => later.push_back(written),
                 0 => self.note(|writes| writes.missing += 1),
                 times => self.note(|writes| writes.doubled += times as u64 - 1),
             }
@@ -114,15 +114,15 @@ struct Client {
     /// The namespace from which event ids are derived.
     life: Uuid,
     writes_seldom: AtomicBool,
-    sight: Mutex<ProbeFindings>,
+    findings: Mutex<ProbeFindings>,
 }
 
 impl Probe {
     /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `life` unique to this run.
     pub fn start(cluster: Arc<dyn EventLog>, clock: Arc<dyn Clock>, name: &str, life: Uuid) -> Self {
         let stream = StreamName(format!("probeWrites-{name}"));
-        let (writes_seldom, sight) = (AtomicBool::default(), Mutex::default());
-        let client = Arc::new(Client { log: cluster, clock, stream, life, writes_seldom, sight });
+        let (writes_seldom, findings) = (AtomicBool::default(), Mutex::default());
+        let client = Arc::new(Client { log: cluster, clock, stream, life, writes_seldom, findings });
         let mut tasks = JoinSet::new();
         tasks.spawn(client.clone().write());
         tasks.spawn(client.clone().read_back());
@@ -136,41 +136,41 @@ impl Probe {
 
     /// All measurements so far.
     pub fn seen(&self) -> ProbedWrites {
-        let sight = self.client.sight();
-        sight.until(sight.all.clone(), self.client.clock.now())
+        let findings = self.client.findings();
+        findings.until(findings.all.clone(), self.client.clock.now())
     }
 
     /// The measurements since the last call. A write that is still in flight is included each time, with its full wait.
     pub fn news(&self) -> ProbedWrites {
-        let mut sight = self.client.sight();
-        let news = std::mem::take(&mut sight.news);
-        sight.until(news, self.client.clock.now())
+        let mut findings = self.client.findings();
+        let news = std::mem::take(&mut findings.news);
+        findings.until(news, self.client.clock.now())
     }
 
     /// When measurement starts. This is in the future while the probe may still be connecting.
     pub(crate) fn measures_from(&self) -> Option<jiff::Timestamp> {
-        self.client.sight().measures_from
+        self.client.findings().measures_from
     }
 
     /// The error that currently prevents the probe from writing or reading, if any.
     pub fn trouble(&self) -> Option<String> {
-        self.client.sight().trouble.clone()
+        self.client.findings().trouble.clone()
     }
 }
 
 impl Client {
-    fn sight(&self) -> MutexGuard<'_, ProbeFindings> {
-        self.sight.lock().unwrap_or_else(PoisonError::into_inner)
+    fn findings(&self) -> MutexGuard<'_, ProbeFindings> {
+        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn failed(&self, error: impl Display) {
         tracing::debug!(%error, "write probe call failed");
         {
-            let mut sight = self.sight();
-            sight.note(|writes| writes.errors += 1);
-            sight.trouble = Some(error.to_string());
+            let mut findings = self.findings();
+            findings.note(|writes| writes.errors += 1);
+            findings.trouble = Some(error.to_string());
         }
-        sleep(PAUSE).await;
+        sleep(PROBE_RETRY_DELAY).await;
     }
 
     /// Reads the last event of the probe's stream, retrying until the read succeeds.
@@ -184,23 +184,23 @@ impl Client {
     }
 
     async fn write(self: Arc<Self>) {
-        let (now, wall) = (self.clock.now().after(CONNECTS_WITHIN), self.clock.wall() + CONNECTS_WITHIN);
-        self.sight().waits = Some((now, wall));
-        self.sight().measures_from = Some(wall);
+        let (now, wall) = (self.clock.now().after(CONNECT_ALLOWANCE), self.clock.wall() + CONNECT_ALLOWANCE);
+        self.findings().waits = Some((now, wall));
+        self.findings().measures_from = Some(wall);
         // Limit the stream's length before writing anything to it.
-        while let Err(error) = self.log.set_max_count(&self.stream, KEPT).await {
+        while let Err(error) = self.log.set_max_count(&self.stream, MAX_COUNT).await {
             self.failed(error).await;
         }
         let mut last = self.last().await.map(|event| event.revision);
-        let mut ticks = interval(EVERY);
+        let mut ticks = interval(WRITE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for number in 0_u64.. {
             ticks.tick().await;
             if self.writes_seldom.load(Ordering::Relaxed) {
-                sleep(SELDOM).await;
+                sleep(REDUCED_WRITE_INTERVAL).await;
             }
             let now = (self.clock.now(), self.clock.wall());
-            self.sight().waits.get_or_insert(now);
+            self.findings().waits.get_or_insert(now);
             let id = Uuid::new_v5(&self.life, &number.to_be_bytes());
             last = Some(self.append(id, number, last).await);
         }
@@ -222,29 +222,29 @@ impl Client {
             }
         };
         let at = self.clock.now();
-        let mut sight = self.sight();
-        sight.trouble = None;
-        sight.measures_from = sight.measures_from.min(Some(self.clock.wall()));
-        let (since, sent) = sight.waits.take().unzip();
+        let mut findings = self.findings();
+        findings.trouble = None;
+        findings.measures_from = findings.measures_from.min(Some(self.clock.wall()));
+        let (since, sent) = findings.waits.take().unzip();
         let waited = since.map_or(0.0, |since| at.since(since).as_secs_f64());
-        sight.note(|writes| {
+        findings.note(|writes| {
             writes.acknowledged += 1;
             writes.waited(waited, sent);
         });
-        sight.written.push_back(AcknowledgedWrite { id, revision, at });
-        let over = sight.written.len().saturating_sub(LOOKED_FOR);
-        sight.written.drain(..over);
+        findings.written.push_back(AcknowledgedWrite { id, revision, at });
+        let over = findings.written.len().saturating_sub(MAX_UNVERIFIED);
+        findings.written.drain(..over);
         revision
     }
 
     /// Periodically verifies that the acknowledged writes are in the stream.
     async fn read_back(self: Arc<Self>) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(VERIFY_INTERVAL).await;
             let asked = self.clock.now();
-            let Some(from) = self.sight().written.front().map(|first| first.revision) else { continue };
-            match self.log.read(&self.stream, from, KEPT as usize).await {
-                Ok(there) => self.sight().compare(&there, asked),
+            let Some(from) = self.findings().written.front().map(|first| first.revision) else { continue };
+            match self.log.read(&self.stream, from, MAX_COUNT as usize).await {
+                Ok(there) => self.findings().compare(&there, asked),
                 Err(error) => self.failed(error).await,
             }
         }
@@ -270,18 +270,18 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_must_stand_there_once() {
+    fn counts_lost_and_duplicated_writes() {
         let at = |seconds| Moment(Duration::from_secs(seconds));
         let written = (1..=4).map(|n| AcknowledgedWrite {
             id: Uuid::from_u128(n),
             revision: Revision(n as u64),
             at: at(n as u64),
         });
-        let mut sight = ProbeFindings { written: written.collect(), ..ProbeFindings::default() };
+        let mut findings = ProbeFindings { written: written.collect(), ..ProbeFindings::default() };
         // The third write is missing, and the fourth is too recent for this read.
-        sight.compare(&[stored(1), stored(2), stored(2)], at(4));
-        assert_eq!((sight.all.missing, sight.all.doubled, sight.written.len()), (0, 1, 2));
-        sight.compare(&[stored(4)], at(13));
-        assert_eq!((sight.news.missing, sight.news.doubled, sight.written.len()), (1, 1, 0));
+        findings.compare(&[stored(1), stored(2), stored(2)], at(4));
+        assert_eq!((findings.all.missing, findings.all.doubled, findings.written.len()), (0, 1, 2));
+        findings.compare(&[stored(4)], at(13));
+        assert_eq!((findings.news.missing, findings.news.doubled, findings.written.len()), (1, 1, 0));
     }
 }

@@ -57,15 +57,15 @@ impl Default for Limits {
 
 /// The order of an event in `$all`. Servers before 22.10 report no positions, so their timestamps are used instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct LogOrder {
     position: Option<Position>,
     written: jiff::Timestamp,
     revision: Revision,
 }
 
-impl Place {
+impl LogOrder {
     fn of(stored: &StoredEvent) -> Self {
-        Place { position: stored.position, written: stored.created, revision: stored.revision }
+        LogOrder { position: stored.position, written: stored.created, revision: stored.revision }
     }
 }
 
@@ -106,9 +106,9 @@ impl fmt::Display for WhyQueued {
 #[derive(Clone, Debug, Default)]
 struct ClusterQueue {
     last: Option<Revision>,
-    active: Option<(Place, UpdateId)>,
+    active: Option<(LogOrder, UpdateId)>,
     /// The most recent releases, oldest first.
-    released: VecDeque<(Place, UpdateId)>,
+    released: VecDeque<(LogOrder, UpdateId)>,
 }
 
 impl ClusterQueue {
@@ -116,14 +116,14 @@ impl ClusterQueue {
         self.last = Some(stored.revision);
         match decode_admission(stored) {
             Some(AdmissionEvent::UpdateAdmitted(a)) => {
-                self.active.get_or_insert((Place::of(stored), a.update));
+                self.active.get_or_insert((LogOrder::of(stored), a.update));
             }
             Some(AdmissionEvent::UpdateReleased(a)) if self.active.is_some_and(|(_, u)| u == a.update) => {
                 self.active = None;
                 if self.released.len() == RELEASES_MAX {
                     self.released.pop_front();
                 }
-                self.released.push_back((Place::of(stored), a.update));
+                self.released.push_back((LogOrder::of(stored), a.update));
             }
             Some(AdmissionEvent::UpdateReleased(_)) | None => {}
         }
@@ -137,7 +137,7 @@ pub struct Queue {
     /// Updates that cannot continue because their streams are gone. They block only their own clusters.
     set_aside: BTreeSet<UpdateId>,
     /// The number of reads started. It is shared so that callers can sample it before they lock the queue.
-    begun: Arc<AtomicU64>,
+    reads_started: Arc<AtomicU64>,
     /// The sequence number of the last read that covered every cluster.
     complete: u64,
 }
@@ -153,7 +153,7 @@ impl Queue {
         clusters: impl IntoIterator<Item = &ClusterName>,
     ) -> Result<(), ReadError> {
         let mut all_read = Ok(());
-        let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = self.reads_started.fetch_add(1, Ordering::SeqCst) + 1;
         for cluster in clusters {
             let known = self.clusters.entry(cluster.clone()).or_default();
             let from = known.last.map_or(Revision(0), Revision::next);
@@ -181,25 +181,25 @@ impl Queue {
 
     /// The counter of started reads, for [`Queue::may_begin`].
     pub fn reads(&self) -> Arc<AtomicU64> {
-        self.begun.clone()
+        self.reads_started.clone()
     }
 
     /// The updates that were admitted and not released, oldest first.
     pub fn unfinished(&self) -> Vec<(UpdateId, ClusterName)> {
-        let mut found: Vec<(Place, UpdateId, &ClusterName)> =
-            self.clusters.iter().filter_map(|(c, k)| k.active.map(|(place, update)| (place, update, c))).collect();
+        let mut found: Vec<(LogOrder, UpdateId, &ClusterName)> =
+            self.clusters.iter().filter_map(|(c, k)| k.active.map(|(order, update)| (order, update, c))).collect();
         found.sort_unstable();
         found.into_iter().map(|(_, update, cluster)| (update, cluster.clone())).collect()
     }
 
     /// The unfinished updates, except those that were set aside.
-    pub(super) fn in_line(&self) -> Vec<(UpdateId, ClusterName)> {
+    pub(super) fn queued(&self) -> Vec<(UpdateId, ClusterName)> {
         self.unfinished().into_iter().filter(|(update, _)| !self.set_aside.contains(update)).collect()
     }
 
     /// The number of updates ahead of this one, as of the last read. `None` if the update is not in the queue.
     pub fn ahead_of(&self, update: UpdateId) -> Option<usize> {
-        self.in_line().iter().position(|(u, _)| *u == update)
+        self.queued().iter().position(|(u, _)| *u == update)
     }
 
     /// Sets aside an update whose stream is gone, so that it blocks only its own cluster, or queues it again.
@@ -216,7 +216,7 @@ impl Queue {
     /// The log position of an unfinished update's admission, if the store reports positions.
     pub fn admitted_at(&self, update: UpdateId) -> Option<Position> {
         let mut active = self.clusters.values().filter_map(|known| known.active);
-        active.find(|(_, active)| *active == update).and_then(|(place, _)| place.position)
+        active.find(|(_, active)| *active == update).and_then(|(order, _)| order.position)
     }
 
     /// Whether the update has released the cluster.
@@ -235,12 +235,14 @@ impl Queue {
         enough: usize,
     ) -> Result<usize, ReadError> {
         let review = log.read_last(&StreamName::from(REVIEW_STREAM)).await?;
-        let reviewed = review.filter(|e| e.event_type == REVIEWED).map(|e| Place::of(&e));
-        let mut released: Vec<(Place, UpdateId)> = self.clusters.values().flat_map(|k| &k.released).copied().collect();
+        let reviewed = review.filter(|e| e.event_type == REVIEWED).map(|e| LogOrder::of(&e));
+        let mut released: Vec<(LogOrder, UpdateId)> =
+            self.clusters.values().flat_map(|k| &k.released).copied().collect();
         released.sort_unstable();
-        let after = |place: &Place| reviewed.is_none_or(|r| (place.position, place.written) > (r.position, r.written));
+        let after =
+            |order: &LogOrder| reviewed.is_none_or(|r| (order.position, order.written) > (r.position, r.written));
         let mut failed = 0;
-        for (_, update) in released.iter().rev().take_while(|(place, _)| after(place)) {
+        for (_, update) in released.iter().rev().take_while(|(order, _)| after(order)) {
             match end_of(log, clock, *update).await? {
                 Some(End::Completed(_)) => break,
                 Some(End::Failed(_)) => failed += 1,

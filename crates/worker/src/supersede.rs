@@ -14,22 +14,22 @@ use crate::update::state::{Body, Recorded, State, fold};
 const CLAIMS_MAX: usize = 32;
 
 /// The admission decision for a request, derived from the streams.
-pub(super) enum InLine {
+pub(super) enum AdmissionDecision {
     /// The request can be admitted now.
-    Now,
+    Admit,
     /// This update has finished but is still active, so its cluster must be released first.
     AfterRelease(UpdateId),
     /// The request supersedes this update, which has already been asked to finish.
-    Next(UpdateId),
+    Wait(UpdateId),
     /// The request may claim the cluster by cancelling the active update.
-    MayAsk {
+    Claim {
         /// The active update.
         active: UpdateId,
         /// The last revision of its stream, which the append must expect.
         last: Option<Revision>,
     },
     /// The request is rejected for these reasons.
-    Never(Vec<Reason>),
+    Reject(Vec<Reason>),
 }
 
 /// An update's state, and the requests that have claimed its cluster, oldest first.
@@ -64,10 +64,10 @@ pub async fn heir(
     of: UpdateId,
     cluster: &ClusterName,
 ) -> Result<Option<UpdateId>, ReadError> {
-    heir_among(log, clock, of, &read(log, clock, of).await?.claims, cluster).await
+    superseding_among(log, clock, of, &read(log, clock, of).await?.claims, cluster).await
 }
 
-async fn heir_among(
+async fn superseding_among(
     log: &dyn EventLog,
     clock: &dyn Clock,
     of: UpdateId,
@@ -88,56 +88,63 @@ async fn heir_among(
 ///
 /// # Errors
 /// Fails if the event store is unavailable or denies a read.
-pub(super) async fn place_in_line(
+pub(super) async fn decide_admission(
     log: &dyn EventLog,
     clock: &dyn Clock,
     update: UpdateId,
     request: &UpdateRequested,
     invalid: &[Reason],
     admissions: &Admissions,
-) -> Result<InLine, ReadError> {
+) -> Result<AdmissionDecision, ReadError> {
     let cluster = &request.cluster;
     let mut named = None;
     if let Some(old) = request.supersedes {
         // Reject an invalid request before it cancels anything.
         let mut reasons = invalid.to_vec();
         let theirs = read(log, clock, old).await?;
-        reasons.extend(unfit(update, cluster, old, theirs.state.request.as_ref()));
+        reasons.extend(invalid_target(update, cluster, old, theirs.state.request.as_ref()));
         if !reasons.is_empty() {
-            return Ok(InLine::Never(reasons));
+            return Ok(AdmissionDecision::Reject(reasons));
         }
         named = Some((old, theirs));
     }
     // The superseding update keeps its claim between the previous update's release and its own admission.
-    let Some(newest) = admissions.active.or(admissions.ever.last().copied()) else { return Ok(InLine::Now) };
+    let Some(newest) = admissions.active.or(admissions.ever.last().copied()) else {
+        return Ok(AdmissionDecision::Admit);
+    };
     let WithClaims { state, claims } = match named {
         Some((old, theirs)) if old == newest => theirs,
         Some(_) | None => read(log, clock, newest).await?,
     };
-    let heir = heir_among(log, clock, newest, &claims, cluster).await?;
+    let heir = superseding_among(log, clock, newest, &claims, cluster).await?;
     if heir.is_some_and(|heir| heir != update) {
-        return Ok(InLine::Never(vec![busy(cluster, newest, heir)]));
+        return Ok(AdmissionDecision::Reject(vec![busy(cluster, newest, heir)]));
     }
     if admissions.active.is_none() {
-        return Ok(InLine::Now);
+        return Ok(AdmissionDecision::Admit);
     }
     if state.end.is_some() {
-        return Ok(InLine::AfterRelease(newest));
+        return Ok(AdmissionDecision::AfterRelease(newest));
     }
     if heir.is_some() {
-        return Ok(InLine::Next(newest));
+        return Ok(AdmissionDecision::Wait(newest));
     }
     if request.supersedes != Some(newest) || claims.len() >= CLAIMS_MAX {
-        return Ok(InLine::Never(vec![busy(cluster, newest, None)]));
+        return Ok(AdmissionDecision::Reject(vec![busy(cluster, newest, None)]));
     }
     Ok(match rollback_dropped(newest, &state, request) {
-        Some(reason) => InLine::Never(vec![reason]),
-        None => InLine::MayAsk { active: newest, last: state.last_revision() },
+        Some(reason) => AdmissionDecision::Reject(vec![reason]),
+        None => AdmissionDecision::Claim { active: newest, last: state.last_revision() },
     })
 }
 
 /// Checks that `old` is another update of the same cluster. `of` is the request of `old`, if it exists.
-fn unfit(update: UpdateId, cluster: &ClusterName, old: UpdateId, of: Option<&UpdateRequested>) -> Option<Reason> {
+fn invalid_target(
+    update: UpdateId,
+    cluster: &ClusterName,
+    old: UpdateId,
+    of: Option<&UpdateRequested>,
+) -> Option<Reason> {
     let (code, found) = match of {
         _ if old == update => ("supersedesItself", "the update is set to supersede itself".to_owned()),
         None => ("supersedesUnknown", format!("there is no update {old} in this event store")),

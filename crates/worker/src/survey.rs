@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::ClusterHandle;
-use super::inspect::{ask_beside, inspect};
-use super::neighbours::{Neighbours, shared_machines};
-use super::own_machine::is_own_machine;
+use super::inspect::{inspect, query_scavenges_and_history};
+use super::own_instance::is_own_instance;
+use super::shared_instances::{Neighbours, shared_instances};
 use crate::aggregate::{Operation, Spec};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
@@ -38,15 +38,19 @@ pub async fn survey_among(
 }
 
 /// A request, its operation, and the event store that holds the cluster's past updates.
-pub(super) type Asking<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn EventLog);
+pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn EventLog);
 
 /// Like [`survey_among`], for any operation.
-pub(super) async fn survey_for(cluster: &ClusterHandle, neighbours: &Neighbours, asked: Option<Asking<'_>>) -> Survey {
-    let mut survey = of_members(cluster, BTreeMap::new());
-    let Some((addresses, silent)) = addresses(cluster, &mut survey).await else { return survey };
+pub(super) async fn survey_for(
+    cluster: &ClusterHandle,
+    neighbours: &Neighbours,
+    asked: Option<SurveyRequest<'_>>,
+) -> Survey {
+    let mut survey = empty_survey(cluster, BTreeMap::new());
+    let Some((addresses, unresponsive)) = addresses(cluster, &mut survey).await else { return survey };
     let members = resolve(cluster, addresses).await;
     // A member cannot be queried if its host name does not resolve on this machine.
-    let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| ips.is_empty() && silent.contains_key(address);
+    let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| ips.is_empty() && unresponsive.contains_key(address);
     let unknown: Vec<&str> = members.iter().filter(is_unknown).map(|(address, _)| address.host.as_str()).collect();
     if !unknown.is_empty() {
         survey.missing.push(format!(
@@ -60,14 +64,14 @@ pub(super) async fn survey_for(cluster: &ClusterHandle, neighbours: &Neighbours,
         fleet_failed(error, &mut survey);
         return survey;
     }
-    let shared = shared_machines(cluster, neighbours, &survey).await;
+    let shared = shared_instances(cluster, neighbours, &survey).await;
     survey.reasons.extend(shared);
-    survey.absent = absent(cluster, &members, silent, &survey.members).await;
+    survey.absent = absent(cluster, &members, unresponsive, &survey.members).await;
     if let Some(asked @ (request, ..)) = asked {
-        ask_ec2(cluster, request, &mut survey).await;
+        query_ec2(cluster, request, &mut survey).await;
         // Skip the remaining queries if the request will be rejected or the survey must be repeated anyway.
         if survey.reasons.is_empty() && survey.missing.is_empty() {
-            ask_beside(cluster, asked, &mut survey).await;
+            query_scavenges_and_history(cluster, asked, &mut survey).await;
         }
     }
     survey
@@ -79,14 +83,14 @@ pub(super) async fn survey_planned(
     request: &UpdateRequested,
     members: BTreeMap<NodeName, SurveyedMember>,
 ) -> Survey {
-    let mut survey = of_members(cluster, members);
-    if tokio::time::timeout(SURVEY_TIMEOUT, ask_ec2(cluster, request, &mut survey)).await.is_err() {
+    let mut survey = empty_survey(cluster, members);
+    if tokio::time::timeout(SURVEY_TIMEOUT, query_ec2(cluster, request, &mut survey)).await.is_err() {
         survey.missing.push(format!("EC2 did not respond within {} s", SURVEY_TIMEOUT.as_secs()));
     }
     survey
 }
 
-fn of_members(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMember>) -> Survey {
+fn empty_survey(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMember>) -> Survey {
     Survey {
         voters: cluster.voters,
         members,
@@ -102,7 +106,7 @@ fn of_members(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMembe
 }
 
 /// Describes the requested instance types and, if that succeeds, inspects the instances.
-async fn ask_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
+async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
     for t in &request.types_to_try() {
         match cluster.fleet.type_info(t).await {
             Ok(info) => _ = survey.types.insert(t.clone(), info),
@@ -130,38 +134,39 @@ async fn addresses(
     survey: &mut Survey,
 ) -> Option<(BTreeSet<Address>, BTreeMap<Address, NodeError>)> {
     let mut found = BTreeSet::new();
-    let mut silent = BTreeMap::new();
+    let mut unresponsive = BTreeMap::new();
     for seed in &cluster.seeds {
         match cluster.admin.gossip(seed).await {
             Ok(view) => {
                 found.extend(view.members.iter().filter(|m| m.state != NodeState::Manager).map(|m| m.address.clone()))
             }
-            Err(error) => _ = silent.insert(seed.clone(), error),
+            Err(error) => _ = unresponsive.insert(seed.clone(), error),
         }
     }
     for member in found.iter().filter(|m| !cluster.seeds.contains(m)) {
         if let Err(error) = cluster.admin.gossip(member).await {
-            silent.insert(member.clone(), error);
+            unresponsive.insert(member.clone(), error);
         }
     }
     // A seed may be an alias that the member's certificate does not cover. Only a member's own address must verify.
     let is_member = |node: &Address| found.is_empty() || found.contains(node);
-    let untrusted = silent.iter().filter(|(node, error)| matches!(error, NodeError::Tls { .. }) && is_member(node));
+    let untrusted =
+        unresponsive.iter().filter(|(node, error)| matches!(error, NodeError::Tls { .. }) && is_member(node));
     let untrusted: BTreeMap<&Address, &NodeError> = untrusted.collect();
     // A 404 means that HTTP gossip is disabled, which a retry cannot fix.
     let is_off = |error: &NodeError| matches!(error, NodeError::Status { status: 404, .. });
-    let off: Vec<&Address> = silent.iter().filter(|(_, error)| is_off(error)).map(|(node, _)| node).collect();
+    let off: Vec<&Address> = unresponsive.iter().filter(|(_, error)| is_off(error)).map(|(node, _)| node).collect();
     if !untrusted.is_empty() {
         survey.reasons.push(not_trusted(&untrusted));
     } else if !off.is_empty() {
         survey.reasons.push(reason("gossipOff", format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))));
     } else if found.is_empty() {
-        survey.missing.push(format!("no seed responded: {}", list(silent.values())));
+        survey.missing.push(format!("no seed responded: {}", list(unresponsive.values())));
     }
     if found.is_empty() || !survey.reasons.is_empty() {
         return None;
     }
-    let sizes = ask_as_operator(cluster, &found, survey).await;
+    let sizes = check_operator_access(cluster, &found, survey).await;
     match (cluster.voters, sizes.len(), sizes.first()) {
         (Some(_), ..) => {}
         (None, 1, Some(size)) => survey.voters = Some(Voters(*size)),
@@ -178,7 +183,7 @@ async fn addresses(
             remedy: "correct the nodes' configuration".into(),
         }),
     }
-    Some((found, silent))
+    Some((found, unresponsive))
 }
 
 fn list(what: impl Iterator<Item = impl ToString>) -> String {
@@ -220,11 +225,11 @@ async fn resolve(cluster: &ClusterHandle, addresses: BTreeSet<Address>) -> Resol
 async fn absent(
     cluster: &ClusterHandle,
     members: &Resolved,
-    silent: BTreeMap<Address, NodeError>,
+    unresponsive: BTreeMap<Address, NodeError>,
     surveyed: &BTreeMap<NodeName, SurveyedMember>,
 ) -> Vec<String> {
     let mut absent = Vec::new();
-    for (seed, error) in silent.into_iter().filter(|(seed, _)| !members.contains_key(seed)) {
+    for (seed, error) in unresponsive.into_iter().filter(|(seed, _)| !members.contains_key(seed)) {
         // A seed may be an alias of a member, so compare IP addresses. A seed that does not resolve matches no member.
         let own = cluster.admin.resolve(&seed.host).await.unwrap_or_default();
         if !members.iter().any(|(member, ips)| member.port == seed.port && ips.iter().any(|ip| own.contains(ip))) {
@@ -248,16 +253,20 @@ async fn absent(
 ///
 /// The permissions are needed only to set the leader's priority and make it resign. The leader is updated last, so
 /// without this check the update would fail after changing all other nodes.
-async fn ask_as_operator(cluster: &ClusterHandle, members: &BTreeSet<Address>, survey: &mut Survey) -> BTreeSet<u32> {
+async fn check_operator_access(
+    cluster: &ClusterHandle,
+    members: &BTreeSet<Address>,
+    survey: &mut Survey,
+) -> BTreeSet<u32> {
     let mut sizes = BTreeSet::new();
-    let (mut answered, mut untold) = (false, Vec::new());
+    let (mut answered, mut errors) = (false, Vec::new());
     for member in members {
-        let said = match cluster.admin.cluster_size(member).await {
+        let response = match cluster.admin.cluster_size(member).await {
             // A node may lack the options endpoint but have the scavenge endpoint.
             Ok(None) => cluster.admin.scavenge(member).await.map(|_| None),
-            said => said,
+            response => response,
         };
-        match said {
+        match response {
             Ok(size) => {
                 answered = true;
                 sizes.extend(size);
@@ -267,13 +276,13 @@ async fn ask_as_operator(cluster: &ClusterHandle, members: &BTreeSet<Address>, s
                 return sizes;
             }
             Err(NodeError::Status { status: 404, .. }) => answered = true,
-            Err(error) => untold.push(error.to_string()),
+            Err(error) => errors.push(error.to_string()),
         }
     }
     if !answered {
         survey
             .missing
-            .push(format!("cannot verify the user's operator permissions on any node: {}", untold.join(", ")));
+            .push(format!("cannot verify the user's operator permissions on any node: {}", errors.join(", ")));
     }
     sizes
 }
@@ -289,13 +298,14 @@ fn is_named(instance: &Instance, host: &str, resolved: &[IpAddr]) -> bool {
 
 /// The rejection reason if a node's address does not resolve to its configured instance. Loopback addresses, and
 /// instances with no known address, are inconclusive and pass.
-fn is_elsewhere(instance: &Instance, address: &Address, resolved: &[IpAddr]) -> Option<Reason> {
+fn address_mismatch(instance: &Instance, address: &Address, resolved: &[IpAddr]) -> Option<Reason> {
     let own: BTreeSet<IpAddr> = instance.addresses().chain(instance.details.public_ip).collect();
-    let told: Vec<&IpAddr> = resolved.iter().filter(|ip| !ip.is_loopback()).collect();
-    if own.is_empty() || told.is_empty() || told.iter().any(|ip| own.contains(ip)) {
+    let routable: Vec<&IpAddr> = resolved.iter().filter(|ip| !ip.is_loopback()).collect();
+    if own.is_empty() || routable.is_empty() || routable.iter().any(|ip| own.contains(ip)) {
         return None;
     }
-    let found = format!("{address} resolves to {}, but {} has {}", list(told.iter()), instance.id, list(own.iter()));
+    let found =
+        format!("{address} resolves to {}, but {} has {}", list(routable.iter()), instance.id, list(own.iter()));
     Some(reason("instanceAddressDiffers", found))
 }
 
@@ -364,7 +374,7 @@ async fn match_instances(
             continue;
         }
         if by_config.is_some_and(|node| !node.address_translated)
-            && let Some(reason) = is_elsewhere(instance, address, resolved)
+            && let Some(reason) = address_mismatch(instance, address, resolved)
         {
             survey.reasons.push(reason);
             continue;
@@ -373,7 +383,7 @@ async fn match_instances(
     }
     // If no node matches, the region or account is probably wrong. Report that once instead of once per node.
     if owner.is_empty() && without.len() > 1 && survey.reasons.is_empty() {
-        survey.reasons.push(in_another_place(cluster, without.len()));
+        survey.reasons.push(wrong_region_or_account(cluster, without.len()));
     } else {
         survey.reasons.extend(without.into_iter().map(without_instance));
     }
@@ -382,14 +392,14 @@ async fn match_instances(
             address: address.clone(),
             resolved: members.get(address).cloned().unwrap_or_default(),
             instance: instance.clone(),
-            is_own_machine: is_own_machine(&*cluster.fleet, instance),
+            is_own_machine: is_own_instance(&*cluster.fleet, instance),
         };
         survey.members.insert(name, member);
     }
     Ok(())
 }
 
-fn in_another_place(cluster: &ClusterHandle, nodes: usize) -> Reason {
+fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {
     let region = cluster.fleet.region().map(|region| format!(" in {region}")).unwrap_or_default();
     Reason {
         remedy: "correct the cluster's `aws.region`, profile or role in the worker's configuration, which may point to \

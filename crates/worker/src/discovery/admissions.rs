@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::ADMISSIONS_EVERY;
-use super::snag::Snag;
+use super::ADMISSION_POLL_INTERVAL;
+use super::store_failure::StoreFailure;
 use crate::codec::{Admissions, encode_admission};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::Expected;
 use crate::store::{fold_update, read_all};
 use crate::update::event::{self, AdmissionEvent};
-use crate::{Found, Shared, Worker, WorkerError};
+use crate::{Shared, WakeUp, Worker, WorkerError};
 
 /// The minimum pause after polling all admission streams, per configured cluster.
-const LOOK_SPARINGLY: Duration = Duration::from_millis(5);
+const PAUSE_PER_CLUSTER: Duration = Duration::from_millis(5);
 
 /// How often queued updates are checked, because a worker with different limits may have started one.
-const WAITING_EVERY: Duration = Duration::from_secs(60);
+const QUEUED_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Wakes a driver for each admitted update within the concurrency limit. The driver starts or resumes the update, or
 /// releases its cluster if it has finished. An update beyond the limit gets a driver only if it has already started
@@ -26,47 +26,47 @@ const WAITING_EVERY: Duration = Duration::from_secs(60);
 pub(crate) async fn poll_admissions(
     worker: Worker,
     shared: Shared,
-    wake: mpsc::Sender<Found>,
+    wake: mpsc::Sender<WakeUp>,
 ) -> Result<(), WorkerError> {
-    let mut looked_at_all: Option<Moment> = None;
+    let mut checked_all_at: Option<Moment> = None;
     loop {
         let in_line = {
             let mut queue = shared.queue.lock().await;
             if let Err(error) = queue.read(&*worker.log, worker.clusters.keys()).await {
                 tracing::warn!(%error, "cannot read the admission streams");
             }
-            queue.in_line()
+            queue.queued()
         };
         let now = worker.clock.now();
-        let looks_at_all = looked_at_all.is_none_or(|at| now.since(at) >= WAITING_EVERY);
-        if looks_at_all {
-            looked_at_all = Some(now);
+        let checks_all = checked_all_at.is_none_or(|at| now.since(at) >= QUEUED_POLL_INTERVAL);
+        if checks_all {
+            checked_all_at = Some(now);
         }
         for (ahead, (update, cluster)) in in_line.into_iter().enumerate() {
-            if ahead < worker.limits.fleet || looks_at_all && is_begun_or_ended(&worker, update).await {
-                let _ = wake.send(Found { update, cluster: Some(cluster) }).await;
+            if ahead < worker.limits.fleet || checks_all && has_started_or_finished(&worker, update).await {
+                let _ = wake.send(WakeUp { update, cluster: Some(cluster) }).await;
             }
         }
-        tokio::time::sleep(LOOK_SPARINGLY * few(&worker)).await;
+        tokio::time::sleep(PAUSE_PER_CLUSTER * cluster_count(&worker)).await;
         tokio::select! {
-            () = tokio::time::sleep(rest_after_all(&worker)) => {}
-            () = shared.bell.notified() => {}
+            () = tokio::time::sleep(admission_poll_interval(&worker)) => {}
+            () = shared.admission_signal.notified() => {}
         }
     }
 }
 
-fn few(worker: &Worker) -> u32 {
+fn cluster_count(worker: &Worker) -> u32 {
     u32::try_from(worker.clusters.len()).unwrap_or(u32::MAX)
 }
 
 /// The idle interval between polls of all admission streams. It grows with the number of clusters, because each poll
 /// costs one small read per cluster.
-pub(crate) fn rest_after_all(worker: &Worker) -> Duration {
-    ADMISSIONS_EVERY.max(LOOK_SPARINGLY * few(worker) * 10)
+pub(crate) fn admission_poll_interval(worker: &Worker) -> Duration {
+    ADMISSION_POLL_INTERVAL.max(PAUSE_PER_CLUSTER * cluster_count(worker) * 10)
 }
 
 /// Whether an update has started or finished. Returns `false` if its stream cannot be read.
-async fn is_begun_or_ended(worker: &Worker, update: UpdateId) -> bool {
+async fn has_started_or_finished(worker: &Worker, update: UpdateId) -> bool {
     match fold_update(&*worker.log, update, worker.clock.now()).await {
         Ok(state) => state.holder.is_some() || state.end.is_some(),
         Err(error) => {
@@ -77,7 +77,7 @@ async fn is_begun_or_ended(worker: &Worker, update: UpdateId) -> bool {
 }
 
 /// Releases the cluster of a finished update. Returns whether the update was still the active one.
-pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &ClusterName) -> Result<bool, Snag> {
+pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &ClusterName) -> Result<bool, StoreFailure> {
     let stream = cluster.admission_stream();
     let admissions = Admissions::fold(&read_all(&*worker.log, &stream, Revision(0)).await?);
     if admissions.active != Some(update) {

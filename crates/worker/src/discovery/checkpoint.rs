@@ -5,23 +5,23 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::RETRY_EVERY;
-use super::snag::Patience;
+use super::STORE_RETRY_DELAY;
+use super::store_failure::GracePeriod;
 use crate::codec::{CHECKPOINT, CheckpointMoved, encode_record};
 use crate::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, Expected, Position, ReadError, StartFrom};
-use crate::{Acknowledged, Worker, WorkerError};
+use crate::{HeartbeatStatus, Worker, WorkerError};
 
 /// The minimum interval between checkpoint writes. A stale checkpoint only costs a longer read after a restart.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(10);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minimum interval between checkpoint writes while only unrelated events arrive, however fast the log grows.
-const LOOKED_ON_EVERY: Duration = Duration::from_secs(60);
+const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The volume of unrelated events that justifies a checkpoint write. A restarted worker reads this much in about a
 /// second. Heartbeats also grow the log: one worker writes this much in a week.
-const LOOKED_ON_BYTES: u64 = 64 << 20;
+const IDLE_CHECKPOINT_BYTES: u64 = 64 << 20;
 
 /// The position in the log at which a worker starts to process commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub async fn checkpoint(log: &dyn EventLog) -> Result<(Option<Revision>, Option<
 ///
 /// First verifies that `$all` is readable, because a worker without that permission would silently miss every request.
 pub(crate) async fn start_position(worker: &Worker, start: StartPoint) -> Result<StartFrom, WorkerError> {
-    let mut patience = Patience::default();
+    let mut grace_period = GracePeriod::default();
     let mut reads_all = false;
     loop {
         let read = async {
@@ -63,7 +63,7 @@ pub(crate) async fn start_position(worker: &Worker, start: StartPoint) -> Result
                 StartPoint::Checkpoint => return Err(WorkerError::NotInitialised),
                 StartPoint::CheckpointOrBeginning => return Ok(StartFrom::Beginning),
             },
-            Err(error @ ReadError::Denied { .. }) if patience.is_left(worker.clock.now()) => {
+            Err(error @ ReadError::Denied { .. }) if grace_period.is_running(worker.clock.now()) => {
                 tracing::warn!(%error, "waiting for the event store");
             }
             Err(error @ ReadError::Denied { .. }) if !reads_all => return Err(WorkerError::MayNotReadAll(error)),
@@ -72,15 +72,15 @@ pub(crate) async fn start_position(worker: &Worker, start: StartPoint) -> Result
             }
             Err(error @ ReadError::Unavailable { .. }) => tracing::warn!(%error, "waiting for the event store"),
         }
-        tokio::time::sleep(RETRY_EVERY).await;
+        tokio::time::sleep(STORE_RETRY_DELAY).await;
     }
 }
 
 /// Advances the stored checkpoint as the subscription progresses.
 pub(super) struct Checkpoint {
-    stands: Option<Position>,
+    stored: Option<Position>,
     moved: Moment,
-    beats: watch::Receiver<Acknowledged>,
+    beats: watch::Receiver<HeartbeatStatus>,
     /// The checkpoint is not written until this many heartbeats are acknowledged. Heartbeats detect a replaced event
     /// store.
     beats_awaited: u64,
@@ -88,13 +88,13 @@ pub(super) struct Checkpoint {
 
 impl Checkpoint {
     /// Starts from the position at which the subscription starts.
-    pub fn new(stands: Option<Position>, now: Moment, beats: watch::Receiver<Acknowledged>) -> Self {
-        Self { stands, moved: now, beats, beats_awaited: 0 }
+    pub fn new(stored: Option<Position>, now: Moment, beats: watch::Receiver<HeartbeatStatus>) -> Self {
+        Self { stored, moved: now, beats, beats_awaited: 0 }
     }
 
     /// Suspends checkpoint writes after a reconnect. The event store may have been replaced by one with unprocessed
     /// requests before the current position.
-    pub fn may_be_anothers(&mut self) {
+    pub fn note_reconnect(&mut self) {
         // Wait for two heartbeats, because one may already have been in flight.
         self.beats_awaited = self.beats.borrow().beats + 2;
     }
@@ -102,16 +102,16 @@ impl Checkpoint {
     /// Moves the checkpoint to `safe`, up to which all events are handled, if a write is due. `ours` is whether the
     /// last item was an update or admission event.
     pub async fn follow(&mut self, worker: &Worker, safe: Option<Position>, ours: bool) {
-        let Some(position) = safe.filter(|_| safe > self.stands) else { return };
+        let Some(position) = safe.filter(|_| safe > self.stored) else { return };
         if self.beats.borrow().beats < self.beats_awaited {
             return;
         }
-        let rested = worker.clock.now().since(self.moved);
-        let far = position.commit.saturating_sub(self.stands.map_or(0, |at| at.commit)) >= LOOKED_ON_BYTES;
-        if ours && rested >= CHECKPOINT_EVERY || far && rested >= LOOKED_ON_EVERY {
+        let elapsed = worker.clock.now().since(self.moved);
+        let far = position.commit.saturating_sub(self.stored.map_or(0, |at| at.commit)) >= IDLE_CHECKPOINT_BYTES;
+        if ours && elapsed >= CHECKPOINT_INTERVAL || far && elapsed >= IDLE_CHECKPOINT_INTERVAL {
             self.moved = worker.clock.now();
-            let least = if ours { 0 } else { LOOKED_ON_BYTES };
-            self.stands = move_checkpoint(worker, position, least).await.or(self.stands);
+            let least = if ours { 0 } else { IDLE_CHECKPOINT_BYTES };
+            self.stored = move_checkpoint(worker, position, least).await.or(self.stored);
         }
     }
 }

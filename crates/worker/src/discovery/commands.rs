@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::admissions::release;
-use super::snag::{Patience, Snag};
-use super::{ADMISSIONS_EVERY, RETRY_EVERY};
+use super::store_failure::{GracePeriod, StoreFailure};
+use super::{ADMISSION_POLL_INTERVAL, STORE_RETRY_DELAY};
 use crate::aggregate::ResolvedSpec;
 use crate::codec::{Admissions, encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::Expected;
 use crate::store::{fold_aggregate, read_all};
-use crate::supersede::{InLine, place_in_line};
+use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
 use crate::update::react::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
@@ -20,76 +20,78 @@ use crate::{Commands, Worker, resolve_spec};
 
 /// How long a failing command may block the commands after it. This outlasts a leader election, which affects all
 /// commands, so their order is preserved. A longer failure may be specific to this one stream.
-const IN_THE_WAY: Duration = Duration::from_secs(10);
+const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
 /// The outcome of one attempt to process a command.
-enum Looked {
+enum CommandProgress {
     /// Nothing is left to do: the update is admitted or has a lease holder, or the command has a response.
     Settled,
     /// An event was appended, so the command must be evaluated again.
-    Again,
+    Appended,
     /// The update must wait until another one finishes.
     Waits,
 }
 
 /// A command that is being processed.
-pub(super) struct Case {
+pub(super) struct PendingCommand {
     pub update: UpdateId,
     /// The command's revision in the update's stream.
     pub at: Revision,
     /// The last revision that was read from that stream.
     pub seen: Option<Revision>,
-    patience: Patience,
+    grace_period: GracePeriod,
     commands: Arc<dyn Commands>,
 }
 
-impl Case {
+impl PendingCommand {
     pub fn new(update: UpdateId, at: Revision, commands: Arc<dyn Commands>) -> Self {
-        Case { update, at, seen: None, patience: Patience::default(), commands }
+        PendingCommand { update, at, seen: None, grace_period: GracePeriod::default(), commands }
     }
 
     /// Retries until the command is settled, and returns whether it is. With `blocks_others`, returns `false` instead
     /// of waiting for long, so that the caller can continue in the background.
-    pub async fn settle(&mut self, worker: &Worker, in_the_way: bool) -> bool {
+    pub async fn settle(&mut self, worker: &Worker, blocks_others: bool) -> bool {
         let update = self.update;
         let began = worker.clock.now();
         loop {
-            let looked = self.answer_or_admit(worker).await;
+            let processed = self.respond_or_admit(worker).await;
             let now = worker.clock.now();
-            if looked.is_ok() {
-                self.patience = Patience::default();
+            if processed.is_ok() {
+                self.grace_period = GracePeriod::default();
             }
-            let (gives_up, rest) = match looked {
-                Ok(Looked::Settled) => return true,
-                Ok(Looked::Again) => continue,
-                Ok(Looked::Waits) => (true, ADMISSIONS_EVERY),
-                Err(Snag::Away(why)) => {
+            let (gives_up, delay) = match processed {
+                Ok(CommandProgress::Settled) => return true,
+                Ok(CommandProgress::Appended) => continue,
+                Ok(CommandProgress::Waits) => (true, ADMISSION_POLL_INTERVAL),
+                Err(StoreFailure::Unavailable(why)) => {
                     tracing::info!(%update, why, "cannot process the command yet; retrying");
-                    (now.since(began) >= IN_THE_WAY, RETRY_EVERY)
+                    (now.since(began) >= MAX_BLOCKING_TIME, STORE_RETRY_DELAY)
                 }
-                Err(Snag::NotYet(why)) if self.patience.is_left(now) => {
+                Err(StoreFailure::Transient(why)) if self.grace_period.is_running(now) => {
                     tracing::debug!(%update, why, "cannot process the command yet; retrying");
-                    (true, RETRY_EVERY)
+                    (true, STORE_RETRY_DELAY)
                 }
-                Err(Snag::NotYet(why) | Snag::Never(why)) => {
+                Err(StoreFailure::Transient(why) | StoreFailure::Permanent(why)) => {
                     tracing::error!(%update, revision = %self.at, why, "skipping the command");
                     return true;
                 }
             };
-            if in_the_way && gives_up {
+            if blocks_others && gives_up {
                 return false;
             }
-            tokio::time::sleep(rest).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
-    async fn answer_or_admit(&mut self, worker: &Worker) -> Result<Looked, Snag> {
+    async fn respond_or_admit(&mut self, worker: &Worker) -> Result<CommandProgress, StoreFailure> {
         let update = self.update;
         let folded = fold_aggregate(&*worker.log, update, worker.clock.now()).await?;
         let state = folded.state();
         self.seen = state.last_revision();
         if self.seen < Some(self.at) {
-            return Err(Snag::NotYet("the command is not in its stream; the stream may have been deleted".into()));
+            return Err(StoreFailure::Transient(
+                "the command is not in its stream; the stream may have been deleted".into(),
+            ));
         }
         let is_ours = |request: &&UpdateRequested| worker.clusters.contains_key(&request.cluster);
         if state.end.is_some() {
@@ -100,16 +102,16 @@ impl Case {
             if let Some(request) = state.request.as_ref().filter(is_ours).filter(|_| state.holder.is_none()) {
                 release(worker, update, &request.cluster).await?;
             }
-            return Ok(Looked::Settled);
+            return Ok(CommandProgress::Settled);
         }
         if state.holder.is_some() {
-            return Ok(Looked::Settled);
+            return Ok(CommandProgress::Settled);
         }
         let reject = |reason: Reason| append(worker, update, state, UpdateRejected { reasons: vec![reason] }.into());
         let Some(request) = &state.request else {
             return match &state.bad_request {
                 Some(reason) => reject(reason.clone()).await,
-                None => Ok(Looked::Settled),
+                None => Ok(CommandProgress::Settled),
             };
         };
         if let Some(cancel) = &state.cancelled {
@@ -119,17 +121,17 @@ impl Case {
         if !is_ours(&request) {
             // A worker that is configured for the cluster may be starting. Keep the checkpoint before the request for a
             // grace period, so that such a worker still finds it.
-            if self.patience.is_left(worker.clock.now()) {
-                return Err(Snag::NotYet(format!("cluster {cluster} is not configured on this worker")));
+            if self.grace_period.is_running(worker.clock.now()) {
+                return Err(StoreFailure::Transient(format!("cluster {cluster} is not configured on this worker")));
             }
             tracing::warn!(%update, %cluster, "ignoring the request: its cluster is not configured on this worker; another worker may handle it");
-            return Ok(Looked::Settled);
+            return Ok(CommandProgress::Settled);
         }
         let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
         let why = match admit(worker, &spec, update, state, request).await {
-            Err(Snag::NotYet(why)) if !self.patience.is_left(worker.clock.now()) => why,
-            Err(Snag::Never(why)) => why,
-            looked => return looked,
+            Err(StoreFailure::Transient(why)) if !self.grace_period.is_running(worker.clock.now()) => why,
+            Err(StoreFailure::Permanent(why)) => why,
+            processed => return processed,
         };
         tracing::error!(%update, %cluster, why, "cannot admit the update: the event store refused a required read or write");
         reject(not_admissible(cluster, why)).await
@@ -157,40 +159,47 @@ async fn admit(
     update: UpdateId,
     state: &State,
     request: &UpdateRequested,
-) -> Result<Looked, Snag> {
+) -> Result<CommandProgress, StoreFailure> {
     let cluster = &request.cluster;
     let stream = cluster.admission_stream();
     let admissions = Admissions::fold(&read_all(&*worker.log, &stream, Revision(0)).await?);
     if admissions.active == Some(update) {
-        return Ok(Looked::Settled);
+        return Ok(CommandProgress::Settled);
     }
     let allowed = worker.clusters.get(cluster).map(|handle| &*handle.policy.allowed_types).unwrap_or_default();
     let invalid = spec.validate(request, allowed);
-    match place_in_line(&*worker.log, &*worker.clock, update, request, &invalid, &admissions).await? {
-        InLine::Now => {
+    match decide_admission(&*worker.log, &*worker.clock, update, request, &invalid, &admissions).await? {
+        AdmissionDecision::Admit => {
             let event = AdmissionEvent::UpdateAdmitted(event::Admission { update });
             let event = encode_admission(cluster, &event, admissions.last, &worker.writer, worker.clock.wall())?;
             worker.log.append(&stream, Expected::after(admissions.last), vec![event]).await?;
         }
-        InLine::AfterRelease(before) => {
+        AdmissionDecision::AfterRelease(before) => {
             release(worker, before, cluster).await?;
         }
-        InLine::MayAsk { active, last } => {
+        AdmissionDecision::Claim { active, last } => {
             let (by, why) = (request.by.clone(), request.why.clone());
             let command = CancelRequested { superseded_by: Some(update), by, why };
             let cause = state.last.map(|(_, id)| id);
             let event = encode_supersession(active, update, command, cause, &worker.writer, worker.clock.wall())?;
             worker.log.append(&active.stream(), Expected::after(last), vec![event]).await?;
         }
-        InLine::Next(_) => return Ok(Looked::Waits),
-        InLine::Never(reasons) => return append(worker, update, state, UpdateRejected { reasons }.into()).await,
+        AdmissionDecision::Wait(_) => return Ok(CommandProgress::Waits),
+        AdmissionDecision::Reject(reasons) => {
+            return append(worker, update, state, UpdateRejected { reasons }.into()).await;
+        }
     }
-    Ok(Looked::Again)
+    Ok(CommandProgress::Appended)
 }
 
 /// Appends an event to an update that has no active lease holder.
-async fn append(worker: &Worker, update: UpdateId, state: &State, fact: Event) -> Result<Looked, Snag> {
+async fn append(
+    worker: &Worker,
+    update: UpdateId,
+    state: &State,
+    fact: Event,
+) -> Result<CommandProgress, StoreFailure> {
     let facts = encode_facts(update, &[fact], state.last, &worker.writer, worker.clock.wall())?;
     worker.log.append(&update.stream(), Expected::after(state.last_revision()), facts).await?;
-    Ok(Looked::Again)
+    Ok(CommandProgress::Appended)
 }

@@ -5,7 +5,7 @@
 mod admissions;
 mod checkpoint;
 mod commands;
-mod snag;
+mod store_failure;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,39 +15,39 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 
 use self::checkpoint::Checkpoint;
-use self::commands::Case;
-use super::{Acknowledged, Commands, Found, Worker, WorkerError};
+use self::commands::PendingCommand;
+use super::{Commands, HeartbeatStatus, WakeUp, Worker, WorkerError};
 use crate::domain::ids::{ADMISSION_PREFIX, Revision, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Feed, Position, StartFrom, StoredEvent};
 use crate::update::event::{Event, Kind};
 
-pub(super) use self::admissions::{poll_admissions, release, rest_after_all};
+pub(super) use self::admissions::{admission_poll_interval, poll_admissions, release};
 pub(super) use self::checkpoint::start_position;
 pub use self::checkpoint::{StartPoint, checkpoint};
-pub(super) use self::snag::{Patience, Snag};
+pub(super) use self::store_failure::{GracePeriod, StoreFailure};
 
 /// The interval between polls of the admission streams. Each poll costs one small read per cluster.
-const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
+const ADMISSION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The delay before a failed event store call is retried. It is constant because the event store client has already
 /// retried for seconds with exponential backoff and jitter.
-const RETRY_EVERY: Duration = Duration::from_millis(500);
+const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum number of streams whose last processed revision is cached (under 1 MB). A miss costs one extra read.
-const LOOKED_MAX: usize = 10_000;
+const MAX_CACHED_STREAMS: usize = 10_000;
 
 /// The maximum number of updates with a pending command. At this limit the subscription pauses, so that a flood of
 /// commands cannot exhaust memory.
-const WAITERS_MAX: usize = 2_000;
+const MAX_PENDING_UPDATES: usize = 2_000;
 
 /// Subscribes to `$all` and processes commands. Returns only with an error.
 pub(super) async fn subscribe(
     worker: Worker,
     commands: Arc<dyn Commands>,
     from: StartFrom,
-    bell: Arc<Notify>,
-    wake: mpsc::Sender<Found>,
-    beats: watch::Receiver<Acknowledged>,
+    admission_signal: Arc<Notify>,
+    wake: mpsc::Sender<WakeUp>,
+    beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
     let mut feed = worker.log.subscribe(from, &[UPDATE_PREFIX, ADMISSION_PREFIX]).await;
     let mut handled: Option<Position> = match from {
@@ -55,21 +55,21 @@ pub(super) async fn subscribe(
         StartFrom::After(position) => Some(position),
     };
     let mut checkpoint = Checkpoint::new(handled, worker.clock.now(), beats);
-    let mut follower = Follower {
+    let mut processor = CommandProcessor {
         worker,
         commands,
-        bell,
+        admission_signal,
         wake,
-        looked: BTreeMap::new(),
+        processed: BTreeMap::new(),
         open: BTreeMap::new(),
         waiters: JoinSet::new(),
     };
     loop {
         let item = tokio::select! {
-            item = feed.recv(), if follower.waiters.len() < WAITERS_MAX => item,
-            Some(ended) = follower.waiters.join_next() => {
+            item = feed.recv(), if processor.waiters.len() < MAX_PENDING_UPDATES => item,
+            Some(ended) = processor.waiters.join_next() => {
                 match ended {
-                    Ok(case) => follower.settled(case),
+                    Ok(pending) => processor.settled(pending),
                     Err(panic) => tracing::error!(error = %panic, "the task for a pending command panicked; it will not be retried"),
                 }
                 continue;
@@ -79,57 +79,57 @@ pub(super) async fn subscribe(
         let ours = matches!(item, Feed::Event(_));
         match item {
             Feed::Event(event) => {
-                follower.hear(&event, handled).await;
+                processor.handle_event(&event, handled).await;
                 handled = event.position.or(handled);
             }
             Feed::Looked(position) => handled = handled.max(Some(position)),
             Feed::CaughtUp => {}
             Feed::Reconnecting(why) => {
                 tracing::debug!(why, "reconnecting the subscription");
-                checkpoint.may_be_anothers();
+                checkpoint.note_reconnect();
             }
         }
-        checkpoint.follow(&follower.worker, follower.settled_before(handled), ours).await;
+        checkpoint.follow(&processor.worker, processor.settled_before(handled), ours).await;
     }
     Err(WorkerError::Died("the subscription ended".into()))
 }
 
 /// Handles the events that the subscription delivers.
-struct Follower {
+struct CommandProcessor {
     worker: Worker,
     commands: Arc<dyn Commands>,
     /// Triggers a poll of the admission streams.
-    bell: Arc<Notify>,
-    wake: mpsc::Sender<Found>,
+    admission_signal: Arc<Notify>,
+    wake: mpsc::Sender<WakeUp>,
     /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
-    looked: BTreeMap<UpdateId, Revision>,
+    processed: BTreeMap<UpdateId, Revision>,
     /// For each update with a pending command: the revision of its latest command, and the last position handled
     /// before its first pending one.
     open: BTreeMap<UpdateId, (Revision, Option<Position>)>,
     /// One task per entry of `open`. The checkpoint does not pass their commands.
-    waiters: JoinSet<Case>,
+    waiters: JoinSet<PendingCommand>,
 }
 
-impl Follower {
+impl CommandProcessor {
     /// Handles one event. `handled` is the position up to which the log has been handled so far.
-    async fn hear(&mut self, event: &StoredEvent, handled: Option<Position>) {
+    async fn handle_event(&mut self, event: &StoredEvent, handled: Option<Position>) {
         let kind = Event::kind_of(&event.event_type);
         if let Some(update) = UpdateId::from_stream(&event.stream) {
             // Wake the update's driver, if it has one, so that it reads the new event.
-            let _ = self.wake.send(Found { update, cluster: None }).await;
-            let looked = self.looked.get(&update).is_some_and(|at| *at >= event.revision);
-            if kind == Some(Kind::Fact) || looked {
+            let _ = self.wake.send(WakeUp { update, cluster: None }).await;
+            let processed = self.processed.get(&update).is_some_and(|at| *at >= event.revision);
+            if kind == Some(Kind::Fact) || processed {
                 return;
             }
             if let Some((last, _)) = self.open.get_mut(&update) {
                 *last = event.revision;
                 return;
             }
-            let mut case = Case::new(update, event.revision, self.commands.clone());
-            if case.settle(&self.worker, true).await {
-                self.settled(case);
+            let mut pending = PendingCommand::new(update, event.revision, self.commands.clone());
+            if pending.settle(&self.worker, true).await {
+                self.settled(pending);
             } else {
-                self.wait(case, handled);
+                self.wait(pending, handled);
             }
         } else if event.stream.0.starts_with(UPDATE_PREFIX) {
             if kind == Some(Kind::Command) {
@@ -142,34 +142,34 @@ impl Follower {
             }
         } else {
             // An admission or a release may allow an update to start.
-            self.bell.notify_one();
+            self.admission_signal.notify_one();
         }
     }
 
     /// Keeps retrying a command in the background, so that later commands are not blocked.
-    fn wait(&mut self, mut case: Case, handled: Option<Position>) {
-        self.open.insert(case.update, (case.at, handled));
+    fn wait(&mut self, mut pending: PendingCommand, handled: Option<Position>) {
+        self.open.insert(pending.update, (pending.at, handled));
         let worker = self.worker.clone();
         self.waiters.spawn(async move {
-            case.settle(&worker, false).await;
-            case
+            pending.settle(&worker, false).await;
+            pending
         });
     }
 
     /// Notes that a command, and every earlier one in its stream, has been processed.
-    fn settled(&mut self, case: Case) {
-        if self.looked.len() >= LOOKED_MAX {
-            self.looked.clear();
+    fn settled(&mut self, pending: PendingCommand) {
+        if self.processed.len() >= MAX_CACHED_STREAMS {
+            self.processed.clear();
         }
-        self.looked.extend(case.seen.map(|seen| (case.update, seen)));
-        if let Some((last, handled)) = self.open.remove(&case.update)
-            && last > case.at
-            && case.seen < Some(last)
+        self.processed.extend(pending.seen.map(|seen| (pending.update, seen)));
+        if let Some((last, handled)) = self.open.remove(&pending.update)
+            && last > pending.at
+            && pending.seen < Some(last)
         {
             // A newer command arrived in the meantime.
-            self.wait(Case::new(case.update, last, self.commands.clone()), handled);
+            self.wait(PendingCommand::new(pending.update, last, self.commands.clone()), handled);
         }
-        self.bell.notify_one();
+        self.admission_signal.notify_one();
     }
 
     /// The position up to which no command is pending, given that the log has been handled up to `handled`.

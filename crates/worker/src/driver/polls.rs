@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Driver;
-use super::execute::RunningCommand;
+use super::hooks_and_effects::RunningCommand;
 use crate::aggregate::{CommandJob, CommandReport, Polls, Query, ScavengePoll};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
 use crate::freeze::frozen;
-use crate::perform::told;
+use crate::perform::query_node;
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 use crate::update::react::left_to_do;
 
-const HEALTH_EVERY: Duration = Duration::from_secs(20);
+const HEALTH_HOOK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The running `while_out` hook, and when the hook last started.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Driver {
             Err(_) => Err("the node did not respond".into()),
         };
         let result = match id.filter(|id| running.as_ref().is_ok_and(|running| running.as_deref() != Some(id))) {
-            Some(ended) => told(node, admin.scavenged(node, ended)).await.flatten(),
+            Some(ended) => query_node(node, admin.scavenged(node, ended)).await.flatten(),
             None => None,
         };
         let poll = ScavengePoll::after(self.signals.scavenge.as_ref(), (asked, self.now()), running, result);
@@ -66,9 +66,9 @@ impl Driver {
         if let (Some(outdated), Some(plan)) = (polls.survey_older_than, &state.plan)
             && let Some(request) = left_to_do(state)
         {
-            self.sights.survey_again(outdated, request, plan, now, &self.handle);
+            self.observations.survey_again(outdated, request, plan, now, &self.handle);
         }
-        self.sights.set_cadence(state);
+        self.observations.set_cadence(state);
         if polls.next_node_is_ready {
             self.signals.next_node_ready_at = Some(now);
         }
@@ -79,7 +79,7 @@ impl Driver {
     }
 
     fn poll_health(&mut self, job: &CommandJob, now: Moment) {
-        if self.health.running.is_none() && self.health.started.is_none_or(|at| now.since(at) >= HEALTH_EVERY) {
+        if self.health.running.is_none() && self.health.started.is_none_or(|at| now.since(at) >= HEALTH_HOOK_INTERVAL) {
             let running = self.spawn_command(job).map(|running| (job.node.clone(), running));
             self.health = HealthPoller { running, started: Some(now) };
         }

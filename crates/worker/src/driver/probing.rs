@@ -11,7 +11,7 @@ use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::EventLog;
 use crate::probe::Probe;
-use crate::reports::ReportListener;
+use crate::probe_reports::ReportListener;
 use crate::update::event::{Event, WritesProbed};
 use crate::update::state::{Body, Recorded};
 
@@ -19,7 +19,7 @@ use crate::update::state::{Body, Recorded};
 pub(super) struct Probes {
     running: Option<RunningProbe>,
     /// Reports of remote probes up to this time are accounted for.
-    heard_until: Option<jiff::Timestamp>,
+    reports_counted_until: Option<jiff::Timestamp>,
 }
 
 /// This process's own probe, and its listener for remote ones.
@@ -38,13 +38,13 @@ impl Driver {
     pub(super) fn note_recorded_writes(&mut self, recorded: &Recorded) {
         let Body::Event(event) = &recorded.body else { return };
         if let Event::WritesProbed(_) = &**event {
-            self.probes.heard_until = Some(recorded.at);
+            self.probes.reports_counted_until = Some(recorded.at);
             self.signals.probe.unrecorded = None;
             if let Some((running, interval)) = self.probes.running.as_mut().zip(self.signals.probe.interval.take()) {
                 running.unrecorded_from = running.unrecorded_from.max(interval.measured_until);
             }
         } else if let (Event::NodeSelected(_), Some(running)) = (&**event, &self.probes.running) {
-            running.remote.give_up_the_silent();
+            running.remote.forget_unresponsive();
         }
     }
 
@@ -55,7 +55,7 @@ impl Driver {
             (Some(_), None) => self.start_probe(),
             (None, Some(_)) => {
                 self.collect_writes();
-                self.probes = Probes { running: None, heard_until: Some(self.worker.clock.wall()) };
+                self.probes = Probes { running: None, reports_counted_until: Some(self.worker.clock.wall()) };
                 self.signals.probe.status = ProbeStatus::Off;
             }
             (None, None) => {}
@@ -68,7 +68,7 @@ impl Driver {
             self.shared.commands.client(&self.cluster).unwrap_or_else(|| worker.log.clone());
         let name = format!("worker-{}", worker.writer.worker);
         let life = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
-        let since = self.probes.heard_until.or(self.aggregate.state().accepted_at).unwrap_or(wall);
+        let since = self.probes.reports_counted_until.or(self.aggregate.state().accepted_at).unwrap_or(wall);
         let probe = Probe::start(cluster, worker.clock.clone(), &name, life);
         let remote = ReportListener::open(worker.log.clone(), worker.clock.clone(), &self.cluster, since);
         self.probes.running = Some(RunningProbe { name, started: now, unrecorded_from: wall, probe, remote });

@@ -1,8 +1,8 @@
 //! Reads new events from the update's stream and folds them into the aggregate.
 
-use super::{After, Driver, READ_EVERY};
+use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::aggregate::Entry;
-use crate::discovery::Patience;
+use crate::discovery::GracePeriod;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::ports::ReadError;
@@ -11,7 +11,7 @@ use crate::store::{Page, read_page};
 
 /// The driver's progress in reading the stream.
 #[derive(Debug, Default)]
-pub(super) struct Reading {
+pub(super) struct ReadProgress {
     /// When the stream was last read to its end.
     at: Option<Moment>,
     /// The last folded revision at the time of an append conflict.
@@ -19,68 +19,68 @@ pub(super) struct Reading {
     /// Appends are delayed until this time, because the conflicting event is not readable yet.
     pub append_from: Moment,
     /// The grace period for an empty stream. A node that has just lost leadership returns stale reads for seconds.
-    empty: Patience,
+    empty: GracePeriod,
 }
 
-impl Reading {
+impl ReadProgress {
     /// Notes that the whole stream was known at `now`.
-    pub fn is_at_end(&mut self, now: Moment) {
+    pub fn note_at_end(&mut self, now: Moment) {
         self.at = Some(now);
     }
 
     /// Forces a read in the next iteration.
-    pub fn may_have_more(&mut self) {
+    pub fn invalidate(&mut self) {
         self.at = None;
     }
 
     /// Notes that an append which expected revision `last` conflicted.
     pub fn conflicted(&mut self, last: Option<Revision>) {
         self.conflicted_at = Some(last);
-        self.may_have_more();
+        self.invalidate();
     }
 }
 
 impl Driver {
     /// Reads and folds new events. Returns `Some` if the iteration must end here, because the stream is unknown or
     /// cannot be appended to now.
-    pub(super) async fn read_on(&mut self) -> Option<After> {
+    pub(super) async fn read_new_events(&mut self) -> Option<NextIteration> {
         let began = self.now();
-        if self.reading.at.is_none_or(|at| began.since(at) >= READ_EVERY) {
+        if self.reading.at.is_none_or(|at| began.since(at) >= READ_INTERVAL) {
             match self.read_pages(began).await {
                 Ok(()) => {
-                    self.reach.is_there();
+                    self.store_health.note_success();
                     let now = self.now();
-                    self.reading.is_at_end(now);
+                    self.reading.note_at_end(now);
                     if self.reading.conflicted_at.take() == Some(self.aggregate.state().last_revision()) {
                         // The conflicting event is not readable: no quorum has acknowledged it yet, or the event store
                         // was replaced.
-                        self.reading.append_from = now.after(READ_EVERY);
-                        return Some(After::Rest(READ_EVERY));
+                        self.reading.append_from = now.after(READ_INTERVAL);
+                        return Some(NextIteration::Sleep(READ_INTERVAL));
                     }
-                    if self.aggregate.state().last.is_none() && !self.reading.empty.is_left(now) {
+                    if self.aggregate.state().last.is_none() && !self.reading.empty.is_running(now) {
                         return Some(self.set_aside("the update's stream is empty").await);
                     }
                     let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
-                    let goes_on = self.node_in_hand_is_down() || self.aggregate.state().end.is_some();
+                    let goes_on = self.current_node_is_down() || self.aggregate.state().end.is_some();
                     if !goes_on && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue)) {
                         tracing::warn!("the cluster was released externally; abandoning the update");
-                        return Some(After::Leave);
+                        return Some(NextIteration::Exit);
                     }
                 }
                 Err(error @ ReadError::Unavailable { .. }) => {
                     tracing::warn!(%error, "cannot read the update's stream");
-                    self.store_is_away(began).await;
+                    self.note_store_unavailable(began).await;
                 }
                 // The event store responded, so this is not an outage, and the permission may be restored.
                 Err(error @ ReadError::Denied { .. }) => {
                     tracing::error!(%error, "cannot read the update's stream");
-                    self.reach.says_no(&*self.worker.log).await;
+                    self.store_health.note_refusal(&*self.worker.log).await;
                 }
                 Err(error @ ReadError::Refused { .. }) => return Some(self.set_aside(&error.to_string()).await),
             }
         }
         // Never start an update whose stream is empty.
-        self.aggregate.state().last.is_none().then_some(After::Rest(READ_EVERY))
+        self.aggregate.state().last.is_none().then_some(NextIteration::Sleep(READ_INTERVAL))
     }
 
     /// Reads and folds all events after the last known one.
@@ -88,7 +88,7 @@ impl Driver {
         loop {
             let last = self.aggregate.state().last_revision();
             let Page { events, is_last } = read_page(&*self.worker.log, self.update, last, seen).await?;
-            self.fold_on(events);
+            self.fold_entries(events);
             if is_last {
                 return Ok(());
             }
@@ -96,14 +96,14 @@ impl Driver {
     }
 
     /// Folds events that directly follow the last folded one.
-    pub(super) fn fold_on(&mut self, news: Vec<Entry>) {
+    pub(super) fn fold_entries(&mut self, news: Vec<Entry>) {
         for entry in &news {
             let recorded = &entry.recorded;
             self.aggregate.evolve(entry);
             if entry.spec.is_some() {
                 self.signals.setup = self.setup();
             }
-            self.sights.folded(recorded);
+            self.observations.folded(recorded);
             self.note_recorded_writes(recorded);
             if let Some(first_sent) = self.intent.folded(recorded, self.aggregate.state()) {
                 self.signals.attempts.appended(recorded.revision, first_sent);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{After, Driver, READ_EVERY};
+use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::aggregate::{Entry, NewEntry};
 use crate::domain::ids::Revision;
 use crate::ports::{AppendError, Expected};
@@ -13,21 +13,21 @@ use crate::update::limits::ACT_WINDOW;
 
 /// The delay after the event store refuses an append. Only an operator can fix that, but the delay is short because a
 /// node may be down.
-const REFUSED_EVERY: Duration = Duration::from_secs(5);
+const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Driver {
     /// Appends one event of a released type.
-    pub(super) async fn record(&mut self, event: impl Into<Event>) -> After {
+    pub(super) async fn record(&mut self, event: impl Into<Event>) -> NextIteration {
         self.record_entries(vec![NewEntry::from(event.into())]).await
     }
 
     /// Appends events at exactly the folded revision, and folds them once they are acknowledged.
-    pub(super) async fn record_entries(&mut self, facts: Vec<NewEntry>) -> After {
+    pub(super) async fn record_entries(&mut self, facts: Vec<NewEntry>) -> NextIteration {
         let sent = self.now();
         if sent < self.reading.append_from {
-            return After::Rest(self.reading.append_from.since(sent));
+            return NextIteration::Sleep(self.reading.append_from.since(sent));
         }
-        let complete = |fact| self.aggregate.with_unresponsive_nodes(fact, &self.sights.watch);
+        let complete = |fact| self.aggregate.with_unresponsive_nodes(fact, &self.observations.watch);
         let facts: Vec<NewEntry> = facts.into_iter().map(complete).collect();
         let wall = self.worker.clock.wall();
         let last = self.aggregate.state().last;
@@ -35,7 +35,7 @@ impl Driver {
             Ok(events) => events,
             Err(error) => {
                 tracing::error!(%error, "cannot encode events");
-                return After::Rest(READ_EVERY);
+                return NextIteration::Sleep(READ_INTERVAL);
             }
         };
         let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
@@ -43,9 +43,9 @@ impl Driver {
         let expected = Expected::after(self.aggregate.state().last_revision());
         match self.worker.log.append(&self.update.stream(), expected, events).await {
             Ok(_) => {
-                self.reach.is_there();
-                self.reading.is_at_end(self.now());
-                self.notices.went_on(&facts);
+                self.store_health.note_success();
+                self.reading.note_at_end(self.now());
+                self.wait_log.log_recorded_events(&facts);
                 let first = last.map_or(Revision(0), |(r, _)| r.next());
                 let seen = self.now();
                 let news = facts
@@ -53,34 +53,34 @@ impl Driver {
                     .zip(ids)
                     .enumerate()
                     .map(|(i, (fact, id))| Entry::appended(fact, Revision(first.0 + i as u64), id, wall, seen));
-                self.fold_on(news.collect());
+                self.fold_entries(news.collect());
                 // Measure from the first send, because a slow event store acknowledges the retry of an earlier append
                 // immediately.
                 if seen.since(first_sent) <= ACT_WINDOW {
-                    self.reach.served_at = seen;
+                    self.store_health.served_at = seen;
                 }
                 self.intent.acknowledged(first, seen);
                 self.signals.attempts.acknowledged(first);
-                After::Again
+                NextIteration::Again
             }
             // A conflict is not a failure: read the new events and decide again.
             Err(AppendError::Conflict { .. }) => {
                 self.reading.conflicted(self.aggregate.state().last_revision());
-                After::Again
+                NextIteration::Again
             }
             Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => {
                 tracing::warn!(%error, "cannot record events");
-                self.store_is_away(sent).await;
+                self.note_store_unavailable(sent).await;
                 // A read shows whether the append succeeded. An intent that is only found that way is not executed.
-                self.reading.may_have_more();
-                After::Rest(Duration::from_millis(200))
+                self.reading.invalidate();
+                NextIteration::Sleep(Duration::from_millis(200))
             }
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 tracing::error!(%error, "the event store refused this update's events");
-                self.reach.says_no(&*self.worker.log).await;
+                self.store_health.note_refusal(&*self.worker.log).await;
                 // A read shows whether the stream was deleted.
-                self.reading.may_have_more();
-                After::Rest(REFUSED_EVERY)
+                self.reading.invalidate();
+                NextIteration::Sleep(REFUSED_RETRY_DELAY)
             }
         }
     }

@@ -6,29 +6,29 @@ use crate::update::observed::StoreSeen;
 
 /// The event store's health, as observed through this driver's calls.
 #[derive(Debug, Default)]
-pub(super) struct Reach {
+pub(super) struct StoreHealth {
     /// Since when the event store has been unavailable, and what its nodes report about a leader.
     pub seen: StoreSeen,
     /// The last time the event store was not keeping a node down: it acknowledged an append for this update in time
     /// for a call, or the node was started.
     pub served_at: Moment,
     /// Outages that ended by this time are already recorded, or predate this driver.
-    pub outages_told: Moment,
+    pub outages_recorded_until: Moment,
 }
 
-impl Reach {
+impl StoreHealth {
     /// Creates a tracker that ignores outages which ended before `now`.
     pub fn since(now: Moment) -> Self {
-        Self { outages_told: now, ..Self::default() }
+        Self { outages_recorded_until: now, ..Self::default() }
     }
 
     /// Notes a successful call.
-    pub fn is_there(&mut self) {
+    pub fn note_success(&mut self) {
         self.seen = StoreSeen::default();
     }
 
     /// Notes a failed call that started at `since`, and checks whether any event store node reports a leader.
-    pub async fn is_away(&mut self, since: Moment, log: &dyn EventLog, node_is_down: bool) {
+    pub async fn note_unavailable(&mut self, since: Moment, log: &dyn EventLog, node_is_down: bool) {
         self.seen.away_since.get_or_insert(since);
         let probe = log.probe().await;
         // If no node responds, only this worker may be cut off. That counts as leaderless only while our node is down.
@@ -38,9 +38,9 @@ impl Reach {
 
     /// Notes a denied or refused call. The response ends an outage only if there is a leader, because a starting node
     /// denies calls on its own.
-    pub async fn says_no(&mut self, log: &dyn EventLog) {
+    pub async fn note_refusal(&mut self, log: &dyn EventLog) {
         if self.seen.away_since.is_some() && log.probe().await.leader_reported {
-            self.is_there();
+            self.note_success();
         }
     }
 }

@@ -1,34 +1,34 @@
 //! Ends a driver: releases the cluster of a finished update, or sets aside an update whose stream is gone.
 
-use super::{After, Driver, READ_EVERY};
-use crate::discovery::{Snag, release};
+use super::{Driver, NextIteration, READ_INTERVAL};
+use crate::discovery::{StoreFailure, release};
 
 impl Driver {
     /// Releases the cluster and logs the update's result.
-    pub(super) async fn leave_ended(&mut self) -> After {
+    pub(super) async fn finish(&mut self) -> NextIteration {
         match release(&self.worker, self.update, &self.cluster).await {
             Ok(true) => {}
             // Either another worker released the cluster, or the admission stream was deleted. An incremental read
             // would not reveal a deletion, so drop the cached state.
             Ok(false) => self.shared.queue.lock().await.forget(&self.cluster),
-            Err(Snag::Away(why) | Snag::NotYet(why)) => {
-                self.notices.say("notReleased", &why);
-                return After::Rest(READ_EVERY);
+            Err(StoreFailure::Unavailable(why) | StoreFailure::Transient(why)) => {
+                self.wait_log.log_once("notReleased", &why);
+                return NextIteration::Sleep(READ_INTERVAL);
             }
-            Err(Snag::Never(why)) => {
+            Err(StoreFailure::Permanent(why)) => {
                 tracing::error!(why, "cannot release the cluster: no other update of it can start");
                 self.shared.queue.lock().await.forget(&self.cluster);
             }
         }
         tracing::info!(verdict = crate::update::react::verdict_word(self.aggregate.state()), "update finished");
-        After::Leave
+        NextIteration::Exit
     }
 
     /// Abandons an update whose stream was deleted, because nothing more can be recorded for it. It may have left a
     /// node out of service, so its cluster stays locked until an operator releases it. Other clusters are unaffected.
-    pub(super) async fn set_aside(&mut self, found: &str) -> After {
+    pub(super) async fn set_aside(&mut self, found: &str) -> NextIteration {
         if self.aggregate.state().end.is_some() {
-            return self.leave_ended().await;
+            return self.finish().await;
         }
         self.shared.queue.lock().await.put_aside(self.update, true);
         let node = self.aggregate.state().in_hand.as_ref().map(|hand| format!("{} was {}", hand.node, hand.step));
@@ -43,6 +43,6 @@ impl Driver {
             remedy,
             "the update cannot continue and may have left a node out of service; no other update of this cluster can start"
         );
-        After::Leave
+        NextIteration::Exit
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{After, Driver};
+use super::{Driver, NextIteration};
 use crate::aggregate::Decision;
 use crate::domain::time::Moment;
 use crate::perform::perform;
@@ -12,29 +12,29 @@ use crate::update::react::waiting;
 
 /// The delay before a failed audit is repeated with new observations. It matches the node polling interval of
 /// `Cadence::BUSY`.
-const AFTER_VIOLATION: Duration = Duration::from_millis(250);
+const AUDIT_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
-const OBJECTION_TOLD_AFTER: Duration = Duration::from_secs(3);
+const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
 
 impl Driver {
     /// Makes one call or executes one side effect, if it passes the audit.
-    pub(super) async fn act(&mut self, decision: Decision) -> After {
-        self.take_sights();
+    pub(super) async fn act(&mut self, decision: Decision) -> NextIteration {
+        self.drain_observations();
         let now = self.now();
         let audited = self.aggregate.audit(&decision, &self.inputs(), now);
         match (decision, audited) {
             (Decision::Call(action), Ok(())) => self.call(action, now).await,
             (Decision::Execute(execution), Ok(())) => self.execute(execution).await,
             (Decision::Call(action), Err(violations)) => {
-                return self.objected_to(action.call.to_string(), &violations, now).await;
+                return self.handle_violations(action.call.to_string(), &violations, now).await;
             }
             (Decision::Execute(execution), Err(violations)) => {
-                return self.objected_to(execution.effect.to_string(), &violations, now).await;
+                return self.handle_violations(execution.effect.to_string(), &violations, now).await;
             }
             _ => {}
         }
-        After::Again
+        NextIteration::Again
     }
 
     async fn call(&mut self, action: Action, now: Moment) {
@@ -43,12 +43,12 @@ impl Driver {
             Warrant::Intent(_) => {
                 self.intent.note_call(now);
                 if matches!(action.call, Call::StartInstance { .. }) {
-                    self.reach.served_at = now;
+                    self.store_health.served_at = now;
                 }
             }
-            Warrant::ReturnTicket(ticket) => self.ticket.of(ticket).called = Some(now),
+            Warrant::ReturnTicket(ticket) => self.recovery_start.of(ticket).called = Some(now),
         }
-        self.sights.before_call(&action.call);
+        self.observations.before_call(&action.call);
         let outcome = perform(&action.call, &*self.handle.admin, &*self.handle.fleet).await;
         match &outcome {
             CallOutcome::Accepted { .. } => {}
@@ -61,22 +61,22 @@ impl Driver {
         if let Warrant::Intent(intent) = action.warrant {
             self.intent.note_outcome(intent, answered, outcome);
         }
-        self.sights.after_call();
+        self.observations.after_call();
     }
 
     /// Handles a decision that the audit rejected. Most violations clear with the next observation, so only a lasting
     /// one is recorded as a delay.
-    async fn objected_to(&mut self, action: String, violations: &[Violation], now: Moment) -> After {
+    async fn handle_violations(&mut self, action: String, violations: &[Violation], now: Moment) -> NextIteration {
         let found = violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         tracing::warn!(action, violations = found, "call blocked: it would violate a safety rule");
-        if self.intent.own().is_some_and(|intent| now.since(intent.first_sent) >= OBJECTION_TOLD_AFTER) {
+        if self.intent.own().is_some_and(|intent| now.since(intent.first_sent) >= REPORT_VIOLATION_AFTER) {
             let detail = format!("the final safety check blocked the call to {action}: {found}");
-            if let After::Again =
+            if let NextIteration::Again =
                 self.wait(waiting(self.aggregate.state(), "lastLookObjects", detail, vec![], true)).await
             {
-                return After::Again;
+                return NextIteration::Again;
             }
         }
-        After::Rest(AFTER_VIOLATION)
+        NextIteration::Sleep(AUDIT_RETRY_DELAY)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::heartbeat::{beat_of, elders_of};
+use super::heartbeat::{beat_of, previous_incarnations};
 use crate::aggregate::{Entry, History};
 use crate::codec::written_at;
 use crate::domain::ids::{Address, UPDATE_PREFIX, UpdateId};
@@ -13,10 +13,10 @@ use crate::views::hearing::{Hearing, LastBeat};
 use crate::views::trouble::Heard;
 
 /// The number of events at the end of `$all` that are examined for recent writers.
-const LAST: usize = 10;
+const RECENT_EVENTS: usize = 10;
 
 /// This many events from other writers show that they were active, and are not a coincidence.
-const OTHERS: usize = 3;
+const MIN_OTHER_WRITES: usize = 3;
 
 /// Reads the last heartbeat of the monitored worker, and updates `to` with the result.
 pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
@@ -25,10 +25,10 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
             let written = found.as_ref().map_or(clock.wall(), written_at);
             let age = Duration::try_from(clock.wall().duration_since(written)).unwrap_or_default();
             let beat = beat_of(found.as_ref());
-            let beat = beat.map(|(who, revision)| LastBeat::new(who, revision, elders_of(found.as_ref())));
+            let beat = beat.map(|(who, revision)| LastBeat::new(who, revision, previous_incarnations(found.as_ref())));
             to.read(beat, age, clock.now());
             let with_all_others = match found.filter(|_| age >= LEASE) {
-                Some(last) => all_fell_silent_with(&last, log).await,
+                Some(last) => all_writes_stopped_with(&last, log).await,
                 None => false,
             };
             to.fell_silent_with_all_others(with_all_others);
@@ -42,16 +42,16 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
 
 /// Whether other clients wrote until about this heartbeat, and none has written since. If so, the event store has
 /// stopped accepting writes and the worker may be alive: a leader whose followers' disks hang still serves reads.
-async fn all_fell_silent_with(beat: &StoredEvent, log: &dyn EventLog) -> bool {
+async fn all_writes_stopped_with(beat: &StoredEvent, log: &dyn EventLog) -> bool {
     // Without permission to read `$all`, there is no evidence.
-    let Ok((last, _)) = log.read_back(&[""], LAST, LAST).await else { return false };
+    let Ok((last, _)) = log.read_back(&[""], RECENT_EVENTS, RECENT_EVENTS).await else { return false };
     let Some(newest) = last.first() else { return false };
     let before =
         |event: &StoredEvent| Duration::try_from(newest.created.duration_since(event.created)).unwrap_or_default();
     let is_other =
         |event: &&StoredEvent| event.stream != beat.stream && !event.stream.as_str().starts_with(UPDATE_PREFIX);
     let others = last.iter().filter(is_other).filter(|event| before(event) <= LEASE);
-    others.count() >= OTHERS && before(beat) <= 2 * HEARTBEAT_EVERY
+    others.count() >= MIN_OTHER_WRITES && before(beat) <= 2 * HEARTBEAT_EVERY
 }
 
 /// Reads an update from the individual nodes of an event store that has no leader, and reports which nodes responded.
@@ -77,14 +77,14 @@ pub async fn read_without_leader(
     let answering: Vec<Address> = copies.iter().map(|copy| copy.node.clone()).collect();
     let events = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len).filter(|events| !events.is_empty())?;
     let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
-    let away = away.max(without_heartbeat(history.state(), log, clock).await);
+    let away = away.max(last_heartbeat_age(history.state(), log, clock).await);
     let heard = Heard::with_store_away(away).answered_by(history.state(), &answering);
     Some((history, heard))
 }
 
 /// The age of the lease holder's last heartbeat in a leaderless event store. It shows how long the outage had lasted
 /// before the caller noticed it.
-async fn without_heartbeat(state: &State, log: &dyn EventLog, clock: &dyn Clock) -> Duration {
+async fn last_heartbeat_age(state: &State, log: &dyn EventLog, clock: &dyn Clock) -> Duration {
     let Some(holder) = state.holder.as_ref().filter(|_| state.end.is_none()) else { return Duration::ZERO };
     let copies = log.read_everywhere(&holder.worker.stream()).await;
     let last = copies.iter().filter_map(|copy| copy.events.last()).map(written_at).max();

@@ -9,7 +9,7 @@ use crate::ports::Fleet;
 /// Whether the worker runs on this instance, by instance id if known and by address otherwise. Returns `None` if the
 /// worker runs on an unidentified instance and no address matches, because a container with its own network cannot see
 /// the host's addresses.
-pub(super) fn is_own_machine(fleet: &dyn Fleet, instance: &Instance) -> Option<bool> {
+pub(super) fn is_own_instance(fleet: &dyn Fleet, instance: &Instance) -> Option<bool> {
     match fleet.own_instance() {
         Some(own) => Some(*own == instance.id),
         None if instance.addresses().any(is_own_address) => Some(true),
@@ -23,11 +23,11 @@ pub(super) fn is_own_machine(fleet: &dyn Fleet, instance: &Instance) -> Option<b
 /// Loopback proves nothing, because every machine has it. Neither does a successful bind, because with
 /// `ip_nonlocal_bind` (as keepalived uses) a socket can bind to any address.
 fn is_own_address(ip: IpAddr) -> bool {
-    !ip.is_loopback() && !ip.is_unspecified() && sent_from(ip).is_ok_and(|own| own == ip)
+    !ip.is_loopback() && !ip.is_unspecified() && source_address(ip).is_ok_and(|own| own == ip)
 }
 
 /// The source address for packets to `ip`. Nothing is sent: connecting a UDP socket only looks up the route.
-fn sent_from(ip: IpAddr) -> io::Result<IpAddr> {
+fn source_address(ip: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect((ip, 9))?;
@@ -40,11 +40,11 @@ mod tests {
 
     /// An implementation that relied on `bind` would fail this test on a host with `ip_nonlocal_bind`.
     #[test]
-    fn an_address_is_the_machines_own_where_it_sends_from_it_and_nobody_elses_is() {
+    fn only_a_source_address_of_this_machine_counts_as_its_own() {
         for other in ["198.51.100.1", "2001:db8::1"].map(|ip| ip.parse::<IpAddr>().unwrap()) {
             assert!(!is_own_address(other), "{other}");
             // A host with no route has no source address to test.
-            if let Ok(own) = sent_from(other) {
+            if let Ok(own) = source_address(other) {
                 assert!(is_own_address(own), "{own}");
             }
         }

@@ -9,7 +9,7 @@ use crate::update::state::State;
 
 /// This worker's use of one recovery start authorization.
 #[derive(Debug, Default)]
-pub(super) struct Ticket {
+pub(super) struct RecoveryStart {
     /// The revision of the stop intent that grants it.
     intent: Option<Revision>,
     /// When it was last used.
@@ -19,7 +19,7 @@ pub(super) struct Ticket {
     pub spent: bool,
 }
 
-impl Ticket {
+impl RecoveryStart {
     /// Returns the state for this stop intent, resetting it if it belonged to another.
     pub fn of(&mut self, intent: Revision) -> &mut Self {
         if self.intent != Some(intent) {
@@ -29,15 +29,15 @@ impl Ticket {
     }
 
     /// Returns the state only if it belongs to the current node's stop intent, not to a previous node's.
-    pub fn in_hand(&self, state: &State) -> Option<&Self> {
+    pub fn for_current_node(&self, state: &State) -> Option<&Self> {
         let ticket = state.in_hand.as_ref().and_then(|h| h.ticket);
         Some(self).filter(|t| t.intent.is_some() && t.intent == ticket)
     }
 
     /// Detects that the current node's instance runs again after its stop, whoever started it.
     pub fn note_return(&mut self, state: &State, seen: &InstanceSeen) {
-        let hand = state.in_hand.as_ref().filter(|h| h.step.out_of_service() && h.instance == seen.instance.id);
-        let Some(intent) = hand.and_then(|h| h.ticket) else { return };
+        let current = state.in_hand.as_ref().filter(|h| h.step.out_of_service() && h.instance == seen.instance.id);
+        let Some(intent) = current.and_then(|h| h.ticket) else { return };
         let ticket = self.of(intent);
         ticket.seen_down |= seen.instance.state == InstanceState::Stopped;
         // Require two observations, because a single one may be stale data from before the stop.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
 use super::ClusterHandle;
-use super::perform::told;
+use super::perform::query_node;
 use crate::domain::ids::{Address, ClusterName};
 use crate::update::event::Reason;
 use crate::update::observed::Survey;
@@ -26,19 +26,19 @@ pub fn neighbours(clusters: &BTreeMap<ClusterName, ClusterHandle>, of: &ClusterN
 /// Finds instances that also run a node of another cluster. Stopping one would take a node from both clusters, but the
 /// pre-stop checks cover only one. The same cluster configured under a second name is not reported, because the
 /// fencing tag protects it.
-pub(super) async fn shared_machines(cluster: &ClusterHandle, neighbours: &Neighbours, survey: &Survey) -> Vec<Reason> {
-    let mut looks = JoinSet::new();
+pub(super) async fn shared_instances(cluster: &ClusterHandle, neighbours: &Neighbours, survey: &Survey) -> Vec<Reason> {
+    let mut lookups = JoinSet::new();
     for (name, address) in neighbours.iter().flat_map(|(name, all)| all.iter().map(move |address| (name, address))) {
         if !survey.members.values().any(|member| member.address == *address) {
             let (admin, name, address) = (cluster.admin.clone(), name.clone(), address.clone());
-            let look =
-                async move { told(&address, admin.resolve(&address.host)).await.map(|ips| (name, ips, address)) };
-            looks.spawn(look);
+            let lookup =
+                async move { query_node(&address, admin.resolve(&address.host)).await.map(|ips| (name, ips, address)) };
+            lookups.spawn(lookup);
         }
     }
     let mut found = BTreeSet::new();
-    while let Some(look) = looks.join_next().await {
-        let Ok(Some((name, ips, address))) = look else { continue };
+    while let Some(lookup) = lookups.join_next().await {
+        let Ok(Some((name, ips, address))) = lookup else { continue };
         for (node, member) in &survey.members {
             let own = |ip| member.resolved.contains(ip) || member.instance.has_address(*ip);
             if ips.iter().filter(|ip| !ip.is_loopback()).any(own) {

@@ -13,10 +13,10 @@ use crate::views::timeline::essence;
 
 /// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
 /// alternating delays would flood the stream.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const DELAY_RECORD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An ordinary wait is logged only after this long, because most waits end within seconds.
-const LOGGED_AFTER: Duration = Duration::from_secs(10);
+const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
 /// Logs a recorded event at a level that matches its severity.
 fn log_recorded(event: &Event) {
@@ -55,53 +55,53 @@ fn log_added(added: &Extension, entry: &NewEntry) {
 
 /// Remembers what was logged and recorded, to suppress repeats.
 #[derive(Debug, Default)]
-pub(super) struct Notices {
+pub(super) struct WaitLog {
     /// The code of the last logged wait.
-    said: Option<&'static str>,
+    last_logged: Option<&'static str>,
     /// The code and start time of the current wait.
     waits: Option<(&'static str, Moment)>,
     /// Whether the last recorded events already logged that an operator is needed.
-    called: bool,
+    operator_logged: bool,
     /// When each delay was last recorded.
     recorded: BTreeMap<(&'static str, Option<NodeName>), Moment>,
 }
 
-impl Notices {
+impl WaitLog {
     /// Logs the update's current wait once per code. A wait for an operator is logged immediately.
-    pub fn say_waits(&mut self, state: &State, waiting: &Waiting, now: Moment) {
+    pub fn log_waiting(&mut self, state: &State, waiting: &Waiting, now: Moment) {
         let since = self.waits.filter(|(code, _)| *code == waiting.code).map_or(now, |(_, since)| since);
         self.waits = Some((waiting.code, since));
         if !(state.needs_a_person() || state.held()) {
-            if now.since(since) >= LOGGED_AFTER {
-                self.say(waiting.code, &waiting.detail);
+            if now.since(since) >= LOG_WAIT_AFTER {
+                self.log_once(waiting.code, &waiting.detail);
             }
-        } else if !self.called && self.is_news(waiting.code) {
+        } else if !self.operator_logged && self.is_new_code(waiting.code) {
             tracing::warn!(code = waiting.code, detail = waiting.detail, "waiting for an operator");
         }
     }
 
     /// Logs a wait, unless its code was the last one logged.
-    pub fn say(&mut self, code: &'static str, detail: &str) {
-        if self.is_news(code) {
+    pub fn log_once(&mut self, code: &'static str, detail: &str) {
+        if self.is_new_code(code) {
             tracing::info!(code, detail, "waiting");
         }
     }
 
     /// Stores `code` as the last logged one, and returns whether it differs from the previous one.
-    pub fn is_news(&mut self, code: &'static str) -> bool {
-        self.said.replace(code) != Some(code)
+    pub fn is_new_code(&mut self, code: &'static str) -> bool {
+        self.last_logged.replace(code) != Some(code)
     }
 
     /// Logs newly recorded events, and resets the state so that the next wait is logged again.
-    pub fn went_on(&mut self, facts: &[NewEntry]) {
+    pub fn log_recorded_events(&mut self, facts: &[NewEntry]) {
         for fact in facts {
             match (fact.event(), fact.extension()) {
                 (Some(event), _) => log_recorded(event),
                 (None, added) => added.into_iter().for_each(|added| log_added(added, fact)),
             }
         }
-        (self.said, self.waits) = (None, None);
-        self.called = facts
+        (self.last_logged, self.waits) = (None, None);
+        self.operator_logged = facts
             .iter()
             .filter_map(NewEntry::event)
             .any(|f| matches!(f, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
@@ -109,17 +109,17 @@ impl Notices {
 
     /// Whether to record this wait now: it counts as a delay, is not the stream's current delay, and was not recorded
     /// recently.
-    pub fn records(&mut self, state: &State, waiting: &Waiting, now: Moment) -> bool {
+    pub fn should_record(&mut self, state: &State, waiting: &Waiting, now: Moment) -> bool {
         if state.delayed.is_none() {
             self.recorded.clear();
         }
-        let stands = state.delayed.as_ref().is_some_and(|d| d.reason == waiting.code && d.node == waiting.node);
+        let is_current = state.delayed.as_ref().is_some_and(|d| d.reason == waiting.code && d.node == waiting.node);
         let delay = (waiting.code, waiting.node.clone());
-        let is_due = self.recorded.get(&delay).is_none_or(|at| now.since(*at) >= TOLD_EVERY);
-        let records = waiting.delay && !stands && is_due;
-        if records {
+        let is_due = self.recorded.get(&delay).is_none_or(|at| now.since(*at) >= DELAY_RECORD_INTERVAL);
+        let should_record = waiting.delay && !is_current && is_due;
+        if should_record {
             self.recorded.insert(delay, now);
         }
-        records
+        should_record
     }
 }

@@ -22,13 +22,13 @@ const MAX_READ: usize = 64;
 
 /// The processes with which nodes rejoined after their node updates, folded from one update's history.
 #[derive(Default)]
-pub(super) struct OurProcesses {
+pub(super) struct StartedProcesses {
     pub processes: BTreeSet<ProcessId>,
     /// The current node's process before its task. A task does not necessarily restart it.
     before: Option<ProcessId>,
 }
 
-impl OurProcesses {
+impl StartedProcesses {
     pub fn fold(&mut self, recorded: &Recorded) {
         let Body::Event(event) = &recorded.body else { return };
         if let Event::TaskStarted(task) = &**event {
@@ -64,28 +64,31 @@ fn recent_updates(admissions: &[StoredEvent]) -> Vec<UpdateId> {
     updates
 }
 
-async fn begun_lately(cluster: &ClusterName, log: &dyn EventLog) -> Result<BTreeSet<ProcessId>, ReadError> {
+async fn recently_started_processes(
+    cluster: &ClusterName,
+    log: &dyn EventLog,
+) -> Result<BTreeSet<ProcessId>, ReadError> {
     let admissions = read_all(log, &cluster.admission_stream(), Revision(0)).await?;
     let mut found = BTreeSet::new();
     for update in recent_updates(&admissions) {
         let history = read_update(log, update, Revision(0), Moment::default()).await?;
-        let mut begun = OurProcesses::default();
-        history.iter().for_each(|recorded| begun.fold(recorded));
-        found.extend(begun.processes);
+        let mut started = StartedProcesses::default();
+        history.iter().for_each(|recorded| started.fold(recorded));
+        found.extend(started.processes);
     }
     Ok(found)
 }
 
 impl Observations {
     /// Loads the processes that earlier updates started, unless they are already loaded.
-    pub async fn look_up_earlier(&mut self, cluster: &ClusterName, log: &dyn EventLog) {
-        if self.earlier.is_some() {
+    pub async fn load_known_restarts(&mut self, cluster: &ClusterName, log: &dyn EventLog) {
+        if self.earlier_processes.is_some() {
             return;
         }
-        match begun_lately(cluster, log).await {
+        match recently_started_processes(cluster, log).await {
             Ok(found) => {
                 self.watch.mark_started_by_an_update(&found);
-                self.earlier = Some(found);
+                self.earlier_processes = Some(found);
             }
             Err(error) => tracing::debug!(%error, "cannot read which voters earlier updates restarted"),
         }
@@ -95,16 +98,16 @@ impl Observations {
 impl Driver {
     /// Loads the processes that earlier updates started, before planning or after a takeover. Skipped while a node is
     /// out of service, so that it never delays the node's return.
-    pub(super) async fn look_up_earlier(&mut self) {
+    pub(super) async fn load_known_restarts(&mut self) {
         let state = self.aggregate.state();
         let is_out = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
-        if is_out || state.end.is_some() || self.reach.seen.away_since.is_some() {
+        if is_out || state.end.is_some() || self.store_health.seen.away_since.is_some() {
             return;
         }
-        self.sights.look_up_earlier(&self.cluster, &*self.worker.log).await;
+        self.observations.load_known_restarts(&self.cluster, &*self.worker.log).await;
         if state.plan.is_some() {
             // Try only once. Without the result, the update merely waits longer for such a voter.
-            self.sights.earlier.get_or_insert_default();
+            self.observations.earlier_processes.get_or_insert_default();
         }
     }
 }

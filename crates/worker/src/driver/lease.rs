@@ -6,9 +6,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{After, Driver, READ_EVERY};
+use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::aggregate::Decision;
-use crate::discovery::rest_after_all;
+use crate::discovery::admission_poll_interval;
 use crate::domain::ids::{Incarnation, NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::heartbeat::{beat_of, heartbeat_of};
@@ -18,17 +18,17 @@ use crate::queue::WhyQueued;
 use crate::update::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
 use crate::update::react::Waiting;
 use crate::update::state::{Holder, State};
-use crate::{Acknowledged, Stop};
+use crate::{HeartbeatStatus, Stop};
 
 /// How often a worker with no free slot checks for one.
-const HANDS_EVERY: Duration = Duration::from_secs(5);
+const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A worker that has sent no heartbeat for this long has missed one.
-const MISSED: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_millis(2500));
+const MISSED_HEARTBEAT_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_millis(2500));
 
 /// This worker's view of the lease, whichever worker holds it.
 #[derive(Default)]
-pub(super) struct Holding {
+pub(super) struct LeaseState {
     /// Tracks the expiry of another worker's lease.
     silence: Silence,
     /// When the lease holder's heartbeat was last read.
@@ -41,7 +41,7 @@ pub(super) struct Holding {
     offered: Option<(NodeName, Option<NodeOutcome>)>,
 }
 
-impl Holding {
+impl LeaseState {
     /// When this worker took over from another, if it did.
     pub fn took_over_at(&self) -> Option<Moment> {
         self.took_over.map(|(_, at)| at)
@@ -49,7 +49,7 @@ impl Holding {
 
     /// Whether this worker offered the update because of a node that is still pending. If so, it declines other
     /// workers' offers, because two workers that both cannot continue would pass the update back and forth.
-    fn is_for_another(&self, state: &State) -> bool {
+    fn needs_another_worker(&self, state: &State) -> bool {
         self.offered.as_ref().is_some_and(|(node, outcome)| state.results.get(node) == outcome.as_ref())
     }
 
@@ -69,30 +69,30 @@ impl Holding {
 
 impl Driver {
     /// Whether this worker holds the lease.
-    pub(super) fn is_mine(&self) -> bool {
+    pub(super) fn holds_lease(&self) -> bool {
         self.aggregate.state().holder.as_ref().is_some_and(|h| h.incarnation == self.worker.writer.incarnation)
     }
 
     /// Updates the worker slots and the takeover state to match the current lease holder.
     pub(super) fn note_holder(&mut self) {
         let me = self.worker.writer.incarnation;
-        if self.is_mine() {
-            self.shared.hands.hold(self.update);
+        if self.holds_lease() {
+            self.shared.slots.hold(self.update);
         } else {
-            self.shared.hands.let_go(self.update);
-            self.shared.hands.offer(self.update, me, false);
+            self.shared.slots.free(self.update);
+            self.shared.slots.offer(self.update, me, false);
         }
-        self.holding.note_take_over(self.aggregate.state(), me);
+        self.lease.note_take_over(self.aggregate.state(), me);
     }
 
     /// Acquires the lease on an update that has not started, if a slot is free and the limits allow it.
-    pub(super) async fn begin(&mut self) -> After {
+    pub(super) async fn acquire_new_lease(&mut self) -> NextIteration {
         if *self.stop.borrow() != Stop::No || self.aggregate.state().end.is_some() {
-            return self.take(AssignedBecause::Admitted).await;
+            return self.acquire_lease(AssignedBecause::Admitted).await;
         }
-        if !self.shared.hands.reserve(self.update) {
-            self.notices.say("noFreeHand", "this worker is running its maximum number of updates");
-            return After::Rest(HANDS_EVERY);
+        if !self.shared.slots.reserve(self.update) {
+            self.wait_log.log_once("noFreeHand", "this worker is running its maximum number of updates");
+            return NextIteration::Sleep(SLOT_POLL_INTERVAL);
         }
         let asked = self.shared.reads.load(Ordering::SeqCst);
         let crate::Worker { log, clock, clusters, limits, .. } = &self.worker;
@@ -105,36 +105,36 @@ impl Driver {
             .await;
         let why = match may {
             Ok(Ok(())) => {
-                let after = self.take(AssignedBecause::Admitted).await;
-                if !self.is_mine() {
-                    self.shared.hands.let_go(self.update);
+                let after = self.acquire_lease(AssignedBecause::Admitted).await;
+                if !self.holds_lease() {
+                    self.shared.slots.free(self.update);
                 }
                 return after;
             }
             // Discovery starts a new driver when the update reaches the front of the queue.
-            Ok(Err(WhyQueued::Room { .. } | WhyQueued::NotAdmitted)) => return After::Leave,
+            Ok(Err(WhyQueued::Room { .. } | WhyQueued::NotAdmitted)) => return NextIteration::Exit,
             Ok(Err(waits @ WhyQueued::Failures { .. })) => waits.to_string(),
             Err(error) => error.to_string(),
         };
-        self.shared.hands.let_go(self.update);
-        self.notices.say("notBegun", &why);
-        After::Rest(rest_after_all(&self.worker))
+        self.shared.slots.free(self.update);
+        self.wait_log.log_once("notBegun", &why);
+        NextIteration::Sleep(admission_poll_interval(&self.worker))
     }
 
     /// Acquires the lease by appending `WorkerAssigned`, unless this worker is stopping or the update has finished.
-    async fn take(&mut self, reason: AssignedBecause) -> After {
+    async fn acquire_lease(&mut self, reason: AssignedBecause) -> NextIteration {
         if *self.stop.borrow() != Stop::No {
-            return After::Leave;
+            return NextIteration::Exit;
         }
         if self.aggregate.state().end.is_some() {
-            return self.leave_ended().await;
+            return self.finish().await;
         }
         let assigned = WorkerAssigned {
             worker: self.worker.writer.worker.clone(),
             incarnation: self.worker.writer.incarnation,
             reason,
         };
-        self.holding.take_over_sent = Some(self.now());
+        self.lease.take_over_sent = Some(self.now());
         self.record(assigned).await
     }
 
@@ -144,60 +144,61 @@ impl Driver {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
             _ => None,
         };
-        self.shared.hands.offer(self.update, self.worker.writer.incarnation, node.is_some());
+        self.shared.slots.offer(self.update, self.worker.writer.incarnation, node.is_some());
         if let Some(node) = node {
             let outcome = self.aggregate.state().results.get(&node).cloned();
-            self.holding.offered = Some((node, outcome));
+            self.lease.offered = Some((node, outcome));
         }
     }
 
     /// Monitors the heartbeats of the lease holder, and takes over when it offers the update or its lease expires.
-    pub(super) async fn watch_holder(&mut self) -> After {
-        let Some(holder) = self.aggregate.state().holder.clone() else { return After::Again };
+    pub(super) async fn watch_holder(&mut self) -> NextIteration {
+        let Some(holder) = self.aggregate.state().holder.clone() else { return NextIteration::Again };
         let now = self.now();
-        let rested = self.holding.read_at.map_or(READ_EVERY, |at| now.since(at));
-        if rested < READ_EVERY {
-            return After::Rest(READ_EVERY - rested);
+        let elapsed = self.lease.read_at.map_or(READ_INTERVAL, |at| now.since(at));
+        if elapsed < READ_INTERVAL {
+            return NextIteration::Sleep(READ_INTERVAL - elapsed);
         }
-        self.holding.read_at = Some(now);
-        let Acknowledged { beats, elders, first_written, .. } = self.shared.beats.borrow().clone();
+        self.lease.read_at = Some(now);
+        let HeartbeatStatus { beats, elders, first_written, .. } = self.shared.beats.borrow().clone();
         match self.worker.log.read_last(&holder.worker.stream()).await {
             Ok(last)
-                if !self.holding.is_for_another(self.aggregate.state())
+                if !self.lease.needs_another_worker(self.aggregate.state())
                     && heartbeat_of(last.as_ref()).is_some_and(|beat| {
                         beat.handed_over.iter().any(|h| h.update == self.update && h.incarnation == holder.incarnation)
                     }) =>
             {
-                return self.take(AssignedBecause::HandedOver).await;
+                return self.acquire_lease(AssignedBecause::HandedOver).await;
             }
             Ok(last) => {
-                self.holding.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
+                self.lease.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
                 // While a node is down, a newly started process does not wait for a full lease, because it may not
                 // live that long. It takes over if the holder is a previous incarnation of this worker that has missed
                 // a heartbeat, or if, by the event store's clock, the lease had expired before this process's first
                 // heartbeat. It does so only once, because the holder may still be alive.
-                let is_new = self.holding.take_over_sent.is_none() && self.node_in_hand_is_down();
-                let of_elder = elders.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED);
+                let is_new = self.lease.take_over_sent.is_none() && self.current_node_is_down();
+                let is_previous_incarnation =
+                    elders.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED_HEARTBEAT_AFTER);
                 let silent = last.zip(first_written).map(|(last, first)| first.duration_since(last.created));
                 let was_silent = silent.and_then(|s| Duration::try_from(s).ok()).is_some_and(|silent| silent >= LEASE);
-                if is_new && (of_elder || was_silent) {
-                    return self.take(AssignedBecause::Silent).await;
+                if is_new && (is_previous_incarnation || was_silent) {
+                    return self.acquire_lease(AssignedBecause::Silent).await;
                 }
             }
             // The leader refuses the stream permanently, so the holder can never write another heartbeat.
             Err(ReadError::Refused { .. }) => {
-                self.holding.silence.read(holder.incarnation, None, beats, self.worker.clock.now());
+                self.lease.silence.read(holder.incarnation, None, beats, self.worker.clock.now());
             }
             Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => {
                 tracing::warn!(%error, "cannot read the lease holder's heartbeat");
                 // The expiry state is as stale as the last read. The holder may have resumed, or been replaced.
-                return After::Rest(READ_EVERY);
+                return NextIteration::Sleep(READ_INTERVAL);
             }
         }
-        if self.holding.silence.expired() {
-            return self.take(AssignedBecause::Silent).await;
+        if self.lease.silence.expired() {
+            return self.acquire_lease(AssignedBecause::Silent).await;
         }
-        self.notices.say("heldByAnother", &format!("lease held by {} ({})", holder.worker, holder.incarnation));
-        After::Rest(READ_EVERY)
+        self.wait_log.log_once("heldByAnother", &format!("lease held by {} ({})", holder.worker, holder.incarnation));
+        NextIteration::Sleep(READ_INTERVAL)
     }
 }

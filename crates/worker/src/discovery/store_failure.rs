@@ -8,54 +8,54 @@ use crate::ports::{AppendError, ReadError};
 
 /// A failed event store call, by retry policy.
 #[derive(Debug)]
-pub(crate) enum Snag {
+pub(crate) enum StoreFailure {
     /// The event store is unavailable, or the append conflicted. Retried indefinitely.
-    Away(String),
+    Unavailable(String),
     /// Access was denied, or an expected event is not visible. Retried for a grace period, because a node behaves this
     /// way for a few seconds after it starts or loses leadership.
-    NotYet(String),
+    Transient(String),
     /// The event store refuses the call permanently. Not retried.
-    Never(String),
+    Permanent(String),
 }
 
-impl From<ReadError> for Snag {
+impl From<ReadError> for StoreFailure {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Unavailable { .. } => Snag::Away(error.to_string()),
-            ReadError::Denied { .. } => Snag::NotYet(error.to_string()),
-            ReadError::Refused { .. } => Snag::Never(error.to_string()),
+            ReadError::Unavailable { .. } => StoreFailure::Unavailable(error.to_string()),
+            ReadError::Denied { .. } => StoreFailure::Transient(error.to_string()),
+            ReadError::Refused { .. } => StoreFailure::Permanent(error.to_string()),
         }
     }
 }
 
-impl From<AppendError> for Snag {
+impl From<AppendError> for StoreFailure {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::Conflict { .. } | AppendError::Unavailable { .. } | AppendError::Unknown { .. } => {
-                Snag::Away(error.to_string())
+                StoreFailure::Unavailable(error.to_string())
             }
-            AppendError::Denied { .. } => Snag::NotYet(error.to_string()),
-            AppendError::Refused { .. } => Snag::Never(error.to_string()),
+            AppendError::Denied { .. } => StoreFailure::Transient(error.to_string()),
+            AppendError::Refused { .. } => StoreFailure::Permanent(error.to_string()),
         }
     }
 }
 
-impl From<EncodeError> for Snag {
+impl From<EncodeError> for StoreFailure {
     fn from(error: EncodeError) -> Self {
-        Snag::Never(error.to_string())
+        StoreFailure::Permanent(error.to_string())
     }
 }
 
 /// How long to retry when the event store denies access or does not return an expected event.
-const PATIENCE: Duration = Duration::from_secs(60);
+const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Tracks the grace period for such failures, from the first one.
 #[derive(Debug, Default)]
-pub(crate) struct Patience(Option<Moment>);
+pub(crate) struct GracePeriod(Option<Moment>);
 
-impl Patience {
+impl GracePeriod {
     /// Whether the grace period is still running. The first call starts it.
-    pub fn is_left(&mut self, now: Moment) -> bool {
-        now.since(*self.0.get_or_insert(now)) <= PATIENCE
+    pub fn is_running(&mut self, now: Moment) -> bool {
+        now.since(*self.0.get_or_insert(now)) <= GRACE_PERIOD
     }
 }

@@ -24,7 +24,7 @@ pub const REPORT_EVERY: Duration = Duration::from_secs(5);
 pub const REPORTS_KEPT: u64 = 1000;
 
 /// A probe that has not reported for this long is unresponsive, for example after a network or machine failure.
-const SILENT_AFTER: Duration = Duration::from_secs(30);
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(30);
 
 /// The number of reports per read.
 const PAGE: usize = 100;
@@ -56,7 +56,7 @@ pub fn probe_stream(cluster: &ClusterName) -> StreamName {
 }
 
 #[derive(Default)]
-struct HeardReports {
+struct ReceivedReports {
     /// The measurements not yet collected, by probe.
     news: BTreeMap<String, ProbedWrites>,
     /// When each running probe's last report was read.
@@ -65,8 +65,8 @@ struct HeardReports {
     read: Moment,
 }
 
-impl HeardReports {
-    fn take_in(&mut self, stored: &StoredEvent, now: Moment) {
+impl ReceivedReports {
+    fn add_report(&mut self, stored: &StoredEvent, now: Moment) {
         let report = serde_json::from_value::<ProbeReport>(stored.data.clone());
         let Ok(ProbeReport { probe, writes, ends }) = report.inspect_err(|error| {
             tracing::warn!(%error, revision = %stored.revision, stream = %stored.stream, "cannot decode a probe report");
@@ -84,19 +84,19 @@ impl HeardReports {
 
 /// Polls the reports of a cluster's probes until it is dropped.
 pub(crate) struct ReportListener {
-    heard: Arc<Mutex<HeardReports>>,
+    received: Arc<Mutex<ReceivedReports>>,
     _task: JoinSet<()>,
 }
 
-fn lock(heard: &Mutex<HeardReports>) -> MutexGuard<'_, HeardReports> {
-    heard.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(received: &Mutex<ReceivedReports>) -> MutexGuard<'_, ReceivedReports> {
+    received.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ReportListener {
     /// Starts to poll, ignoring reports written before `since`.
     pub fn open(log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, cluster: &ClusterName, since: jiff::Timestamp) -> Self {
-        let heard = Arc::new(Mutex::new(HeardReports::default()));
-        let (stream, told) = (probe_stream(cluster), heard.clone());
+        let received = Arc::new(Mutex::new(ReceivedReports::default()));
+        let (stream, told) = (probe_stream(cluster), received.clone());
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut next = Revision(0);
@@ -104,42 +104,42 @@ impl ReportListener {
                 match log.read(&stream, next, PAGE).await {
                     Ok(page) => {
                         let now = clock.now();
-                        let mut heard = lock(&told);
+                        let mut received = lock(&told);
                         let news = page
                             .iter()
                             .filter(|event| event.event_type == PROBE_REPORTED && written_at(event) >= since);
-                        news.for_each(|event| heard.take_in(event, now));
+                        news.for_each(|event| received.add_report(event, now));
                         next = page.last().map_or(next, |last| last.revision.next());
                         if page.len() == PAGE {
                             continue;
                         }
-                        heard.read = now;
+                        received.read = now;
                     }
                     Err(error) => tracing::debug!(%error, "cannot read probe reports"),
                 }
                 sleep(REPORT_EVERY).await;
             }
         });
-        Self { heard, _task: task }
+        Self { received, _task: task }
     }
 
     /// Takes the measurements reported since the last call, by probe.
     pub fn news(&self) -> BTreeMap<String, ProbedWrites> {
-        std::mem::take(&mut lock(&self.heard).news)
+        std::mem::take(&mut lock(&self.received).news)
     }
 
     /// The probe that has gone longest without a report, and for how long as of the last read. Considers only
     /// unresponsive probes that sent no final report.
     pub fn silent(&self) -> Option<(String, Duration)> {
-        let heard = lock(&self.heard);
-        let silent = heard.last.iter().map(|(probe, last)| (probe.clone(), heard.read.since(*last)));
-        silent.filter(|(_, silent)| *silent > SILENT_AFTER).max_by_key(|(_, silent)| *silent)
+        let received = lock(&self.received);
+        let silent = received.last.iter().map(|(probe, last)| (probe.clone(), received.read.since(*last)));
+        silent.filter(|(_, silent)| *silent > UNRESPONSIVE_AFTER).max_by_key(|(_, silent)| *silent)
     }
 
     /// Stops tracking the unresponsive probes.
-    pub fn give_up_the_silent(&self) {
-        let mut heard = lock(&self.heard);
-        let read = heard.read;
-        heard.last.retain(|_, last| read.since(*last) <= SILENT_AFTER);
+    pub fn forget_unresponsive(&self) {
+        let mut received = lock(&self.received);
+        let read = received.read;
+        received.last.retain(|_, last| read.since(*last) <= UNRESPONSIVE_AFTER);
     }
 }

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::earlier::OurProcesses;
+use super::known_restarts::StartedProcesses;
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
-use crate::observer::{Cadence, Observer, Sight};
-use crate::own_machine::is_own_machine;
+use crate::observer::{Cadence, Observer, PollResult};
+use crate::own_instance::is_own_instance;
 use crate::ports::{Clock, Fleet};
-use crate::survey::{Asking, survey_for, survey_planned};
+use crate::survey::{SurveyRequest, survey_for, survey_planned};
 use crate::update::action::Call;
 use crate::update::event::{Event, PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
@@ -26,32 +26,32 @@ use crate::{ClusterHandle, Neighbours};
 
 /// The interval between surveys, which matches how often a node's gossip changes. Missing data either appears on its
 /// own, or the request is rejected within a minute.
-const SURVEY_EVERY: Duration = Duration::from_secs(2);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The latest observations, and the background observer that produces them.
 #[derive(Default)]
 pub(crate) struct Observations {
-    eyes: Option<Observer>,
+    observer: Option<Observer>,
     pub watch: ClusterWatch,
     pub instances: BTreeMap<InstanceId, InstanceSeen>,
     pub fleet_trouble: Option<FleetTrouble>,
     /// The instance that this worker runs on, if it is one of the cluster's.
     pub own_instance: Option<InstanceId>,
     /// The node processes that this update started. Their recent start is expected.
-    begun: OurProcesses,
+    started: StartedProcesses,
     /// The node processes that earlier updates started, once loaded.
-    pub earlier: Option<BTreeSet<ProcessId>>,
+    pub earlier_processes: Option<BTreeSet<ProcessId>>,
     /// The disk that held each node's database before the node was stopped.
     disks: BTreeMap<NodeName, Disk>,
     /// The latest survey, which planning uses, and its time.
     survey: Option<(Moment, Survey)>,
     unanswered_since: Option<Moment>,
-    asking: JoinSet<Survey>,
+    running_survey: JoinSet<Survey>,
 }
 
 impl Observations {
     /// Starts to poll these nodes and instances, replacing any previous observer.
-    pub fn open_eyes(
+    pub fn start_observers(
         &mut self,
         nodes: BTreeMap<NodeName, Address>,
         instances: Vec<InstanceId>,
@@ -60,39 +60,39 @@ impl Observations {
     ) {
         self.watch = ClusterWatch::new(nodes.keys().cloned());
         self.disks.iter().for_each(|(node, disk)| self.watch.set_disk_before(node, Some(disk.clone())));
-        self.eyes = Some(Observer::new(nodes, instances, handle, clock));
+        self.observer = Some(Observer::new(nodes, instances, handle, clock));
     }
 
     /// Whether the observer is running.
-    pub fn are_open(&self) -> bool {
-        self.eyes.is_some()
+    pub fn is_observing(&self) -> bool {
+        self.observer.is_some()
     }
 
     /// Stops the observer and discards the observations, which would become stale.
     pub fn forget(&mut self) {
-        self.eyes = None;
+        self.observer = None;
         self.watch = ClusterWatch::default();
         self.instances.clear();
         self.fleet_trouble = None;
-        (self.survey, self.unanswered_since, self.asking) = Default::default();
+        (self.survey, self.unanswered_since, self.running_survey) = Default::default();
     }
 
     /// Waits for the next observation.
-    pub async fn next(&mut self) -> Option<Sight> {
-        match &mut self.eyes {
-            Some(eyes) => eyes.sights.recv().await,
+    pub async fn next(&mut self) -> Option<PollResult> {
+        match &mut self.observer {
+            Some(observer) => observer.results.recv().await,
             None => std::future::pending().await,
         }
     }
 
     /// Returns a queued observation without waiting.
-    pub fn waiting(&mut self) -> Option<Sight> {
-        self.eyes.as_mut().and_then(|eyes| eyes.sights.try_recv().ok())
+    pub fn waiting(&mut self) -> Option<PollResult> {
+        self.observer.as_mut().and_then(|observer| observer.results.try_recv().ok())
     }
 
     /// Tracks the process ids and disks that a recorded event names.
     pub fn folded(&mut self, recorded: &Recorded) {
-        self.begun.fold(recorded);
+        self.started.fold(recorded);
         let Body::Event(event) = &recorded.body else { return };
         if let Event::NodeSelected(selected) = &**event {
             // The node's disk is unknown until its stop is recorded.
@@ -107,22 +107,27 @@ impl Observations {
     }
 
     /// Applies one observation.
-    pub fn absorb(&mut self, sight: Sight, state: &State, fleet: &dyn Fleet) {
-        match sight {
-            Sight::Node(node, at, answer) => self.watch.absorb(&node, at, answer),
-            Sight::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
-            Sight::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
-            Sight::Projections(leader, status) => self.watch.absorb_projections(leader, status),
-            Sight::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
-            Sight::Age(node, process, at, ran_for) => {
+    pub fn absorb(&mut self, result: PollResult, state: &State, fleet: &dyn Fleet) {
+        match result {
+            PollResult::Node(node, at, answer) => self.watch.absorb(&node, at, answer),
+            PollResult::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
+            PollResult::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
+            PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),
+            PollResult::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
+            PollResult::Age(node, process, at, ran_for) => {
                 let comes_back = state.in_hand.as_ref().is_some_and(|hand| {
                     hand.node == node && hand.step.out_of_service() && hand.process_before != Some(process)
                 });
                 let is_ours = comes_back
-                    || self.begun.processes.iter().chain(self.earlier.iter().flatten()).any(|p| *p == process);
+                    || self
+                        .started
+                        .processes
+                        .iter()
+                        .chain(self.earlier_processes.iter().flatten())
+                        .any(|p| *p == process);
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
-            Sight::Instances(at, Ok(found)) => {
+            PollResult::Instances(at, Ok(found)) => {
                 // An instance that EC2 omits may still exist, so treat it as unobserved, not as gone.
                 let planned =
                     state.plan.iter().flat_map(|p| &p.members).map(|m| &m.instance).filter(|id| id.is_known());
@@ -131,14 +136,14 @@ impl Observations {
                 let missing = planned.filter(|id| !found.iter().any(|i| i.id == **id) && !gone(id));
                 let missing: Vec<&str> = missing.map(|id| id.as_str()).collect();
                 let trouble = (!missing.is_empty()).then(|| format!("EC2 did not return {}", missing.join(", ")));
-                self.describing_fails(at, trouble);
+                self.set_describe_error(at, trouble);
                 found.into_iter().for_each(|instance| self.absorb_instance(at, instance, fleet));
             }
-            Sight::Instances(at, Err(why)) => self.describing_fails(at, Some(why)),
+            PollResult::Instances(at, Err(why)) => self.set_describe_error(at, Some(why)),
         }
     }
 
-    fn describing_fails(&mut self, at: Moment, why: Option<String>) {
+    fn set_describe_error(&mut self, at: Moment, why: Option<String>) {
         let since = self.fleet_trouble.as_ref().map_or(at, |trouble| trouble.since);
         self.fleet_trouble = why.map(|why| FleetTrouble { why, since });
     }
@@ -146,7 +151,7 @@ impl Observations {
     fn absorb_instance(&mut self, at: Moment, instance: Instance, fleet: &dyn Fleet) {
         let id = instance.id.clone();
         let known = self.instances.get(&id).is_some_and(|seen| seen.instance.addresses().eq(instance.addresses()));
-        if !known && is_own_machine(fleet, &instance) == Some(true) {
+        if !known && is_own_instance(fleet, &instance) == Some(true) {
             self.own_instance = Some(id.clone());
         }
         match self.instances.entry(id) {
@@ -190,23 +195,23 @@ impl Observations {
 
     /// Polls the instances immediately, to observe the outcome of a call.
     pub fn after_call(&self) {
-        if let Some(eyes) = &self.eyes {
-            eyes.look_at_instances_now();
+        if let Some(observer) = &self.observer {
+            observer.poll_instances_now();
         }
     }
 
     /// Adapts the polling intervals to the current step, and marks the current node, whose restarts are expected.
     pub fn set_cadence(&mut self, state: &State) {
         self.watch.set_in_hand(state.in_hand.as_ref().map(|h| &h.node));
-        let Some(eyes) = &self.eyes else { return };
+        let Some(observer) = &self.observer else { return };
         let leader = self.watch.samples().leader().and_then(|(process, _)| {
             let own = self.watch.node(self.watch.node_of(process)?)?.last_own()?;
             Some((process, own.address.clone()))
         });
-        eyes.set_leader(leader);
+        observer.set_leader(leader);
         // Only an out-of-service node needs this fallback. No other node is touched unless EC2 describes all instances.
-        eyes.set_in_hand(state.in_hand.as_ref().filter(|h| h.step.out_of_service()).map(|h| &h.instance));
-        eyes.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
+        observer.set_current_instance(state.in_hand.as_ref().filter(|h| h.step.out_of_service()).map(|h| &h.instance));
+        observer.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
             // The update is waiting for an operator.
             None if state.stands_still() || state.parked.is_some() => Cadence::IDLE,
             // A recorded delay can last for hours, so poll EC2 less often.
@@ -231,7 +236,7 @@ impl Observations {
 
     /// Stores the result of the background survey, if it has finished.
     pub fn collect_survey(&mut self, now: Moment) {
-        while let Some(found) = self.asking.try_join_next() {
+        while let Some(found) = self.running_survey.try_join_next() {
             let found = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
             self.keep(found, now);
         }
@@ -258,9 +263,9 @@ impl Observations {
         now: Moment,
         handle: &ClusterHandle,
     ) {
-        let hopeful = self.unanswered_since.is_some() && self.unanswered_for(now) <= SURVEY_TIMEOUT;
-        let due = |at: Moment| at < outdated || hopeful && now.since(at) >= SURVEY_EVERY;
-        if !self.asking.is_empty() || self.survey.as_ref().is_some_and(|(at, _)| !due(*at)) {
+        let should_retry = self.unanswered_since.is_some() && self.unanswered_for(now) <= SURVEY_TIMEOUT;
+        let due = |at: Moment| at < outdated || should_retry && now.since(at) >= SURVEY_INTERVAL;
+        if !self.running_survey.is_empty() || self.survey.as_ref().is_some_and(|(at, _)| !due(*at)) {
             return;
         }
         let member = |m: &PlannedMember| {
@@ -275,29 +280,29 @@ impl Observations {
         // Skip the survey until every instance is described. No node is touched before then either.
         if let Some(members) = plan.members.iter().map(member).collect() {
             let handle = handle.clone();
-            self.asking.spawn(async move { survey_planned(&handle, &left_to_do, members).await });
+            self.running_survey.spawn(async move { survey_planned(&handle, &left_to_do, members).await });
         }
     }
 
     /// Surveys the cluster's members and their instances before planning, and starts to observe them.
-    pub async fn look_around(
+    pub async fn survey_unplanned(
         &mut self,
         handle: &ClusterHandle,
-        beside: &Neighbours,
+        neighbours: &Neighbours,
         clock: &Arc<dyn Clock>,
-        asked: Option<Asking<'_>>,
+        asked: Option<SurveyRequest<'_>>,
     ) {
-        let stands =
-            |(at, survey): &(Moment, Survey)| !survey.is_worth_another() || clock.now().since(*at) < SURVEY_EVERY;
-        if self.survey.as_ref().is_some_and(stands) {
+        let is_fresh =
+            |(at, survey): &(Moment, Survey)| !survey.is_worth_another() || clock.now().since(*at) < SURVEY_INTERVAL;
+        if self.survey.as_ref().is_some_and(is_fresh) {
             return;
         }
-        let found = survey_for(handle, beside, asked).await;
+        let found = survey_for(handle, neighbours, asked).await;
         let nodes: BTreeMap<NodeName, Address> =
             found.members.iter().map(|(n, m)| (n.clone(), m.address.clone())).collect();
         if !nodes.is_empty() && !self.watch.nodes().map(|(n, _)| n).eq(nodes.keys()) {
             let instances = found.members.values().map(|m| m.instance.id.clone()).collect();
-            self.open_eyes(nodes, instances, clock, handle);
+            self.start_observers(nodes, instances, clock, handle);
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));
         self.keep(found, clock.now());
