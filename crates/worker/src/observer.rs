@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::ClusterHandle;
 use super::perform::query_node;
+use crate::backoff;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
@@ -18,7 +19,7 @@ use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
 use crate::domain::watch::Answer;
 use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
-use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT, spread};
+use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 
 /// Polling intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,10 +70,6 @@ pub(super) enum PollResult {
 /// The interval for polling the leader's projections. A projection that fails to start after a leader change stays
 /// stopped.
 const PROJECTIONS_INTERVAL: Duration = Duration::from_secs(15);
-
-/// The maximum backoff for querying a node's uptime and disk. The first delay is only a second, because the next stop
-/// may be imminent.
-const START_EVERY: Duration = Duration::from_secs(15);
 
 /// The leader's process id and address.
 pub(super) type Leader = (ProcessId, Address);
@@ -227,7 +224,7 @@ impl NodePoller {
     /// Queries a process for its uptime at `at` and for its database disk, retrying until it responds. A node that
     /// starts without its data has no users yet, and denies these requests at first.
     async fn query_process(self, at: Moment, heard: MemberEntry, mut asks_age: bool) {
-        let (mut asks_disk, mut delay) = (true, Duration::from_secs(1));
+        let (mut asks_disk, mut delay) = (true, backoff::FIRST_PROCESS_QUERY_DELAY);
         loop {
             if asks_age && let Some(began) = query_node(&self.address, self.admin.process_start(&self.address)).await {
                 asks_age = false;
@@ -247,7 +244,7 @@ impl NodePoller {
                 return;
             }
             tokio::time::sleep(delay).await;
-            delay = (2 * delay).min(START_EVERY);
+            delay = backoff::next_process_query_delay(delay);
         }
     }
 }
@@ -317,11 +314,10 @@ async fn watch_instances(
             found,
             Err((CallClass::Retry | CallClass::Unknown | CallClass::Denied | CallClass::Unauthenticated, _))
         );
-        failures = if slow_down { (failures + 1).min(5) } else { 0 };
+        failures = if slow_down { (failures + 1).min(backoff::MAX_DESCRIBE_FAILURES) } else { 0 };
         _ = out.send(PollResult::Instances(clock.now(), found.map_err(|(_, why)| why))).await;
-        // The whole account shares EC2's rate limit, so callers that were throttled together must not retry together.
         let delay = match ids.all.first() {
-            Some(id) if failures > 0 => spread(now.instances * (1 + failures), id, failures),
+            Some(id) if failures > 0 => backoff::describe_delay(now.instances, id, failures),
             Some(_) | None => now.instances,
         };
         tokio::select! {

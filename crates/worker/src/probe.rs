@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use uuid::Uuid;
 
+use crate::backoff::PROBE_RETRY_DELAY;
 use crate::domain::ids::{Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
@@ -41,9 +42,6 @@ const LOST_AFTER: Duration = Duration::from_secs(10);
 
 /// The time allowed for connecting. Only the first write's wait beyond this counts as a write gap.
 const CONNECT_ALLOWANCE: Duration = Duration::from_secs(10);
-
-/// The delay after a failed probe call. The event store client has already retried for seconds.
-const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The event type that the probe writes.
 const PROBE_WRITTEN: &str = "ProbeWritten";

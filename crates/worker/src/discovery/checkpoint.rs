@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::STORE_RETRY_DELAY;
 use super::store_failure::GracePeriod;
+use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::{CHECKPOINT, CheckpointMoved, encode_record};
 use crate::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
 use crate::domain::time::Moment;

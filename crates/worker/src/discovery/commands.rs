@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ADMISSION_POLL_INTERVAL;
 use super::admissions::release;
 use super::store_failure::{GracePeriod, StoreFailure};
-use super::{ADMISSION_POLL_INTERVAL, STORE_RETRY_DELAY};
 use crate::aggregate::ResolvedSpec;
+use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::{Admissions, encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::Expected;

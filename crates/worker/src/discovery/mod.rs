@@ -29,10 +29,6 @@ pub(super) use self::store_failure::{GracePeriod, StoreFailure};
 /// The interval between polls of the admission streams. Each poll costs one small read per cluster.
 const ADMISSION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The delay before a failed event store call is retried. It is constant because the event store client has already
-/// retried for seconds with exponential backoff and jitter.
-const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
-
 /// The maximum number of streams whose last processed revision is cached (under 1 MB). A miss costs one extra read.
 const MAX_CACHED_STREAMS: usize = 10_000;
 

@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use super::{Driver, NextIteration};
 use crate::aggregate::Decision;
+use crate::backoff::AUDIT_RETRY_DELAY;
 use crate::domain::time::Moment;
 use crate::perform::perform;
 use crate::update::action::{Action, Call, CallOutcome, Warrant};
 use crate::update::audit::Violation;
 use crate::update::react::waiting;
-
-/// The delay before a failed audit is repeated with new observations. It matches the node polling interval of
-/// `Cadence::BUSY`.
-const AUDIT_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
 const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);

@@ -1,19 +1,14 @@
 //! Appends decided events, expecting exactly the folded revision. This concurrency check fences off other workers.
 
-use std::time::Duration;
-
 use uuid::Uuid;
 
 use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::aggregate::{Entry, NewEntry};
+use crate::backoff::{APPEND_RETRY_DELAY, REFUSED_RETRY_DELAY};
 use crate::domain::ids::Revision;
 use crate::ports::{AppendError, Expected};
 use crate::update::event::Event;
 use crate::update::limits::ACT_WINDOW;
-
-/// The delay after the event store refuses an append. Only an operator can fix that, but the delay is short because a
-/// node may be down.
-const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Driver {
     /// Appends one event of a released type.
@@ -73,7 +68,7 @@ impl Driver {
                 self.note_store_unavailable(sent).await;
                 // A read shows whether the append succeeded. An intent that is only found that way is not executed.
                 self.reading.invalidate();
-                NextIteration::Sleep(Duration::from_millis(200))
+                NextIteration::Sleep(APPEND_RETRY_DELAY)
             }
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 tracing::error!(%error, "the event store refused this update's events");
