@@ -1,4 +1,4 @@
-//! On-Demand Capacity Reservations: each of one place, open to every instance like the one for which it is made.
+//! On-Demand Capacity Reservations. Each is for one instance, and is open to any instance with matching attributes.
 
 use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::primitives::DateTime;
@@ -13,7 +13,7 @@ use crate::domain::ids::UpdateId;
 use crate::domain::instance::{FENCE_TAG, is_fence_of};
 use crate::ports::{Done, FleetError};
 
-/// States of a reservation that is there, or may come to be.
+/// The states of a reservation that exists or may become active.
 const THERE: [CapacityReservationState; 5] = [
     CapacityReservationState::Active,
     CapacityReservationState::Assessing,
@@ -22,21 +22,21 @@ const THERE: [CapacityReservationState; 5] = [
     CapacityReservationState::Pending,
 ];
 
-/// What an instance must share with a reservation to take its place.
+/// The attributes that an instance must share with a reservation to use it.
 struct PlaceKind {
     platform: String,
     zone: String,
     tenancy: String,
 }
 
-/// Reads that off an instance that takes places by itself.
+/// Reads those attributes from an instance. Fails if the instance would not use an open reservation automatically.
 fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<PlaceKind, FleetError> {
     let unfit = |why: &str| {
         let id = found.instance_id().unwrap_or_default();
-        let message = format!("no capacity can be held for {id}: {why}; ask again without held capacity");
+        let message = format!("cannot reserve capacity for {id}: {why}; resubmit without capacity reservations");
         ours("CreateCapacityReservation", "UnsupportedOperation", message)
     };
-    let placement = found.placement.as_ref().ok_or_else(|| unfit("EC2 does not say where it is"))?;
+    let placement = found.placement.as_ref().ok_or_else(|| unfit("EC2 did not return its placement"))?;
     let preference = found.capacity_reservation_specification.as_ref();
     let preference = preference.and_then(|s| s.capacity_reservation_preference.as_ref()).map(|p| p.as_str());
     if preference.is_some_and(|p| p != "open") {
@@ -51,8 +51,8 @@ fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<PlaceKind, FleetError> {
     }
     let (platform, zone) = (text(&found.platform_details), text(&placement.availability_zone));
     Ok(PlaceKind {
-        platform: platform.ok_or_else(|| unfit("EC2 does not say its platform"))?,
-        zone: zone.ok_or_else(|| unfit("EC2 does not say its zone"))?,
+        platform: platform.ok_or_else(|| unfit("EC2 did not return its platform"))?,
+        zone: zone.ok_or_else(|| unfit("EC2 did not return its zone"))?,
         tenancy: tenancy.to_owned(),
     })
 }
@@ -85,7 +85,7 @@ impl Ec2Fleet {
         }
     }
 
-    /// AWS has no filter by tag for them.
+    /// Lists an update's reservations. Tags are matched here, because this API has no tag filter.
     pub(super) async fn reserved_for(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
         let there = filter("state", THERE.iter().map(CapacityReservationState::as_str));
         let request = self.client().describe_capacity_reservations().filters(there);
@@ -95,7 +95,7 @@ impl Ec2Fleet {
             let found = found.map_err(|e| failed("DescribeCapacityReservations", e))?;
             let tag = found.tags().iter().find(|t| t.key() == Some(FENCE_TAG)).and_then(|t| text(&t.value));
             let Some(tag) = tag.filter(|tag| is_fence_of(tag, update)) else { continue };
-            let unreadable = || ours("DescribeCapacityReservations", "Unreadable", "one without id or type");
+            let unreadable = || ours("DescribeCapacityReservations", "Unreadable", "a reservation has no id or type");
             let id = text(&found.capacity_reservation_id).ok_or_else(unreadable)?;
             let instance_type = text(&found.instance_type).ok_or_else(unreadable)?;
             let is_free = found.available_instance_count.is_some_and(|free| free > 0)

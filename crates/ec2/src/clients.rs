@@ -1,4 +1,4 @@
-//! Clients of the SDK that can be made anew: one reads the profile once, so what a person renews there reaches only the next.
+//! Creates and renews the SDK client. A client reads the profile only once, so rotated credentials need a new client.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,69 +22,69 @@ use super::profile::OfProfile;
 use super::region;
 use crate::ports::{CallClass, FleetError};
 
-/// Time for one try of a read: EC2 answers within a second or two, and a call has time for two tries that do not.
+/// The timeout for one read attempt. EC2 responds within a second or two, and a call has time for two timeouts.
 const READ_TRY_TIME: Duration = Duration::from_secs(4);
-/// Tries of a read, by the SDK: what it refuses at once is tried again within the call, and what lasts is the observer's.
+/// The SDK's maximum attempts for a read. These cover brief failures; the worker's observer retries lasting ones.
 const READ_TRIES: u32 = 3;
-/// Rest before the second of them, about; it doubles.
+/// The SDK's initial backoff between read attempts, which doubles and has jitter.
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);
-/// The shortest time between two clients: refused credentials are seldom renewed at once.
+/// The minimum interval between client renewals, because rejected credentials are rarely replaced immediately.
 const RENEWED_EVERY: Duration = Duration::from_secs(10);
-/// Names another endpoint for EC2 alone.
+/// The environment variable that overrides the endpoint for EC2 only.
 const ENDPOINT_OF_EC2: &str = "AWS_ENDPOINT_URL_EC2";
 
-/// Where a client's credentials, and all that is not configured, are looked for.
+/// Creates the loader for credentials and for any setting that is not configured explicitly.
 pub(super) type Source = Box<dyn Fn() -> ConfigLoader + Send + Sync>;
 
-/// The client in use, and what the next one is made from.
+/// The current client, and the settings from which the next one is created.
 pub(super) struct Ec2Clients {
     config: AwsConfig,
     source: Source,
-    /// Whether the EC2 that is asked is on this machine.
+    /// Whether the EC2 endpoint is on loopback.
     pub(super) moved: bool,
     current: Mutex<CurrentClient>,
 }
 
 struct CurrentClient {
     client: Client,
-    /// Whether its credentials were refused.
+    /// Whether EC2 rejected this client's credentials.
     refused: bool,
-    /// When it took another's place.
+    /// When this client replaced the previous one.
     renewed: Option<Instant>,
 }
 
 impl Ec2Clients {
-    /// Makes the first client.
+    /// Creates the first client.
     ///
     /// # Errors
-    /// No region is found, or what is found is none, with the remedy in the message.
+    /// Fails if the region is missing or invalid. The message includes the remedy.
     pub(super) async fn new(mut config: AwsConfig, source: Source) -> Result<Self, FleetError> {
         let shared = load(&config, &source).await;
         let Some(region) = shared.region() else {
             return Err(ours(
                 "LoadConfiguration",
                 "NoRegion",
-                "no AWS region is configured, and no metadata service tells one; name it in the cluster's `aws` section, in AWS_REGION or in \
+                "no AWS region is configured, and the metadata service did not provide one; set it in the cluster's `aws` section, in AWS_REGION or in \
                  the profile",
             ));
         };
         let named =
             config.endpoint.clone().or_else(|| std::env::var(ENDPOINT_OF_EC2).ok().filter(|url| !url.is_empty()));
         let endpoint = named.as_deref().or(shared.endpoint_url());
-        // Elsewhere than at AWS, regions may have any name.
+        // A custom endpoint may use any region name.
         if endpoint.is_none() && !region::may_be_one(region.as_ref()) {
             let place =
                 if config.region.is_some() { "the cluster's `aws` section" } else { "AWS_REGION or the profile" };
             return Err(ours("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
         }
         let moved = endpoint.is_some_and(is_this_machine);
-        // Found once, it is not looked for again.
+        // Pin the region, so that renewed clients do not resolve it again.
         config.region = Some(region.to_string());
         let client = client(&config, shared).await;
         Ok(Self { config, source, moved, current: Mutex::new(CurrentClient { client, refused: false, renewed: None }) })
     }
 
-    /// The region that they call.
+    /// The resolved region.
     pub(super) fn region(&self) -> Option<&str> {
         self.config.region.as_deref()
     }
@@ -98,7 +98,8 @@ impl Ec2Clients {
         self.current().client.clone()
     }
 
-    /// The client in use; where its credentials were refused, and none was made just now, a new one, which reads the profile again.
+    /// Returns the current client, first recreating it from the profile if its credentials were rejected and a renewal
+    /// is due.
     pub(super) async fn renewed(&self) -> Client {
         let is_due = {
             let mut current = self.current();
@@ -109,14 +110,14 @@ impl Ec2Clients {
             is_due
         };
         if is_due {
-            tracing::info!("EC2's client is made anew, since its credentials were refused");
+            tracing::info!("recreating the EC2 client because its credentials were rejected");
             let renewed = client(&self.config, load(&self.config, &self.source).await).await;
             self.current().client = renewed;
         }
         self.get()
     }
 
-    /// Takes note of an answer that the credentials were refused.
+    /// Marks the client for renewal if the error shows that its credentials were rejected.
     pub(super) fn heard(&self, error: &FleetError) {
         if error.class == CallClass::Unauthenticated {
             self.current().refused = true;
@@ -167,8 +168,8 @@ async fn client(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Client
     Client::from_conf(builder.build())
 }
 
-/// Whether a URL leads to this very machine, where a simulation listens. Whatever else it names may be AWS: that has a domain for each partition,
-/// and people have proxies and names of their own before it.
+/// Whether a URL points to loopback, where a simulator listens. Any other host may be real AWS, because each partition
+/// has its own domain and users add proxies and private names.
 pub(super) fn is_this_machine(url: &str) -> bool {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What EC2's answers say of instances and types, in our words.
+//! Converts EC2's descriptions of instances and instance types to domain types.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,13 @@ use aws_sdk_ec2::types;
 use super::fleet::text;
 use crate::domain::instance::{InstanceDetails, RESERVED_ONLY, TypeDetails, UEFI_PREFERRED};
 
-/// Owner of addresses that a stop takes away; an Elastic IP has the account for owner.
+/// The owner of auto-assigned public addresses, which a stop releases. An Elastic IP is owned by the account.
 const AMAZON: &str = "amazon";
 
 pub(super) fn instance(found: &types::Instance) -> InstanceDetails {
     let interfaces = found.network_interfaces();
     let public_ip = text(&found.public_ip_address);
-    // Another interface, or another of its addresses, may have an address of its own.
+    // Other interfaces and secondary addresses can have their own public addresses, so match the association.
     let associations = interfaces.iter().flat_map(|i| {
         let of_addresses = i.private_ip_addresses().iter().filter_map(|a| a.association.as_ref());
         i.association.as_ref().into_iter().chain(of_addresses)
@@ -34,7 +34,7 @@ pub(super) fn instance(found: &types::Instance) -> InstanceDetails {
     });
     let mappings = found.block_device_mappings().iter();
     let tags = found.tags().iter();
-    // An image that boots either way outranks what the instance was started with, which its next type need not support.
+    // Prefer the image's `uefi-preferred` to the current boot mode, which the next type then need not support.
     let of_image = found.boot_mode.as_ref().map(|m| m.as_str().to_owned());
     let current = found.current_instance_boot_mode.as_ref().map(|m| m.as_str().to_owned());
     let either = of_image.clone().filter(|m| m == UEFI_PREFERRED);

@@ -1,4 +1,4 @@
-//! [`Fleet`] over the AWS SDK.
+//! Implements [`Fleet`] with the AWS SDK.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -25,17 +25,17 @@ use crate::domain::inspection::Inspection;
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
 use crate::ports::{CallClass, Done, Fleet, FleetError, Wanted};
 
-/// Time for one call, the SDK's own repeats of it (reads only) and a look-up of credentials included. EC2 answers within a
-/// second or two; a call that changes something must have ended before its window is taken to be over.
+/// The timeout for one call, including the SDK's retries (of reads only) and fetching credentials. EC2 responds within
+/// a second or two. A mutating call must have ended before the worker considers its time window closed.
 pub(super) const CALL_TIME: Duration = Duration::from_secs(10);
-/// Time for a connection: another region is a third of a second away, so that two lost packets are made up for.
+/// The connection timeout. It allows for two lost packets to a region a third of a second away.
 pub(super) const CONNECT_TIME: Duration = Duration::from_secs(3);
-/// States in which an instance can still become a node again.
+/// The states of an instance that is not being terminated.
 const LASTING: [&str; 4] = ["pending", "running", "stopping", "stopped"];
 
-/// The instances of one account and region, by EC2's API.
+/// A client for the EC2 instances of one account and region.
 ///
-/// Reads are repeated by the SDK; calls that change something are sent once, since each repeat needs an intent of its own.
+/// The SDK retries reads. Mutating calls are sent once, because each retry needs its own recorded intent.
 #[derive(Clone, Debug)]
 pub struct Ec2Fleet {
     clients: Arc<Ec2Clients>,
@@ -43,16 +43,16 @@ pub struct Ec2Fleet {
 }
 
 impl Ec2Fleet {
-    /// Finds region and credentials, and makes a client. Credentials are fetched at the first call:
-    /// [`check_credentials`](Self::check_credentials) makes one.
+    /// Resolves the region and creates a client. Credentials are fetched on the first call, such as
+    /// [`check_credentials`](Self::check_credentials).
     ///
     /// # Errors
-    /// No region is found, with the remedy in the message.
+    /// Fails if the region is missing or invalid. The message includes the remedy.
     pub async fn connect(config: AwsConfig) -> Result<Self, FleetError> {
         Self::with_source(config, Box::new(|| aws_config::defaults(BehaviorVersion::latest()))).await
     }
 
-    /// [`connect`](Self::connect), with something beside the SDK's own chain.
+    /// Like [`connect`](Self::connect), with a custom configuration loader.
     pub(super) async fn with_source(config: AwsConfig, source: Source) -> Result<Self, FleetError> {
         Ok(Self { clients: Arc::new(Ec2Clients::new(config, source).await?), own: OwnMachine::default() })
     }
@@ -61,25 +61,25 @@ impl Ec2Fleet {
         self.clients.get()
     }
 
-    /// Whether an EC2 on this very machine is asked: then the instances are simulated ones, on which nothing runs.
+    /// Whether the EC2 endpoint is on loopback. If so, the instances are simulated and no worker runs on them.
     pub fn is_moved(&self) -> bool {
         self.clients.moved
     }
 
-    /// The same instances, of which this process runs on that one.
+    /// Sets the identity of the machine that this process runs on.
     pub fn running_on(self, own: OwnMachine) -> Self {
         Self { own, ..self }
     }
 
-    /// Whether there are credentials that may describe instances: a dry run, which reads nothing. It proves nothing about the
-    /// calls that change something.
+    /// Checks with a dry run that the credentials may describe instances. This proves nothing about mutating calls.
     ///
     /// # Errors
-    /// As of any call; [`CallClass::Denied`] or [`CallClass::Unauthenticated`], with a remedy, where rights or credentials are missing.
+    /// Fails like any call. Missing permissions or credentials give [`CallClass::Denied`] or
+    /// [`CallClass::Unauthenticated`], with a remedy.
     pub async fn check_credentials(&self) -> Result<(), FleetError> {
         match self.client().describe_instances().dry_run(true).send().await {
             Ok(_) => Ok(()),
-            // The answer of a dry run that would have succeeded is an error.
+            // EC2 reports a successful dry run as an error.
             Err(e) if e.code() == Some("DryRunOperation") => Ok(()),
             Err(e) => Err(failed("DescribeInstances", e)),
         }
@@ -89,8 +89,8 @@ impl Ec2Fleet {
     async fn matching(&self, ids: &[InstanceId], filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
         let ids = (!ids.is_empty()).then(|| ids.iter().map(|id| id.0.clone()).collect());
         let filters = (!filters.is_empty()).then_some(filters);
-        // Here alone: whatever was refused, instances are described before anything else is done, and a call that changes something has no
-        // time for it.
+        // Renew the client only here. Instances are always described before any other call, and a mutating call has no
+        // time for a renewal.
         let ec2 = self.clients.renewed().await;
         let request = ec2.describe_instances().set_instance_ids(ids).set_filters(filters);
         let mut reservations = request.into_paginator().items().send();
@@ -106,7 +106,7 @@ impl Ec2Fleet {
         Ok(instances)
     }
 
-    /// What is there after a call that said `IncorrectInstanceState`: perhaps what was wanted all along.
+    /// Treats `IncorrectInstanceState` as success if the instance is already in the wanted state.
     async fn already(
         &self,
         error: FleetError,
@@ -120,14 +120,14 @@ impl Ec2Fleet {
             Ok(found) if found.iter().any(|i| i.id == *id && wanted(i)) => Ok(Done { request_id: error.request_id }),
             Ok(_) => Err(error),
             Err(look) => {
-                tracing::debug!(%look, "no look at the instance after a refusal");
+                tracing::debug!(%look, "cannot describe the instance after a refused call");
                 Err(error)
             }
         }
     }
 }
 
-/// For calls that change something: one try, and its time.
+/// The configuration for mutating calls: a single attempt with the full timeout.
 pub(super) fn once() -> aws_sdk_ec2::config::Builder {
     let time_outs = TimeoutConfig::builder()
         .connect_timeout(CONNECT_TIME)
@@ -146,7 +146,7 @@ pub(super) fn filter(name: &str, values: impl IntoIterator<Item = impl AsRef<str
     Filter::builder().name(name).set_values(Some(values)).build()
 }
 
-/// A filter's value taken by the letter: `*` and `?` would match anything, and so somebody else's instance.
+/// Escapes the wildcards `*` and `?` in a filter value, which could otherwise match unrelated instances.
 fn literal(value: &str) -> String {
     value.chars().flat_map(|c| matches!(c, '*' | '?' | '\\').then_some('\\').into_iter().chain([c])).collect()
 }
@@ -202,7 +202,7 @@ pub(super) fn ours(call: &str, code: &str, message: impl Into<String>) -> FleetE
     }
 }
 
-/// An SDK error as ours: EC2's code if it sent one, else what stopped the call on its way.
+/// Converts an SDK error, using EC2's error code if there is one and a code for the transport failure otherwise.
 pub(super) fn failed<E>(call: &str, error: SdkError<E>) -> FleetError
 where
     E: Error + ProvideErrorMetadata + 'static,
@@ -227,13 +227,13 @@ where
             (code, format!("no usable AWS credentials: {shown}; check the profile, the role and the environment"))
         }
         None if is_timeout(&error) => ("Timeout", shown),
-        // As where AWS has no such region.
+        // This happens, for example, when the region does not exist.
         None if shown.contains("dns error") => (
             "Unreachable",
-            format!("EC2's name cannot be looked up; check the region, and this machine's DNS: {shown}"),
+            format!("cannot resolve the EC2 endpoint; check the region and this machine's DNS: {shown}"),
         ),
         None => match (&error, status) {
-            // Without a code, the status must do: what the server broke, it may mend.
+            // Without an error code, classify by HTTP status. A server error may be temporary.
             (_, Some(500..)) => ("ServiceUnavailable", shown),
             (_, Some(401 | 403)) => ("AccessDenied", shown),
             (SdkError::ServiceError(_), _) => ("NoCode", shown),
@@ -263,7 +263,7 @@ fn is_timeout<E: Error + 'static>(error: &SdkError<E>) -> bool {
     matches!(error, SdkError::TimeoutError(_)) || matches!(error, SdkError::DispatchFailure(d) if d.is_timeout())
 }
 
-/// Our code for a call that found no credentials: ours to retry if the provider was only slow or unwell.
+/// The error code for a failure to load credentials. It is retryable if the provider was only slow or unavailable.
 fn credentials_problem(error: &(dyn Error + 'static)) -> Option<&'static str> {
     let problem = sources(error).find_map(|e| e.downcast_ref::<CredentialsError>())?;
     let refused_by_sts = sources(problem).find_map(|e| e.downcast_ref::<SdkError<AssumeRoleError>>());
@@ -301,12 +301,12 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        // Without ids EC2 describes all there are.
+        // Without ids, EC2 would describe every instance.
         if ids.is_empty() {
             return Ok(Vec::new());
         }
         match self.matching(ids, Vec::new()).await {
-            // One unknown id fails the whole call; as a filter it just matches nothing.
+            // One unknown id fails the whole call, whereas in a filter it just matches nothing.
             Err(e) if e.code == "InvalidInstanceID.NotFound" => {
                 self.matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await
             }
@@ -333,7 +333,7 @@ impl Fleet for Ec2Fleet {
             Wanted::Tag { key, values } => vec![filter(&format!("tag:{key}"), values)],
         };
         let mut found: Vec<Instance> = Vec::new();
-        // Filters of one call must all match, and here one is enough: a call each.
+        // EC2 combines the filters of one call with AND. These are alternatives, so each needs its own call.
         for one in filters {
             for instance in self.matching(&[], vec![one, lasting.clone()]).await? {
                 if !found.iter().any(|f| f.id == instance.id) {
@@ -430,7 +430,7 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
-        // Given with its value, another's tag is not removed.
+        // Passing the value ensures that another update's tag is not deleted.
         let request = self.client().delete_tags().resources(id.as_str()).tags(fence_tag(value));
         match request.customize().config_override(once()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),

@@ -1,4 +1,5 @@
-//! What else can be asked of EC2 about instances: attributes, events, volumes, and rights by dry runs. Nothing here changes anything.
+//! Read-only EC2 queries for the preflight checks: instance attributes, scheduled events, volumes, and permissions,
+//! which are checked with dry runs.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -12,10 +13,10 @@ use crate::domain::inspection::{
     Attributes, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
 };
 
-/// A value that no update writes: should a dry run be taken for the call, nobody's tag is removed.
+/// A tag value that no update writes, so that a dry run executed by mistake cannot delete a real tag.
 const NO_UPDATE: &str = "dry-run";
 
-/// Instances to which something is done, and the types that each may be started with.
+/// The instances that the update changes, and the types that each may be started with.
 type Touched<'a> = BTreeMap<&'a InstanceId, &'a Vec<InstanceType>>;
 
 impl Ec2Fleet {
@@ -29,7 +30,7 @@ impl Ec2Fleet {
             attributes.insert(id.clone(), self.attributes(id).await);
         }
         let mut rights = BTreeMap::new();
-        // What is only looked at need not be allowed.
+        // Instances that are only observed need no permission to be changed.
         let touched: Touched<'_> = instances.iter().filter(|(_, types)| !types.is_empty()).collect();
         if !touched.is_empty() {
             for verb in IamAction::ALL {
@@ -46,7 +47,7 @@ impl Ec2Fleet {
 
     async fn attributes(&self, id: &InstanceId) -> Attributes {
         let ask = |name| self.client().describe_instance_attribute().instance_id(id.as_str()).attribute(name).send();
-        let none = |what: &str| Unanswered::silent(format!("EC2 does not say {what} of {id}"));
+        let none = |what: &str| Unanswered::silent(format!("EC2 did not return {what} for {id}"));
         let stop_protected = match ask(InstanceAttributeName::DisableApiStop).await {
             Ok(found) => found.disable_api_stop.and_then(|a| a.value).ok_or_else(|| none("disableApiStop")),
             Err(e) => Err(failed("DescribeInstanceAttribute", e).into()),
@@ -85,7 +86,7 @@ impl Ec2Fleet {
         let mut volumes = Vec::new();
         while let Some(found) = pages.next().await {
             let found = found.map_err(|e| failed("DescribeVolumes", e))?;
-            let unnamed = || "an encryption key that EC2 does not name".to_owned();
+            let unnamed = || "an encryption key that EC2 did not identify".to_owned();
             for instance in found.attachments().iter().filter_map(|a| text(&a.instance_id)) {
                 volumes.push(Volume {
                     id: found.volume_id.clone().unwrap_or_default(),
@@ -99,7 +100,7 @@ impl Ec2Fleet {
         Ok(volumes)
     }
 
-    /// A dry run for all of them. `None` where there is nothing to try.
+    /// Checks one permission with a dry run on all the instances. Returns `None` if there is nothing to check.
     async fn right(&self, verb: IamAction, instances: &Touched<'_>) -> Option<Right> {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
         let ec2 = self.client();
@@ -121,8 +122,8 @@ impl Ec2Fleet {
         })
     }
 
-    /// Dry runs with each type that each instance may be given, of which the worst answer counts: a policy may be bound to the type. `None`
-    /// where none is to be given.
+    /// Runs a dry run for each instance and candidate type, because a policy can restrict the type, and returns the
+    /// worst result. Returns `None` if no instance changes its type.
     async fn right_to_modify(&self, instances: &Touched<'_>) -> Option<Right> {
         let mut worst = None;
         let changed = instances.iter().filter(|(_, types)| types.len() > 1);
@@ -144,14 +145,14 @@ impl Ec2Fleet {
     }
 }
 
-/// The answer of a dry run that would have succeeded is an error.
+/// Interprets the response to a dry run. EC2 reports success as the error `DryRunOperation`.
 fn judged<T, E>(verb: IamAction, answer: Result<T, SdkError<E>>) -> Right
 where
     E: Error + ProvideErrorMetadata + 'static,
 {
     match answer {
         Ok(_) => Right::Unknown(Unanswered::silent(format!(
-            "a dry run of {verb} was answered as if it had been carried out"
+            "a dry run of {verb} returned success instead of DryRunOperation"
         ))),
         Err(e) if e.code() == Some("DryRunOperation") => Right::Allowed,
         Err(e) => Unanswered::from(failed(verb.action(), e)).into(),

@@ -1,4 +1,4 @@
-//! The EC2 adapter: the only place that says `aws_`. Nothing of the SDK leaves it.
+//! The EC2 adapter: the only crate that uses the AWS SDK. It exposes no SDK types.
 
 use esdb_rollout_core::{domain, ports};
 
@@ -18,15 +18,16 @@ pub use crate::domain::ec2::classify;
 pub use fleet::Ec2Fleet;
 pub use own::{OwnMachine, own_machine};
 
-/// Where and as whom EC2 is called. What is absent comes from the SDK's own chain: environment, profile, container, instance.
+/// The region, identity and endpoint for EC2 calls. Unset values come from the SDK's default chain: environment,
+/// profile, container, instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AwsConfig {
     /// Region, such as `eu-west-1`.
     pub region: Option<String>,
-    /// Profile of the shared configuration files. Its credentials and region outrank those of the environment.
+    /// A profile in the shared configuration files. Its credentials and region override the environment's.
     pub profile: Option<String>,
     /// Role to assume with the credentials found.
     pub role_arn: Option<String>,
-    /// URL to call in place of EC2's, for tests and private endpoints. Outranks `AWS_ENDPOINT_URL_EC2`; STS is not moved.
+    /// A custom EC2 endpoint URL, for tests and private endpoints. Overrides `AWS_ENDPOINT_URL_EC2`. STS is unaffected.
     pub endpoint: Option<String>,
 }

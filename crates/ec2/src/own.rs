@@ -1,4 +1,4 @@
-//! The instance that this process runs on, as its metadata service says, or its firmware.
+//! Identifies the instance that this process runs on, from the instance metadata service or the firmware.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,24 +7,24 @@ use aws_config::imds::Client;
 
 use crate::domain::ids::InstanceId;
 
-/// Time for a connection and for an answer: the service is in the machine itself and answers within milliseconds.
+/// The timeout for connecting and for each response. The service is local, and responds in milliseconds.
 const ANSWER_TIME: Duration = Duration::from_millis(700);
-/// Time for both of its answers, the token and the id.
+/// The total timeout for fetching the token and the instance id.
 const TIME: Duration = Duration::from_secs(2);
-/// Forbids to ask, for every AWS tool.
+/// The standard AWS environment variable that disables the metadata service.
 const DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
 
-/// Where Linux shows what the firmware says of the machine, in containers too.
+/// The directory in which Linux exposes the firmware's DMI data, including inside containers.
 const FIRMWARE: &str = "/sys/devices/virtual/dmi/id";
-/// Whom an instance of the Nitro system names as its vendor.
+/// The DMI vendor of a Nitro instance.
 const VENDOR: &str = "Amazon EC2";
 
-/// What this process knows of the machine that it runs on.
+/// The identity of the machine that this process runs on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnMachine {
-    /// The instance that it is.
+    /// The machine's instance id, if known.
     pub instance: Option<InstanceId>,
-    /// Whether it is some instance of EC2.
+    /// Whether the machine is an EC2 instance, even if its id is unknown.
     pub is_of_ec2: bool,
 }
 
@@ -34,8 +34,8 @@ impl From<InstanceId> for OwnMachine {
     }
 }
 
-/// Asks the metadata service (version 2) for the id of the instance that this process runs on; and where nobody answers in time, as outside of
-/// EC2, and in a container with a network of its own whose instance lets such answers travel one hop only, the firmware.
+/// Identifies this machine through the instance metadata service (IMDSv2), falling back to the firmware. The service is
+/// unreachable outside EC2, and from a container with its own network if the instance's hop limit is 1.
 pub async fn own_machine() -> OwnMachine {
     let disabled = std::env::var(DISABLED).is_ok_and(|value| value.eq_ignore_ascii_case("true"));
     let told = if disabled { None } else { ask(&patient(Client::builder()).build()).await };
@@ -45,13 +45,13 @@ pub async fn own_machine() -> OwnMachine {
     }
 }
 
-/// What the firmware says: of Nitro it names the vendor, and the instance's id as the tag of its board.
+/// Reads the DMI data. On a Nitro instance, the board's asset tag is the instance id.
 pub(super) async fn by_firmware(directory: &Path) -> OwnMachine {
     let read = |name: &'static str| async move {
         match tokio::fs::read_to_string(directory.join(name)).await {
             Ok(text) => text.trim().to_owned(),
             Err(error) => {
-                tracing::debug!(%error, name, "the firmware says nothing of the machine");
+                tracing::debug!(%error, name, "cannot read the firmware's DMI data");
                 String::new()
             }
         }
@@ -76,7 +76,7 @@ pub(super) async fn ask(client: &Client) -> Option<InstanceId> {
     match tokio::time::timeout(TIME, client.get("/latest/meta-data/instance-id")).await {
         Ok(Ok(id)) => Some(String::from(id)).filter(|id| id.starts_with("i-")).map(InstanceId),
         Ok(Err(error)) => {
-            tracing::debug!(%error, "no metadata service says on which instance this process runs");
+            tracing::debug!(%error, "cannot get the instance id from the metadata service");
             None
         }
         Err(_) => None,

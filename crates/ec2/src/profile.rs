@@ -1,15 +1,15 @@
-//! Credentials of a profile that is named. The SDK's chain asks the environment first, whatever the profile: keys that stand there for one account
-//! would then stop instances of another, where private networks overlap.
+//! Gives a configured profile's credentials precedence. The SDK's default chain prefers environment variables even when
+//! a profile is named. If private networks overlap, such keys could stop instances in the wrong account.
 
 use aws_config::profile::{self, ProfileFileCredentialsProvider};
 use aws_config::provider_config::ProviderConfig;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider, future};
 
-/// The default one is there without being written down.
+/// The default profile, which need not be defined in any file.
 const DEFAULT: &str = "default";
 
-/// A profile's own credentials; those of the chain where it names none, as one that only says the region.
+/// Provides a profile's credentials, or the default chain's if the profile has none (for example, only a region).
 #[derive(Debug)]
 pub(super) struct OfProfile {
     name: String,
@@ -21,7 +21,7 @@ pub(super) struct OfProfile {
 impl OfProfile {
     pub(super) async fn new(name: &str, config: &ProviderConfig, chain: Option<SharedCredentialsProvider>) -> Self {
         let (files, of) = (Default::default(), Some(name.to_owned().into()));
-        // Files that cannot be read are told of by the provider.
+        // Unreadable files count as defining the profile, so that the provider reports the real error.
         let is_defined = profile::load(&Default::default(), &Default::default(), &files, of)
             .await
             .map_or(true, |profiles| profiles.get_profile(name).is_some());
@@ -35,7 +35,7 @@ impl OfProfile {
             return Err(CredentialsError::invalid_configuration(found));
         }
         match (self.own.provide_credentials().await, &self.chain) {
-            // Whatever is wrong with credentials that it names has a source.
+            // An error without a source means that the profile has no credentials, not that they are invalid.
             (Err(error @ CredentialsError::CredentialsNotLoaded(_)), Some(chain))
                 if std::error::Error::source(&error).is_none() =>
             {

@@ -1,6 +1,6 @@
-//! Regions as people write them.
+//! Validates region codes, and suggests the intended one for a mistyped region.
 
-/// Places by which AWS calls its regions, in small letters.
+/// The lowercase location names of AWS regions, with their codes.
 const PLACES: [(&str, &str); 38] = [
     ("cape town", "af-south-1"),
     ("hong kong", "ap-east-1"),
@@ -42,7 +42,7 @@ const PLACES: [(&str, &str); 38] = [
     ("sovereign cloud", "eusc-de-east-1"),
 ];
 
-/// Whether AWS may call a region so: letters, a direction, a number. Which there are is not asked, since new ones come.
+/// Whether the text has the form of a region code: words, then a number. No list is checked, because AWS adds regions.
 pub(super) fn may_be_one(text: &str) -> bool {
     let is_word = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_lowercase())
@@ -56,7 +56,7 @@ pub(super) fn may_be_one(text: &str) -> bool {
     }
 }
 
-/// The region that was meant by something that is none: one in other letters, one of its zones, or the place where it is.
+/// Guesses the intended region from a misformatted code, a zone name or a location name.
 fn meant(text: &str) -> Option<String> {
     let text = text.trim().to_lowercase();
     let place = PLACES.iter().find(|(place, _)| text.contains(place)).map(|(_, region)| (*region).to_owned());
@@ -67,12 +67,12 @@ fn meant(text: &str) -> Option<String> {
     })
 }
 
-/// What is wrong with something that is none, and what to write where.
+/// The error message for an invalid region. `place` names the setting to correct.
 pub(super) fn refusal(text: &str, place: &str) -> String {
     let found =
-        if text.trim().is_empty() { "the region is empty".into() } else { format!("`{text}` is no region of AWS") };
+        if text.trim().is_empty() { "the region is empty".into() } else { format!("`{text}` is not an AWS region") };
     let wanted = meant(text).unwrap_or_else(|| "its code, such as eu-west-1,".into());
-    format!("{found}; write {wanted} in {place}")
+    format!("{found}; set {wanted} in {place}")
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
             (" eu-west-1\n", Some("eu-west-1")),
             ("'eu-west-1'", Some("eu-west-1")),
             ("eu west 1", Some("eu-west-1")),
-            // A zone, one of a city, and one at a carrier's.
+            // An Availability Zone, a Local Zone and a Wavelength Zone.
             ("eu-west-1a", Some("eu-west-1")),
             ("us-west-2-lax-1a", Some("us-west-2")),
             ("us-east-1-wl1-bos-wlz-1", Some("us-east-1")),

@@ -1,4 +1,4 @@
-//! The real SDK over loopback, against a server of a few lines that speaks EC2's Query protocol.
+//! Tests the adapter with the real SDK, against a minimal loopback server for EC2's Query protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use axum::{Form, Router};
 
 type Parameters = BTreeMap<String, String>;
 
-/// What the server does with call number `n` (from 0) of this form: status and body.
+/// Returns the status and body for call number `n` (from 0) of an action.
 type Answer = fn(usize, &Parameters) -> (u16, String);
 
 #[derive(Clone)]
@@ -136,7 +136,7 @@ async fn describe_maps_every_field() {
     assert_eq!(calls.lock().unwrap().len(), 1, "no ids must not mean all instances");
 }
 
-/// An instance with two interfaces, of which the second has an Elastic IP, and more addresses than its primary one.
+/// An instance with a secondary private address on its first interface, and an Elastic IP on its second.
 fn with_two_interfaces() -> String {
     let interface = |addresses: &str, v6: &str, public: &str, owner: &str| {
         let item = |ip: &str| format!("<item><privateIpAddress>{ip}</privateIpAddress></item>");
@@ -198,22 +198,22 @@ async fn rights_are_tried_with_each_type_and_any_denial_denies() {
     assert!(matches!(right(IamAction::Modify), Right::Denied(why) if why.contains("i-1 as r6i.large")));
     assert_eq!((right(IamAction::Tag), right(IamAction::Untag)), (&Right::Allowed, &Right::Allowed));
     assert!(found.attributes[&id("i-1")].stop_protected.as_ref().is_err_and(|e| e.may_pass()));
-    // What may not be asked will not be answered for asking again.
+    // A denied read is permanent, so a retry cannot help.
     assert!(found.volumes.as_ref().unwrap().as_ref().is_err_and(|e| !e.may_pass()));
     assert!(
         calls.lock().unwrap().iter().filter(|c| !c["Action"].starts_with("Describe")).all(|c| c["DryRun"] == "true")
     );
     let already = calls.lock().unwrap().len();
     let some = fleet.inspect(&BTreeMap::from([(id("i-1"), vec![]), (id("i-2"), vec!["m6i.large".into()])])).await;
-    assert!(!some.rights.contains_key(&IamAction::Modify), "no type is to be given");
-    assert_eq!(some.attributes.len(), 2, "all are looked at");
+    assert!(!some.rights.contains_key(&IamAction::Modify), "no instance changes its type");
+    assert_eq!(some.attributes.len(), 2, "all instances are inspected");
     let made = calls.lock().unwrap()[already..].to_vec();
     let dry: Vec<&Parameters> = made.iter().filter(|c| c.contains_key("DryRun")).collect();
     let tried: BTreeSet<&str> = dry.iter().map(|c| c["Action"].as_str()).collect();
     assert_eq!(tried.len(), 5, "{tried:?}");
     for call in dry {
         let named: Vec<&str> = call.iter().filter(|(k, _)| k.contains("Id.")).map(|(_, v)| v.as_str()).collect();
-        assert_eq!(named, ["i-2"], "rights are tried where something is done: {call:?}");
+        assert_eq!(named, ["i-2"], "permissions are checked only for changed instances: {call:?}");
     }
     assert!(fleet.inspect(&BTreeMap::from([(id("i-1"), vec![])])).await.rights.is_empty());
 }
@@ -397,7 +397,7 @@ async fn a_closed_port_and_a_silent_one() {
     drop(listener);
     let error = fleet(&endpoint).await.stop(&id("i-1")).await.unwrap_err();
     assert_eq!((error.code.as_str(), error.class), ("Unreachable", CallClass::Unknown), "{error}");
-    // A name that is too long for DNS is looked up nowhere.
+    // A label that is too long for DNS fails without a lookup.
     let nowhere = format!("http://{}.example", "a".repeat(64));
     let error = fleet(&nowhere).await.start(&id("i-1")).await.unwrap_err();
     assert_eq!((error.code.as_str(), error.class), ("Unreachable", CallClass::Unknown), "{error}");
@@ -474,15 +474,15 @@ async fn credentials_that_are_renewed_in_the_profile_are_taken_up() {
     assert_eq!(fleet.describe(&ids).await.unwrap_err().class, CallClass::Unauthenticated);
     renew("AKIDNEW");
     assert_eq!(fleet.describe(&ids).await.unwrap().len(), 1);
-    // What changes something is signed with the same.
+    // Mutating calls use the renewed credentials too.
     assert!(fleet.start(&ids[0]).await.is_ok());
     assert_eq!(calls.lock().unwrap().last().unwrap()["signed with"], "AKIDNEW");
 }
 
-/// Names the endpoint to a copy of this test that runs with an environment of its own.
+/// Passes the endpoint to a child process that runs the test below with its own environment.
 const CHILD: &str = "ESDB_ROLLOUT_TEST_ENDPOINT";
 
-/// Keys and a region in the environment belong to another account than the profiles, whose files are in a folder.
+/// The environment has the keys and region of a different account than the profiles.
 #[tokio::test]
 async fn the_profile_that_is_written_down_outranks_the_environment() {
     let of = |profile: &str, role: Option<&str>, endpoint: &str| AwsConfig {
@@ -555,7 +555,7 @@ async fn the_profile_that_is_written_down_outranks_the_environment() {
     );
 }
 
-/// The instance's metadata service, as far as it is asked: a token, and with it the id.
+/// Serves a minimal IMDSv2: a token, and the instance id for requests with that token.
 async fn metadata(id: &'static str) -> String {
     use axum::routing::{get, put};
     let token = || async { ([("x-aws-ec2-metadata-token-ttl-seconds", "21600")], "a-token") };
@@ -650,9 +650,9 @@ async fn a_region_that_is_none_is_refused_before_anybody_is_asked() {
     };
     let error = Ec2Fleet::connect(of("eu_west_1", None)).await.unwrap_err();
     assert_eq!((error.code.as_str(), error.class), ("BadRegion", CallClass::Terminal));
-    assert_eq!(error.message, "`eu_west_1` is no region of AWS; write eu-west-1 in the cluster's `aws` section");
+    assert_eq!(error.message, "`eu_west_1` is not an AWS region; set eu-west-1 in the cluster's `aws` section");
     let error = Ec2Fleet::connect(of(" ", None)).await.unwrap_err();
-    assert!(error.message.starts_with("the region is empty; write its code, such as eu-west-1, in"), "{error}");
+    assert!(error.message.starts_with("the region is empty; set its code, such as eu-west-1, in"), "{error}");
     assert!(Ec2Fleet::connect(of("xy-north-7", None)).await.is_ok(), "a region may be new");
     let elsewhere = Ec2Fleet::connect(of("RegionOne", Some("http://127.0.0.1:1"))).await;
     assert!(elsewhere.is_ok(), "other clouds that speak EC2's API name regions as they like");

@@ -1,4 +1,4 @@
-//! Single nodes over HTTP.
+//! The HTTP and gRPC transport for calls to individual nodes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,57 +16,59 @@ use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE};
 
-/// Time for one call, its connection included. A node that works answers within milliseconds, a booting one may hang for
-/// more than a second; three seconds are still far below every window that rests on an answer.
+/// The timeout for one call, including connecting. A healthy node responds in milliseconds, and a booting one may hang
+/// for over a second. Three seconds is still far below every time limit that depends on a response.
 const CALL_TIME_OUT: Duration = Duration::from_secs(3);
 
-/// The longest answer that is held. The state of a projection may have 16 MiB on a server.
+/// The maximum size of a response. A server allows a projection's state to reach 16 MiB.
 const BODY_MAX: usize = 32 << 20;
 
 /// How to reach the nodes of a cluster.
 #[derive(Clone, Debug)]
 pub struct AdminConfig {
-    /// Whether the nodes speak TLS.
+    /// Whether the nodes use TLS.
     pub tls: bool,
-    /// PEM file of the CA, trusted alone; else the system's certificates.
+    /// The PEM file of the only CA to trust. Without it, the system's certificates are used.
     pub ca_file: Option<PathBuf>,
     /// The user for priorities, resignations, statistics and options: `admin`, or a member of `$ops`.
     pub credentials: Option<Credentials>,
 }
 
-/// Whose nodes are called: by that it is said what to correct.
+/// Which nodes a client calls. This determines the settings that its error messages name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Whose {
-    /// A cluster's, whose updates rest on what they say.
+    /// The nodes of a managed cluster. Updates depend on their full gossip.
     Cluster,
-    /// The store's, of which is asked who they are, and who leads.
+    /// The nodes of the event store, which are queried only for membership and the leader.
     Store,
 }
 
 impl Whose {
-    /// What to do where its certificate is not accepted, unless whoever tells of it says so.
+    /// The remedy for a rejected certificate. Empty for a managed cluster, because the caller adds its own.
     fn trust(self) -> &'static str {
         match self {
             Whose::Cluster => "",
             Whose::Store => {
-                "; give the CA that signed the nodes' certificates (ca_file), and call each node by a name that its certificate holds"
+                "; set ca_file to the CA that signed the nodes' certificates, and address each node by a name in its certificate"
             }
         }
     }
 
-    /// What to do where a node speaks TLS, or none, and is called the other way round.
+    /// The remedy when the configured TLS setting does not match the node's.
     fn set_tls(self, to: bool) -> String {
         match self {
             Whose::Cluster => format!("set `clusters.NAME.tls` to {to} in the configuration"),
             Whose::Store => {
-                format!("write ?tls={to} into the store's connection string (`store.connection`, or --store)")
+                format!("set ?tls={to} in the event store's connection string (`store.connection`, or --store)")
             }
         }
     }
 }
 
-/// [`ClusterAdmin`](esdb_rollout_core::ports::ClusterAdmin) over HTTP. Follows no redirect and uses no proxy, since each call means exactly one node; keeps no
-/// connection, since a kept one to a node that was stopped would hide that nobody listens.
+/// [`ClusterAdmin`](esdb_rollout_core::ports::ClusterAdmin) over HTTP.
+///
+/// It follows no redirects and uses no proxy, because each call must reach exactly the named node. It reuses no
+/// connections, because a stale one would hide that a stopped node refuses connections.
 #[derive(Clone, Debug)]
 pub struct HttpAdmin {
     clients: Arc<StoreClients>,
@@ -77,17 +79,17 @@ pub struct HttpAdmin {
 }
 
 impl HttpAdmin {
-    /// Makes the clients; connects to nobody.
+    /// Creates the clients without connecting.
     ///
     /// # Errors
-    /// A CA file that cannot be used.
+    /// Fails if the CA file is unusable.
     pub fn new(config: AdminConfig) -> Result<Self, ClientConfigError> {
         let AdminConfig { tls, ca_file, credentials } = config;
         let recipe = Recipe { tls, verify: true, ca_file, time_out: CALL_TIME_OUT, at: None };
         Self::with(recipe, credentials, Whose::Cluster)
     }
 
-    /// The same of other nodes, or in another way.
+    /// Like [`HttpAdmin::new`], with explicit client settings.
     pub(super) fn with(
         recipe: Recipe,
         credentials: Option<Credentials>,
@@ -105,7 +107,8 @@ impl HttpAdmin {
         format!("{}://{node}", if self.tls { "https" } else { "http" })
     }
 
-    /// Makes a call. Where the node's certificate is not accepted nothing was told yet, and clients that read the CA's anew make it again.
+    /// Makes a call. If the node's certificate is rejected, reloads the CA file and retries once. That is safe because
+    /// the request was not sent.
     async fn called<T, F>(&self, node: &Address, what: &str, call: impl Fn(Pair) -> F) -> Result<T, NodeError>
     where
         F: Future<Output = Result<T, reqwest::Error>>,
@@ -125,7 +128,7 @@ impl HttpAdmin {
         }
     }
 
-    /// The error of a call that no certificate stopped. Where something came that was no answer, it may be TLS, or the want of it.
+    /// Converts an error other than a rejected certificate. After a malformed response, checks for a TLS mismatch.
     async fn without_an_answer(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
         let said = self.error(node, what, error);
         let is_odd = matches!(said, NodeError::Tls { .. } | NodeError::Other { .. });
@@ -159,8 +162,8 @@ impl HttpAdmin {
         self.sent(node, method, path, credentials).await.map(|(status, _, body)| (status, body))
     }
 
-    /// The same, and whether the node says that user and password do not match: with its challenge, which it leaves out for a user
-    /// without the right.
+    /// Like `send`, and also returns whether the response has a `WWW-Authenticate` challenge. A node sends one for a
+    /// wrong password, but not for a missing permission.
     async fn sent(
         &self,
         node: &Address,
@@ -172,7 +175,7 @@ impl HttpAdmin {
         let send = |clients: Pair| {
             let mut request = clients.http.request(method.clone(), format!("{}{path}", self.base(node)));
             if method == Method::POST {
-                // The server wants a length, and ignores the body.
+                // The server requires a content length, and ignores the body.
                 request = request.header(reqwest::header::CONTENT_LENGTH, 0).body("");
             }
             if let Some(Credentials { user, password }) = credentials {
@@ -187,7 +190,7 @@ impl HttpAdmin {
         while let Some(chunk) = response.chunk().await.map_err(|e| self.error(node, &what, e))? {
             body.extend_from_slice(&chunk);
             if body.len() > BODY_MAX {
-                let found = format!("an answer of more than {BODY_MAX} bytes, which no node gives");
+                let found = format!("the response exceeds the limit of {BODY_MAX} bytes");
                 return Err(NodeError::Other { node: node.clone(), what, found });
             }
         }
@@ -197,7 +200,7 @@ impl HttpAdmin {
     /// A gRPC call with one request: `service.Service/Method`.
     ///
     /// # Errors
-    /// Whatever kept the node from answering. A gRPC status is an answer.
+    /// Fails if the node does not respond. A gRPC error status is a response, and is returned in `Ok`.
     pub(super) async fn call(
         &self,
         node: &Address,
@@ -222,7 +225,7 @@ impl HttpAdmin {
         self.called(node, method, call).await
     }
 
-    /// GET as the user of this client.
+    /// Sends a GET with this client's credentials.
     pub(super) async fn get_known(&self, node: &Address, path: &str) -> Result<Vec<u8>, NodeError> {
         self.get(node, path, self.credentials.as_ref()).await
     }
@@ -241,16 +244,16 @@ impl HttpAdmin {
         }
     }
 
-    /// Whether the node knows the user with that password.
+    /// Checks that the node accepts this client's credentials.
     ///
     /// # Errors
-    /// `Status` 401 if it does not, and whatever kept it from being asked.
+    /// Returns `Status` 401 if it does not, or the error of the call.
     pub(super) async fn check_user(&self, node: &Address) -> Result<(), NodeError> {
         self.get(node, "/info", self.credentials.as_ref()).await.map(drop)
     }
 
-    /// What the node tells this user, or nobody, of the members. Of the store's nodes no more is asked than who they are and what they do, so that
-    /// gRPC's gossip serves as well.
+    /// Reads a node's gossip, anonymously if `credentials` is `None`. For event store nodes it falls back to gRPC,
+    /// whose reduced gossip is enough to find the members and the leader.
     pub(super) async fn view(&self, node: &Address, credentials: Option<&Credentials>) -> Result<View, NodeError> {
         match (self.get(node, "/gossip", credentials).await, self.whose) {
             (Ok(body), _) => gossip::parse_view(&body).map_err(|e| unreadable(node, "GET /gossip", e)),
@@ -263,17 +266,17 @@ impl HttpAdmin {
                 }
             }
             (Err(NodeError::Status { status: 404, .. }), Whose::Cluster) => {
-                let what = "GET /gossip (gossip over HTTP is off: DisableGossipOnHttp)";
+                let what = "GET /gossip (gossip over HTTP is disabled: DisableGossipOnHttp)";
                 Err(refused_with(node, what.to_owned(), 404))
             }
             (Err(error), _) => Err(error),
         }
     }
 
-    /// Whether the node names its members to users alone (`OverrideAnonymousEndpointAccessForGossip`).
+    /// Whether the node's gossip requires authentication (`OverrideAnonymousEndpointAccessForGossip`).
     ///
     /// # Errors
-    /// Whatever kept it from saying so.
+    /// Fails if gossip cannot be read for any other reason.
     pub(super) async fn names_members_to_users_alone(&self, node: &Address) -> Result<bool, NodeError> {
         match self.view(node, None).await {
             Ok(_) => Ok(false),
@@ -282,7 +285,7 @@ impl HttpAdmin {
         }
     }
 
-    /// A POST to an `/admin` route, or the same over gRPC where the node has none.
+    /// Sends a POST to an `/admin` route, or the equivalent gRPC call if the route is disabled.
     pub(super) async fn tell(
         &self,
         node: &Address,
@@ -290,7 +293,7 @@ impl HttpAdmin {
         method: &str,
         message: &impl prost::Message,
     ) -> Result<(), NodeError> {
-        // Both calls together have the time of one.
+        // The two calls share one timeout.
         tokio::time::timeout(self.time_out, self.tell_either_way(node, path, method, message))
             .await
             .unwrap_or_else(|_| Err(NodeError::TimedOut { node: node.clone(), after_ms: self.after_ms() }))
@@ -315,7 +318,7 @@ impl HttpAdmin {
         match self.call(node, &format!("operations.Operations/{method}"), message).await? {
             Reply::Ok(_) => Ok(()),
             Reply::Status(refusal) => {
-                let what = format!("Operations/{method} (POST {path} is not there): {refusal}");
+                let what = format!("Operations/{method} (POST {path} is not available): {refusal}");
                 Err(refused_with(node, what, refusal.http))
             }
         }
@@ -326,23 +329,23 @@ pub(super) fn refused_with(node: &Address, what: String, status: u16) -> NodeErr
     NodeError::Status { node: node.clone(), what, status }
 }
 
-/// What was asked, and what a 401 to it means.
+/// Adds the likely cause of a 401, or of a 404 from an admin route, to the description of a request.
 fn explained(what: String, status: StatusCode, challenged: bool, credentials: Option<&Credentials>) -> String {
     if status == StatusCode::NOT_FOUND && what.contains(" /admin/") {
-        return format!("{what} (its admin page is off, and these with it: DisableAdminUi)");
+        return format!("{what} (the node's admin routes are disabled: DisableAdminUi)");
     }
     if status != StatusCode::UNAUTHORIZED {
         return what;
     }
     match credentials {
-        None => format!("{what} (no user was given: `credentials_file` names one)"),
-        Some(Credentials { user, .. }) if challenged => format!("{what} (user `{user}` and its password do not match)"),
-        Some(Credentials { user, .. }) => format!("{what} (user `{user}` has no right to it)"),
+        None => format!("{what} (no credentials are configured: set `credentials_file`)"),
+        Some(Credentials { user, .. }) if challenged => format!("{what} (wrong user name or password for `{user}`)"),
+        Some(Credentials { user, .. }) => format!("{what} (user `{user}` lacks permission)"),
     }
 }
 
 pub(super) fn unreadable(node: &Address, what: &str, found: impl ToString) -> NodeError {
-    NodeError::Other { node: node.clone(), what: format!("answer to {what}"), found: found.to_string() }
+    NodeError::Other { node: node.clone(), what: format!("response to {what}"), found: found.to_string() }
 }
 
 fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
@@ -350,7 +353,7 @@ fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     io.is_some_and(|e| e.kind() == std::io::ErrorKind::ConnectionRefused) || error.source().is_some_and(is_refused)
 }
 
-/// The TLS library's own word, wherever it stands in the chain. An I/O error hides the one that it holds from `source`.
+/// Finds the rustls error in an error chain. `io::Error::source` skips the wrapped error, so that needs `get_ref`.
 fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
     if let Some(found) = error.downcast_ref::<rustls::Error>() {
         return Some(found);

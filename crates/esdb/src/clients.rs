@@ -1,5 +1,5 @@
-//! The HTTP clients of the nodes. They know the CA's certificates as they were when the clients were made, and certificates are renewed while a
-//! worker runs: so they are made anew where a node's is not accepted.
+//! The HTTP clients for calls to nodes. A client loads the CA certificates once, but certificates can be rotated while
+//! a worker runs, so the clients are recreated when a node's certificate is rejected.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -13,23 +13,23 @@ use super::config::{ClientConfigError, chain};
 use super::tls::Roots;
 use esdb_rollout_core::domain::ids::Address;
 
-/// The shortest time between two renewals: a certificate that stays refused is no reason to read files all the time.
+/// The minimum interval between renewals, so that a certificate that stays invalid does not cause constant file reads.
 const RENEWED_EVERY: Duration = Duration::from_secs(5);
-/// Time to find out whether a node speaks the other way round.
+/// The timeout for checking whether a node uses the opposite TLS setting.
 const OTHER_WAY_TIME: Duration = Duration::from_secs(1);
 
-/// What clients are made from.
+/// The settings from which clients are built.
 #[derive(Clone, Debug)]
 pub(super) struct Recipe {
     pub(super) tls: bool,
     pub(super) verify: bool,
     pub(super) ca_file: Option<PathBuf>,
     pub(super) time_out: Duration,
-    /// Whom a name stands for, where it stands for several.
+    /// Pins a host name to one of its IP addresses.
     pub(super) at: Option<(String, IpAddr)>,
 }
 
-/// A client for each protocol.
+/// An HTTP/1 client and a gRPC client with the same settings.
 #[derive(Clone, Debug)]
 pub(super) struct Pair {
     pub(super) http: reqwest::Client,
@@ -42,17 +42,17 @@ struct InUse {
     renewed: Option<Instant>,
 }
 
-/// The clients in use, and their successors.
+/// Holds the current clients, and recreates them on demand.
 pub(super) struct StoreClients {
     recipe: Recipe,
     current: Mutex<InUse>,
 }
 
 impl StoreClients {
-    /// Makes the first; connects to nobody.
+    /// Creates the first clients without connecting.
     ///
     /// # Errors
-    /// A CA file that cannot be used.
+    /// Fails if the CA file is unusable.
     pub(super) fn new(recipe: Recipe) -> Result<Self, ClientConfigError> {
         let pair = recipe.make(1)?;
         Ok(Self { recipe, current: Mutex::new(InUse { pair, renewed: None }) })
@@ -66,7 +66,8 @@ impl StoreClients {
         self.current().pair.clone()
     }
 
-    /// Others than these, which did not accept a certificate; `None` if there are none yet.
+    /// Returns newer clients than `refused`, which rejected a certificate. Returns `None` if renewal is not yet due or
+    /// fails.
     pub(super) fn after(&self, refused: &Pair) -> Option<Pair> {
         let mut current = self.current();
         if current.pair.number == refused.number {
@@ -77,7 +78,7 @@ impl StoreClients {
             match self.recipe.make(refused.number + 1) {
                 Ok(pair) => current.pair = pair,
                 Err(error) => {
-                    tracing::warn!(%error, "a certificate is not accepted, and the CA's cannot be read again");
+                    tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");
                     return None;
                 }
             }
@@ -85,20 +86,20 @@ impl StoreClients {
         Some(current.pair.clone())
     }
 
-    /// Whether the node answers with TLS where it is called without, or the other way round. It is told nothing, and no user.
+    /// Whether the node responds with the opposite TLS setting. The request carries no data and no credentials.
     pub(super) async fn is_spoken_to_the_wrong_way(&self, node: &Address) -> bool {
         let client =
             self.recipe.builder(OTHER_WAY_TIME).danger_accept_invalid_certs(true).tls_built_in_root_certs(false);
         let Ok(client) = client.http1_only().build() else { return false };
         let scheme = if self.recipe.tls { "http" } else { "https" };
         let asked = client.get(format!("{scheme}://{node}/health/live")).send().await;
-        // Some servers say in plain words that they want TLS.
+        // Some TLS servers respond to plain HTTP with a 400.
         asked.is_ok_and(|answer| answer.status() != reqwest::StatusCode::BAD_REQUEST)
     }
 }
 
 impl Recipe {
-    /// Each call means exactly one node: so no redirect is followed, no proxy asked, and no connection kept.
+    /// Disables redirects, proxies and connection reuse, because each call must reach exactly the named node.
     fn builder(&self, time_out: Duration) -> reqwest::ClientBuilder {
         let builder = reqwest::Client::builder()
             .connect_timeout(time_out)
@@ -107,7 +108,7 @@ impl Recipe {
             .redirect(reqwest::redirect::Policy::none())
             .pool_max_idle_per_host(0);
         match &self.at {
-            // The port is that of the URL.
+            // Port 0 means that the URL's port is used.
             Some((name, ip)) => builder.resolve(name, (*ip, 0).into()),
             None => builder,
         }
@@ -122,7 +123,7 @@ impl Recipe {
         let bad = |e: reqwest::Error| {
             ClientConfigError::new(
                 "the HTTP client",
-                "one that can be made",
+                "a valid TLS configuration",
                 chain(&e),
                 "check the CA file and the system's certificates",
             )

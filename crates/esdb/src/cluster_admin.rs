@@ -1,4 +1,4 @@
-//! [`ClusterAdmin`]: what single nodes are asked and told, over HTTP, or over gRPC where a route is off.
+//! Implements [`ClusterAdmin`]: calls to individual nodes over HTTP, or over gRPC if an HTTP route is disabled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
 impl HttpAdmin {
-    /// What a node says of itself. `None` where it says so to nobody, or not to this user.
+    /// Reads and parses a node's `/stats`. Returns `None` if the endpoint is disabled or denied to this user.
     async fn statistics<T>(&self, node: &Address, parse: fn(&[u8]) -> Option<T>) -> Result<Option<T>, NodeError> {
         match self.get(node, "/stats", self.credentials.as_ref()).await {
             Ok(body) => Ok(parse(&body)),
@@ -30,7 +30,7 @@ impl HttpAdmin {
 #[async_trait]
 impl ClusterAdmin for HttpAdmin {
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
-        // Without a user first: one that cannot be checked turns the answer into 401 or 503.
+        // Try anonymously first, because a node that cannot verify credentials responds with 401 or 503.
         match self.view(node, None).await {
             Err(NodeError::Status { status: 401 | 403, .. }) if self.credentials.is_some() => {
                 self.view(node, self.credentials.as_ref()).await

@@ -1,4 +1,4 @@
-//! Whom and what a client is made with, and why none can be.
+//! Credentials, and the error for an unusable client configuration.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Login name and password.
+    /// Creates credentials from a login name and a password.
     pub fn new(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self { user: user.into(), password: password.into() }
     }
@@ -24,17 +24,17 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// A configuration with which no client can be made.
+/// An error in the configuration of a client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: expected {expected}, found {found}; {remedy}")]
 pub struct ClientConfigError {
-    /// What is wrong, such as `the connection string`.
+    /// The invalid setting, such as `the connection string`.
     pub what: String,
-    /// What would be right.
+    /// A description of a valid value.
     pub expected: String,
-    /// What there is, without secrets.
+    /// The actual value, without secrets.
     pub found: String,
-    /// What to do.
+    /// How to fix the setting.
     pub remedy: String,
 }
 
@@ -49,7 +49,7 @@ impl ClientConfigError {
     }
 }
 
-/// An error with everything it rests on, in one line.
+/// Formats an error and its sources on one line.
 pub(super) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

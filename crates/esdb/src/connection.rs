@@ -1,4 +1,4 @@
-//! The connection string: parsed here, and written anew for the crate, whose own parser lets mistakes pass.
+//! Validates the connection string and rebuilds it for the `eventstore` crate, whose own parser accepts mistakes.
 
 use std::path::{Path, PathBuf};
 
@@ -8,25 +8,28 @@ use super::config::{ClientConfigError, Credentials};
 use super::tls;
 use esdb_rollout_core::domain::ids::Address;
 
-/// Port of a node where none is given.
+/// The port of a host that specifies none.
 const DEFAULT_PORT: u16 = 2113;
 
-/// How to reach the store.
+/// The connection settings for the event store.
 #[derive(Clone, Debug, Default)]
 pub struct StoreConfig {
-    /// `esdb://host[:port][,host[:port]…][?parameters]` or `esdb+discover://host[:port][?parameters]`; `kurrentdb`, `kurrent` and `kdb` say the
-    /// same as `esdb`. One host without `+discover` is one node, asked alone; several, and `+discover`, are seeds that are asked who leads.
-    /// Parameters: `tls`, `tlsVerifyCert`, `tlsCaFile`, `connectionName`; those that tune the client are accepted and replaced by our own.
+    /// `esdb://host[:port][,host[:port]…][?parameters]` or `esdb+discover://host[:port][?parameters]`. The schemes
+    /// `kurrentdb`, `kurrent` and `kdb` are synonyms of `esdb`.
+    ///
+    /// A single host without `+discover` is called directly. Otherwise the hosts are seeds for discovering the leader.
+    /// The parameters are `tls`, `tlsVerifyCert`, `tlsCaFile` and `connectionName`. Client tuning parameters are
+    /// accepted but overridden.
     pub connection: String,
-    /// PEM file of the CA. Outranks `tlsCaFile`; without either the system's certificates are used.
+    /// The CA's PEM file. Overrides `tlsCaFile`. Without either, the system's certificates are used.
     pub ca_file: Option<PathBuf>,
-    /// The user. Outranks the one in the connection string.
+    /// The credentials. They override those in the connection string.
     pub credentials: Option<Credentials>,
-    /// Name under which the server lists the connection. Outranks `connectionName`; empty means none.
+    /// The name under which the server lists the connection. Overrides `connectionName` unless empty.
     pub connection_name: String,
 }
 
-/// A connection string that was understood.
+/// A parsed connection string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) hosts: Vec<Address>,
@@ -38,12 +41,12 @@ pub(super) struct Target {
     pub(super) connection_name: Option<String>,
 }
 
-/// Whom a client asks.
+/// The node that a client connects to.
 #[derive(Clone, Debug)]
 pub(super) enum Ask<'a> {
-    /// The leader, found by asking these, with `requires-leader` on every call.
+    /// The leader, discovered through these seeds, with `requires-leader` on every call.
     Leader(&'a [Address]),
-    /// This node, which leads or names who does, with `requires-leader` on every call.
+    /// This node, which is the leader or redirects to it, with `requires-leader` on every call.
     Known(&'a Address),
     /// This node, whatever its role.
     Node(&'a Address),
@@ -52,10 +55,10 @@ pub(super) enum Ask<'a> {
 const WHAT: &str = "the connection string";
 
 impl Target {
-    /// Understands a configuration, and checks what the crate would panic on.
+    /// Parses a configuration, and rejects anything that would make the client library panic.
     ///
     /// # Errors
-    /// Each mistake by name, with what was expected, what was found and what to do.
+    /// Names the invalid setting, the expected and actual values, and the remedy.
     pub(super) fn of(config: &StoreConfig) -> Result<Target, ClientConfigError> {
         let mut target = Target::parse(&config.connection)?;
         if let Some(path) = &config.ca_file {
@@ -90,7 +93,7 @@ impl Target {
     /// Parses a connection string; touches no file.
     pub(super) fn parse(text: &str) -> Result<Target, ClientConfigError> {
         Self::parse_parts(text).map_err(|error| {
-            // What was taken for hosts and parameters may be a password's: nothing of it is shown.
+            // With an unescaped `?` in the password, the error could quote part of the password, so replace the error.
             match text.split_once('?') {
                 Some((before, after)) if after.contains('@') && !before.contains('@') => ClientConfigError::new(
                     WHAT,
@@ -114,14 +117,14 @@ impl Target {
             )
         })?;
         let discover = match scheme.to_ascii_lowercase().as_str() {
-            // The vendor's clients take all of them for the same.
+            // The official clients treat these schemes as equivalent.
             "esdb" | "kurrentdb" | "kurrent" | "kdb" => false,
             "esdb+discover" | "kurrentdb+discover" | "kurrent+discover" | "kdb+discover" => true,
             _ => return Err(bad("esdb:// or esdb+discover://", format!("{scheme}://"), "change the scheme")),
         };
         let (authority, query) = rest.split_once('?').map_or((rest, ""), |(a, q)| (a, q));
         let authority = authority.strip_suffix('/').unwrap_or(authority);
-        // A password may hold an @, so the last one divides.
+        // Split at the last `@`, because a password may contain one.
         let (user, hosts) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
         if let Some(at) = hosts.find('/') {
             return Err(bad("hosts and parameters only", format!("the path `{}`", &hosts[at..]), "remove the path"));
@@ -138,7 +141,7 @@ impl Target {
             ));
         }
         let mut target = Target {
-            // Only the first host counts with +discover; several are seeds anyway.
+            // `+discover` uses only the first host, and several hosts are treated as seeds without it.
             discover: discover && hosts.len() == 1,
             hosts,
             tls: true,
@@ -181,7 +184,7 @@ impl Target {
                     parameter,
                     "leader",
                     value,
-                    "remove it: decisions rest on what the leader says",
+                    "remove it: reads must come from the leader",
                 ));
             }
             "usercertfile" | "userkeyfile" => {
@@ -192,7 +195,7 @@ impl Target {
                     "give credentials instead",
                 ));
             }
-            // Tuning, ours instead: see `settings`.
+            // These tuning parameters are overridden in `settings`.
             "maxdiscoverattempts"
             | "discoveryinterval"
             | "gossiptimeout"
@@ -200,7 +203,7 @@ impl Target {
             | "keepaliveinterval"
             | "keepalivetimeout"
             | "throwonappendfailure" => {
-                tracing::debug!(parameter = name, "a parameter of the connection string is replaced by our own value");
+                tracing::debug!(parameter = name, "overriding a connection string parameter");
             }
             _ => {
                 return Err(ClientConfigError::new(
@@ -214,20 +217,20 @@ impl Target {
         Ok(())
     }
 
-    /// The crate's settings.
+    /// Builds the settings for the `eventstore` crate.
     ///
-    /// `maxDiscoverAttempts` is small because our loop retries, and never 1, with which the crate cannot connect;
-    /// `discoveryInterval` is slept before every connect, the first included; `defaultDeadline` is only a hint to the
-    /// server. Credentials go with each call, since the crate does not decode them here.
+    /// `maxDiscoverAttempts` is small because the adapter retries, but the client cannot connect with a value of 1. The
+    /// client sleeps for `discoveryInterval` before every connect, including the first. `defaultDeadline` is only a
+    /// hint to the server. Credentials are passed per call, because the client does not percent-decode them here.
     pub(super) fn settings(&self, ask: Ask<'_>) -> Result<ClientSettings, ClientConfigError> {
         let (scheme, hosts, preference) = match ask {
             Ask::Leader(seeds) => {
                 let hosts: Vec<String> = seeds.iter().map(ToString::to_string).collect();
-                // One host without `+discover` is asked for nobody else.
+                // Without `+discover`, the client does not read gossip from a single host.
                 (if self.discover && seeds.len() == 1 { "esdb+discover" } else { "esdb" }, hosts.join(","), "leader")
             }
             Ask::Known(leader) => ("esdb", leader.to_string(), "leader"),
-            // `random` alone leaves `requires-leader` out.
+            // Only the preference `random` omits `requires-leader`.
             Ask::Node(node) => ("esdb", node.to_string(), "random"),
         };
         let mut text = format!(
@@ -247,12 +250,17 @@ impl Target {
             text.push_str(&encode(name));
         }
         text.parse().map_err(|e| {
-            ClientConfigError::new(WHAT, "one that the client library takes", format!("{text}: {e}"), "report this")
+            ClientConfigError::new(
+                WHAT,
+                "one that the client library accepts",
+                format!("{text}: {e}"),
+                "report this as a bug",
+            )
         })
     }
 
-    /// The file of roots to give to the crate. Without one it loads the system's certificates even where it needs none, and
-    /// panics at the first that it cannot read; an empty file spares it that.
+    /// The CA file to pass to the `eventstore` crate. Without one, it loads the system's certificates even when it
+    /// needs none, and panics on an unreadable one. An empty file prevents that.
     fn crate_ca_file(&self) -> Option<&Path> {
         if self.tls && (self.verify || self.ca_file.is_some()) {
             self.ca_file.as_deref()
@@ -296,7 +304,7 @@ fn parse_host(text: &str) -> Result<Address, ClientConfigError> {
     if port == 0 { Err(bad()) } else { Ok(Address::new(host, port)) }
 }
 
-/// Percent-decodes; `None` if a code is broken or the result is no UTF-8.
+/// Percent-decodes text. Returns `None` if an escape is malformed or the result is not UTF-8.
 fn decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -311,7 +319,7 @@ fn decode(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Percent-encodes all that means something in a query, and the comma, by which the crate divides hosts.
+/// Percent-encodes every character that is special in a query, and the comma, which separates hosts.
 fn encode(text: &str) -> String {
     text.bytes()
         .map(|b| {

@@ -1,41 +1,43 @@
-//! What an error of the crate means for the call that met it. The table is the one of the client's error variants and the
-//! server's messages, as recorded of 23.10.5 and 26.1.0; the crate keeps only text of most of them, so text it is.
+//! Classifies the errors of the `eventstore` crate by their effect on the call.
+//!
+//! The classification is based on errors recorded from servers 23.10.5 and 26.1.0. It often matches on message text,
+//! because the client library keeps nothing else.
 
 use eventstore::{Error, GrpcConnectionError};
 
-/// Why one try of one call failed.
+/// The reason why one attempt failed.
 #[derive(Clone, Debug)]
 pub(super) enum Fault {
-    /// The crate said so.
+    /// The client library returned an error.
     Client(Error),
-    /// Our own time-out: the crate enforces none.
+    /// The adapter's timeout expired. The client library enforces none.
     TimedOut,
-    /// The crate panicked, as it does on answers it did not expect.
+    /// The client library panicked, as it does on unexpected responses.
     Panicked,
-    /// No client could be made.
+    /// No client could be created.
     NoClient(String),
 }
 
-/// What a failed try left behind.
+/// The effect of a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Nothing was done; the same may succeed.
+    /// The attempt had no effect, and a retry may succeed.
     NotDone,
-    /// Perhaps it was done.
+    /// The attempt may have taken effect.
     Unknown,
     /// The stream is not at the expected revision.
     Conflict,
-    /// The user may not, or may not yet: a starting node denies what it cannot look up.
+    /// Access was denied. This can be temporary, because a starting node denies users that it cannot look up yet.
     Denied,
-    /// It will not succeed.
+    /// The failure is permanent.
     Refused,
 }
 
-/// What to make of a failed try.
+/// The classification of a failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failed {
     pub(super) effect: Effect,
-    /// Whether the client is dead or stuck, and must be made anew.
+    /// Whether the client is dead or stuck, and must be replaced.
     pub(super) renew: bool,
     pub(super) text: String,
 }
@@ -44,11 +46,11 @@ impl Fault {
     pub(super) fn verdict(&self) -> Failed {
         let (effect, renew, text) = match self {
             Fault::Client(error) => {
-                tracing::debug!(%error, "the client library's own words");
+                tracing::debug!(%error, "client library error");
                 let (effect, renew) = classify(error);
                 (effect, renew, describe(error))
             }
-            Fault::TimedOut => (Effect::Unknown, true, "no answer in time".to_owned()),
+            Fault::TimedOut => (Effect::Unknown, true, "the request timed out".to_owned()),
             Fault::Panicked => (Effect::Unknown, true, "the client library panicked".to_owned()),
             Fault::NoClient(found) => (Effect::NotDone, true, found.clone()),
         };
@@ -76,7 +78,7 @@ fn classify(error: &Error) -> (Effect, bool) {
         Error::DeadlineExceeded => (Effect::Unknown, false),
         Error::WrongExpectedVersion { .. } => (Effect::Conflict, false),
         Error::AccessDenied => (Effect::Denied, false),
-        // Of a status: a not-leader answer that names no leader. A missing stream is told apart before.
+        // This is a not-leader response that names no leader. Missing streams are handled before this point.
         Error::ResourceNotFound => (Effect::NotDone, false),
         Error::ResourceDeleted | Error::ResourceAlreadyExists | Error::UnsupportedFeature => (Effect::Refused, false),
         Error::InternalParsingError(_) | Error::InternalClientError | Error::IllegalStateError(_) => {
@@ -99,7 +101,7 @@ fn classify_text(text: &str) -> (Effect, bool) {
     }
 }
 
-/// What the server says in a status, of which the crate keeps the whole printed form.
+/// Extracts the server's message from a formatted gRPC status.
 fn message_of(status: &str) -> &str {
     let message = status.split_once(", message: \"").and_then(|(_, rest)| rest.rsplit_once("\", details: ["));
     message.map_or(status, |(message, _)| message)
@@ -107,14 +109,18 @@ fn message_of(status: &str) -> &str {
 
 fn describe(error: &Error) -> String {
     match error {
-        // The crate's text ends where the leader should stand.
-        Error::NotLeaderException(leader) => format!("not the leader; the node names {}:{}", leader.host, leader.port),
+        // The client library's own text omits the leader's address.
+        Error::NotLeaderException(leader) => {
+            format!("not the leader; the node redirects to {}:{}", leader.host, leader.port)
+        }
         Error::ServerError(status) => message_of(status).to_owned(),
         Error::ConnectionClosed => "the client lost its connection".to_owned(),
         Error::Grpc { message, .. } if !message.is_empty() => message.clone(),
-        Error::AccessDenied => "access denied: the user may not do this, or user and password do not match".to_owned(),
+        Error::AccessDenied => {
+            "access denied: the user lacks permission, or the user name or password is wrong".to_owned()
+        }
         Error::GrpcConnectionError(GrpcConnectionError::MaxDiscoveryAttemptReached(_)) => {
-            "no node of the store can be reached".to_owned()
+            "no event store node is reachable".to_owned()
         }
         Error::GrpcConnectionError(GrpcConnectionError::Grpc(_))
         | Error::Grpc { .. }

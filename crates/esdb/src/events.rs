@@ -1,4 +1,4 @@
-//! Events and calls in the words of the `eventstore` crate, and back.
+//! Converts events and read options to and from the types of the `eventstore` crate.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(super) fn to_crate(credentials: &Credentials) -> eventstore::Credentials {
     eventstore::Credentials::new(credentials.user.clone(), credentials.password.clone())
 }
 
-/// Position first, direction last: a position at an end overrides an earlier direction.
+/// Builds read options. The direction is set last, because setting a position at either end overrides it.
 pub(super) fn stream_options(
     from: StreamPosition<u64>,
     max: usize,
@@ -31,13 +31,13 @@ pub(super) fn stream_options(
     }
 }
 
-/// Reads a stream to the end of what was asked for. A stream that does not exist is empty.
+/// Reads the requested range of a stream. A missing stream reads as empty.
 pub(super) async fn read_stream(
     client: &Client,
     stream: &str,
     options: &ReadStreamOptions,
 ) -> eventstore::Result<Vec<StoredEvent>> {
-    // A status "not found" of the call itself is a not-leader answer that names no leader: that one is an error.
+    // "Not found" from the call itself is a not-leader response that names no leader, so it stays an error.
     let reading = client.read_stream(stream, options).await?;
     match drain(reading, usize::MAX, Duration::MAX).await {
         Err(eventstore::Error::ResourceNotFound) => Ok(Vec::new()),
@@ -45,7 +45,7 @@ pub(super) async fn read_stream(
     }
 }
 
-/// What comes, until it is more than so many bytes, or has taken so long.
+/// Collects events until the read ends or exceeds the `bytes` or `time` limit.
 pub(super) async fn drain(
     mut reading: ReadStream,
     bytes: usize,
@@ -62,17 +62,18 @@ pub(super) async fn drain(
     Ok(events)
 }
 
-/// Brackets, colons and commas of JSON above which it is not read. Each may cost 200 bytes of memory, so that a page of events as large as
-/// the store takes them would cost 10 GB. The plan of a cluster of four nodes has some 700.
+/// The maximum number of opening brackets, colons and commas in JSON that is parsed. Each can cost 200 bytes of memory,
+/// so a page of maximum-size events could otherwise take 10 GB. The plan for a four-node cluster has about 700.
 const JSON_PARTS_MAX: usize = 10_000;
 
-/// What JSON says, where it is JSON and can be held.
+/// Parses JSON. Returns `None` if it is invalid or has too many parts.
 fn json(bytes: &[u8]) -> Option<Value> {
     let parts = bytes.iter().filter(|b| matches!(b, b'{' | b'[' | b':' | b',')).count();
     (parts <= JSON_PARTS_MAX).then(|| serde_json::from_slice(bytes).ok()).flatten()
 }
 
-/// The event as it stands in its place: a link as the link. `None` if the server sent neither. Data that cannot be held is as none.
+/// Converts an event, without resolving links. Returns `None` if the server sent neither an event nor a link. Data that
+/// cannot be parsed becomes `null`.
 pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
     let RecordedEvent {
         stream_id,
@@ -87,7 +88,7 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
         created,
     } = event.link.or(event.event)?;
     let value = if is_json { json(&data) } else { None };
-    // The crate drops the fraction; the server's 100-ns ticks have it.
+    // The `eventstore` crate drops fractional seconds, so use the server's 100 ns ticks.
     let ticks = metadata.get("created").and_then(|ticks| ticks.parse::<i128>().ok());
     let created = ticks
         .and_then(|ticks| jiff::Timestamp::from_nanosecond(ticks * 100).ok())
@@ -96,7 +97,7 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
     Some(StoredEvent {
         stream: StreamName(stream_id),
         revision: Revision(revision),
-        // The greatest number stands for "not said" in reads of a stream.
+        // In stream reads, `u64::MAX` means that the server reported no position.
         position: (position.commit != u64::MAX)
             .then_some(Position { commit: position.commit, prepare: position.prepare }),
         id,

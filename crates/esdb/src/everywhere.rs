@@ -1,4 +1,4 @@
-//! The store's nodes, asked one by one and without a leader: for the return ticket, when there may be none.
+//! Queries the event store's nodes individually, which works without a leader. The recovery start depends on this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,33 +17,33 @@ use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::{Address, StreamName};
 use esdb_rollout_core::ports::{ClusterAdmin, LocalRead, StoreProbe, StoredEvent};
 
-/// Time for a node to give a whole stream, its client's connection included. With the look for nodes it makes one call.
+/// The timeout for connecting to a node and reading a whole stream. With node discovery, it adds up to about one call.
 const READ_TIME: Duration = Duration::from_millis(2500);
 
-/// What is held of a stream as each node has it: events, and bytes of their data. An update has some hundred events of a kilobyte each; one that
-/// has more than this was flooded.
+/// The limits on events and data bytes read from each node. An update has a few hundred events of about a kilobyte, so
+/// a stream beyond these limits was flooded.
 const EVENTS_MAX: usize = 100_000;
 const BYTES_MAX: usize = 64 << 20;
 
-/// What was last learnt of the store's nodes.
+/// The last known membership of the event store.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Known {
     /// Every member seen, and whether it votes.
     members: BTreeMap<Address, bool>,
-    /// `ClusterSize`, from a node that said it.
+    /// The last `ClusterSize` that a node reported.
     cluster_size: Option<u32>,
     /// The greatest number of voting members in one view.
     most_voters: usize,
 }
 
-/// A probe, and by which names the nodes that answered are known.
+/// The result of a probe, with the addresses of the responding voters.
 pub(super) struct Probed {
     pub(super) probe: StoreProbe,
-    /// Nodes that answered and may vote: where each was reached.
+    /// The address at which each responding voter was reached.
     reached: Vec<Address>,
 }
 
-/// All nodes of the store, and what was last learnt of them: that is needed most when none of those that know is left.
+/// Reads from individual nodes. It caches the membership, which matters most when the nodes that know it are down.
 pub(super) struct Everywhere {
     seeds: Arc<Seeds>,
     known: Mutex<Known>,
@@ -54,17 +54,18 @@ impl Everywhere {
         Self { seeds, known: Mutex::default() }
     }
 
-    /// Asks every node of the connection string and of gossip. A read-only replica counts neither as voter nor as answer. Where no
-    /// node says `ClusterSize`, voters are the members in the largest view, and at least the hosts of the connection string that are not known to be replicas: rather too
-    /// many, with which a majority is harder to reach.
+    /// Queries every node in the connection string and in gossip. Read-only replicas are not counted.
+    ///
+    /// If no node reports `ClusterSize`, the number of voters is the larger of two estimates: the voters in the largest
+    /// view, and the configured hosts not known to be replicas. Overestimating is safe, as it raises the majority.
     pub(super) async fn probe(&self) -> Probed {
         let (nodes, hosts) = (self.seeds.nodes(), &self.seeds.target().hosts);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        // One name may stand for all of them, and the first of its addresses for a machine that answers no more.
+        // Include discovered members, because a single name may cover all nodes and resolve first to a dead one.
         let members = self.seeds.members();
         let mut asked: BTreeSet<Address> = BTreeSet::new();
         let mut views: Vec<(Address, View)> = Vec::new();
-        // The second round asks whom the first one named.
+        // The second round queries the members that the first one discovered.
         for _ in 0..2 {
             let all = hosts.iter().chain(&members).chain(known.members.keys());
             let next: BTreeSet<Address> = all.filter(|a| !asked.contains(*a)).cloned().collect();
@@ -81,11 +82,13 @@ impl Everywhere {
                         known.learn(&view);
                         views.push((node.clone(), view));
                     }
-                    Err(error) => tracing::debug!(%node, %error, "a node of the store does not answer"),
+                    Err(error) => tracing::debug!(%node, %error, "an event store node did not respond"),
                 }
                 match size {
                     Ok(size) => known.cluster_size = size.or(known.cluster_size),
-                    Err(error) => tracing::debug!(%node, %error, "a node of the store does not say its cluster's size"),
+                    Err(error) => {
+                        tracing::debug!(%node, %error, "cannot read the cluster size from an event store node")
+                    }
                 }
             }
             asked.extend(next);
@@ -94,16 +97,16 @@ impl Everywhere {
         evaluate(&known, hosts, &views)
     }
 
-    /// Reads the stream from every voting node that answers, all at once. A node that does not give the whole stream in time is
-    /// left out: half a history is worse than none.
+    /// Reads the stream from all responding voters concurrently. A node that does not return the whole stream in time
+    /// is omitted, because a partial history is misleading.
     pub(super) async fn read(&self, stream: &StreamName) -> Vec<LocalRead> {
         let nodes = self.probe().await.reached;
         let deadline = Instant::now() + READ_TIME;
-        // One runtime for these clients, put away with what they leak, also where whoever waits for the answer is cancelled.
+        // Dropping this runtime discards the clients' leaked tasks, even if the caller is cancelled.
         let runtime = match SideRuntime::new("esdb-nodes") {
             Ok(runtime) => runtime,
             Err(error) => {
-                tracing::warn!(%error, "no runtime to read the store's nodes one by one");
+                tracing::warn!(%error, "cannot start a runtime to read from individual event store nodes");
                 return Vec::new();
             }
         };
@@ -112,7 +115,7 @@ impl Everywhere {
             let settings = match self.seeds.target().settings(Ask::Node(&node)) {
                 Ok(settings) => settings,
                 Err(error) => {
-                    tracing::warn!(%node, %error, "no client for a node of the store");
+                    tracing::warn!(%node, %error, "cannot create a client for an event store node");
                     continue;
                 }
             };
@@ -137,13 +140,15 @@ impl Everywhere {
             match ended {
                 Ok((node, Ok(Ok(Some(events))))) => reads.push(LocalRead { node, events }),
                 Ok((node, Ok(Ok(None)))) => {
-                    tracing::warn!(%node, "the stream is longer than is read from a node of the store")
+                    tracing::warn!(%node, "the stream exceeds the limit for reading from an individual node")
                 }
                 Ok((node, Ok(Err(error)))) => {
-                    tracing::debug!(%node, %error, "a node of the store does not give the stream")
+                    tracing::debug!(%node, %error, "cannot read the stream from an event store node")
                 }
-                Ok((node, Err(_))) => tracing::debug!(%node, "a node of the store does not give the stream in time"),
-                Err(error) => tracing::warn!(%error, "the client library failed while reading a node of the store"),
+                Ok((node, Err(_))) => tracing::debug!(%node, "timed out reading the stream from an event store node"),
+                Err(error) => {
+                    tracing::warn!(%error, "the client library failed while reading from an event store node")
+                }
             }
         }
         reads.sort_by(|a, b| a.node.cmp(&b.node));
@@ -153,7 +158,7 @@ impl Everywhere {
 
 impl Known {
     fn learn(&mut self, view: &View) {
-        // A manager entry is a seed that was not reached: perhaps a ghost, perhaps another name of a member.
+        // A `Manager` entry is an unreached seed, which may be stale or an alias of a member.
         let members = view.members.iter().filter(|m| m.state != NodeState::Manager);
         self.members.extend(members.clone().map(|m| (m.address.clone(), !m.is_read_only_replica)));
         self.most_voters = self.most_voters.max(members.filter(|m| !m.is_read_only_replica).count());
@@ -165,11 +170,11 @@ fn evaluate(known: &Known, hosts: &[Address], views: &[(Address, View)]) -> Prob
     let mut leader_reported = false;
     for (reached, view) in views {
         leader_reported |= view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader);
-        // The node's own address tells nodes apart that were reached by two names.
-        // A node that does not say that it may vote does not count.
+        // Key by the node's own address, so that a node reached under two names counts once. Count only nodes that
+        // report themselves as voters.
         if view.own().is_some_and(|own| !own.is_read_only_replica) {
             let by = answered.entry(view.server.clone()).or_insert_with(|| reached.clone());
-            // Another name may stand for other nodes as well, and the client library knows no other address than the first.
+            // Prefer the node's own address. An alias may cover several nodes, and the client uses only the first.
             if *reached == view.server {
                 by.clone_from(reached);
             }
@@ -186,13 +191,13 @@ fn evaluate(known: &Known, hosts: &[Address], views: &[(Address, View)]) -> Prob
     Probed { probe, reached: answered.into_values().collect() }
 }
 
-/// The whole stream; `None` where that is more than is held.
+/// Reads the whole stream. Returns `None` if it exceeds the limits.
 async fn read_whole(
     client: &Client,
     stream: &str,
     options: &ReadStreamOptions,
 ) -> eventstore::Result<Option<Vec<StoredEvent>>> {
-    // A node that does not have the stream says so in place of the first event.
+    // A node without the stream returns "not found" in place of the first event.
     let mut reading = client.read_stream(stream, options).await?;
     let (mut events, mut bytes) = (Vec::new(), 0);
     loop {
@@ -216,7 +221,7 @@ mod tests {
     use esdb_rollout_core::domain::ids::ProcessId;
     use uuid::Uuid;
 
-    /// One name for all of them sorts before or after their own addresses.
+    /// The cluster's shared name may sort before or after the node's own address.
     #[test]
     fn a_node_is_read_at_its_own_address_where_it_was_reached_there_too() {
         let own = MemberEntry {
@@ -244,6 +249,6 @@ mod tests {
             assert_eq!((found.reached, found.probe.answered), (vec![own.address.clone()], 1), "{names:?}");
         }
         let found = evaluate(&Known::default(), &[], &[(name("a.name"), view)]);
-        assert_eq!(found.reached, [name("a.name")], "where NAT hides it");
+        assert_eq!(found.reached, [name("a.name")], "NAT hides the node's own address");
     }
 }

@@ -1,8 +1,8 @@
-//! Clients that can be thrown away.
+//! Replaces failed `eventstore` clients, with exponential backoff.
 //!
-//! A client of the crate never leaves a node that died, is dead for good after one failed connect, and its tasks outlive it.
-//! So each gets a runtime of its own (a *generation*), on which its calls run as well, and is replaced with all it holds:
-//! what it leaked, spins on or panicked in goes with the runtime.
+//! Such a client never leaves a dead node, is permanently broken after one failed connect, and leaves tasks running
+//! when dropped. Each client therefore gets its own runtime, on which its calls run too. The pair is a *generation*.
+//! Replacing a generation also discards every task that leaked, spun or panicked.
 
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher};
@@ -19,12 +19,12 @@ use super::error::Fault;
 use super::runtime::SideRuntime;
 use super::seeds::Seeds;
 
-/// Pause before the first replacement of a client that worked: the quickest election takes as long.
+/// The initial backoff before a client is replaced, equal to the fastest election.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// The longest pause between replacements: half of what an election takes, so that a new leader is found soon.
+/// The maximum backoff. It is kept short so that a new leader is found quickly.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
-/// One client and the runtime on which all that it does runs.
+/// One client and its dedicated runtime.
 pub(super) struct Generation {
     pub(super) number: u64,
     client: Client,
@@ -33,20 +33,20 @@ pub(super) struct Generation {
 
 impl Generation {
     fn start(number: u64, settings: ClientSettings) -> Result<Self, Fault> {
-        let runtime =
-            SideRuntime::new("esdb-client").map_err(|e| Fault::NoClient(format!("no runtime for the client: {e}")))?;
+        let runtime = SideRuntime::new("esdb-client")
+            .map_err(|e| Fault::NoClient(format!("cannot start the client's runtime: {e}")))?;
         let client = Client::with_runtime_handle(runtime.handle.clone(), settings).map_err(Fault::Client)?;
         Ok(Self { number, client, runtime })
     }
 
-    /// Runs one call until it ends or `until` comes. What is given up is aborted, but the server may still do it.
+    /// Runs one call until it finishes or `until` passes. A timed-out call is aborted, but may still take effect.
     pub(super) async fn run<T, F, Fut>(&self, until: Instant, call: F) -> Result<T, Fault>
     where
         F: FnOnce(Client) -> Fut,
         Fut: Future<Output = eventstore::Result<T>> + Send + 'static,
         T: Send + 'static,
     {
-        // A join set aborts what it holds when it is dropped, so a caller that is dropped leaves nothing behind.
+        // A `JoinSet` aborts its task when dropped, so a cancelled caller leaks nothing.
         let mut task = JoinSet::new();
         task.spawn_on(call(self.client.clone()), &self.runtime.handle);
         match timeout_at(until, task.join_next()).await {
@@ -63,15 +63,15 @@ struct CurrentGeneration {
     not_before: Option<Instant>,
 }
 
-/// The client in use, and its successors.
+/// Holds the current generation, and replaces it after a failure.
 pub(super) struct Generations {
     seeds: Arc<Seeds>,
     current: Mutex<CurrentGeneration>,
-    /// Held by whoever makes the next client: to find out whom it is to ask takes time.
+    /// Held while the next client is created, because discovering its seeds takes time.
     making: Mutex<()>,
-    /// Replacements since a call last succeeded.
+    /// The number of replacements since the last successful call.
     failures: AtomicU32,
-    /// How often a client was given up.
+    /// The total number of retired clients.
     retired: watch::Sender<u64>,
 }
 
@@ -90,12 +90,12 @@ impl Generations {
         &self.seeds
     }
 
-    /// Changes whenever a client is given up.
+    /// Returns a receiver that changes whenever a client is retired.
     pub(super) fn retirements(&self) -> watch::Receiver<u64> {
         self.retired.subscribe()
     }
 
-    /// The client in use; made anew if the last was given up, after the pause. One caller makes it, the others wait here.
+    /// Returns the current client. If it was retired, one caller creates the next after the backoff while others wait.
     pub(super) async fn current(&self) -> Result<Arc<Generation>, Fault> {
         if let Some(generation) = &self.current.lock().await.generation {
             return Ok(generation.clone());
@@ -119,7 +119,7 @@ impl Generations {
         Ok(generation)
     }
 
-    /// Gives up the client with this number, if it is still in use.
+    /// Retires the client with this generation number, if it is still the current one.
     pub(super) async fn retire(&self, number: u64, why: &str) {
         let mut current = self.current.lock().await;
         if current.generation.as_ref().is_none_or(|g| g.number != number) {
@@ -128,18 +128,18 @@ impl Generations {
         current.generation = None;
         let pause = pause(self.failures.fetch_add(1, Ordering::Relaxed));
         current.not_before = Some(Instant::now() + pause);
-        tracing::debug!(generation = number, why, pause_ms = pause.as_millis(), "the store's client is given up");
+        tracing::debug!(generation = number, why, pause_ms = pause.as_millis(), "retiring the event store client");
         self.retired.send_modify(|count| *count += 1);
     }
 
-    /// A call succeeded: the next replacement, if any, comes soon.
+    /// Resets the backoff after a successful call.
     pub(super) fn worked(&self) {
         self.failures.store(0, Ordering::Relaxed);
     }
 }
 
-/// The pause before replacement number `failures` (from 0): doubling, and between half and all of that, at random, so that
-/// workers which lost the same leader do not come back at once.
+/// The delay before replacement number `failures`, counting from 0. It doubles up to a limit, with jitter between 50%
+/// and 100%, so that workers which lost the same leader do not reconnect together.
 pub(super) fn pause(failures: u32) -> Duration {
     let full = FIRST_PAUSE.saturating_mul(1 << failures.min(8)).min(LONGEST_PAUSE);
     // A hasher with fresh keys is the standard library's only source of randomness.
@@ -166,8 +166,8 @@ mod tests {
         }
     }
 
-    /// The crate installs the process's rustls provider itself, once, and poisons itself if one is there already: then every
-    /// call is `ConnectionClosed`. A refused connection is not.
+    /// The `eventstore` crate installs the process's rustls provider, and is poisoned if one is already installed.
+    /// Every call then fails with `ConnectionClosed`, unlike a refused connection.
     #[tokio::test]
     async fn a_client_against_a_closed_port_is_not_poisoned() {
         let target = Target::parse(&format!("esdb://127.0.0.1:{}?tls=false", closed_port())).unwrap();
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(*generations.retirements().borrow(), 2);
     }
 
-    /// The crate panics, in the background, on roots that it cannot take: those that pass our check must suit it.
+    /// The `eventstore` crate panics in the background on invalid roots, so it must accept any that pass validation.
     #[tokio::test]
     async fn a_client_takes_the_roots_that_were_checked() {
         let config = crate::StoreConfig {

@@ -1,6 +1,7 @@
-//! The JSON of `/gossip`, `/stats`, `/stats/replication` and `/info/options`, read tolerantly: keys that are new are ignored, keys that
-//! some versions lack may be absent, and a state that is new is [`NodeState::Unrecognized`]. What a decision rests on must
-//! be there.
+//! Parses the responses of `/gossip`, `/stats`, `/stats/replication` and `/info/options`.
+//!
+//! Unknown keys are ignored, keys that some server versions lack are optional, and an unknown state becomes
+//! [`NodeState::Unrecognized`]. Keys that decisions depend on are required.
 
 use prost::Message;
 use serde::Deserialize;
@@ -81,14 +82,14 @@ fn state(word: &str) -> NodeState {
     }
 }
 
-/// Parses the answer to `GET /gossip`.
+/// Parses the response to `GET /gossip`.
 pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
     let answer: GossipBody = serde_json::from_slice(json)?;
     let members = answer
         .members
         .into_iter()
         .map(|m| {
-            // The port of the transport that is off is 0: plain under TLS, secure without.
+            // The disabled transport has port 0: the plain one with TLS, and the secure one without.
             let port = if m.internal_tcp_port == 0 { m.internal_secure_tcp_port } else { m.internal_tcp_port };
             MemberEntry {
                 process: ProcessId(m.instance_id),
@@ -119,7 +120,7 @@ struct ClusterInfo {
     members: Vec<MemberInfo>,
 }
 
-/// `event_store.client.gossip.MemberInfo`, as far as it is asked for.
+/// The required subset of `event_store.client.gossip.MemberInfo`.
 #[derive(Clone, PartialEq, Message)]
 struct MemberInfo {
     #[prost(int64, tag = "2")]
@@ -161,8 +162,8 @@ const STATES: [NodeState; 16] = [
     NodeState::ResigningLeader,
 ];
 
-/// Reads the answer to `Gossip/Read`: who there is, and what each does. How far a node is, its priority and its epoch are not told there, so that no
-/// update can rest on it.
+/// Parses the response to `Gossip/Read`, which lists the members and their states. It omits log positions, priorities
+/// and epochs, so an update cannot be based on it.
 pub(super) fn parse_members(asked: &Address, messages: &[Vec<u8>]) -> Result<View, String> {
     let message = messages.first().ok_or("no message")?;
     let info = ClusterInfo::decode(message.as_slice()).map_err(|e| e.to_string())?;
@@ -171,7 +172,7 @@ pub(super) fn parse_members(asked: &Address, messages: &[Vec<u8>]) -> Result<Vie
         let address = Address::new(address, u16::try_from(port).map_err(|e| e.to_string())?);
         let number = usize::try_from(m.state).unwrap_or(usize::MAX);
         let state = STATES.get(number).copied().unwrap_or(NodeState::Unrecognized);
-        // Who only starts does not say whether it votes: then it counts as one that does not.
+        // An initializing node does not reveal whether it votes, so it counts as a non-voter.
         let may_vote = !matches!(
             state,
             NodeState::Initializing
@@ -208,7 +209,7 @@ struct Subscription {
     total_bytes_sent: u64,
 }
 
-/// Parses the answer to `GET /stats/replication`.
+/// Parses the response to `GET /stats/replication`.
 pub(super) fn parse_replication(json: &[u8]) -> Result<Vec<ReplicaSubscription>, String> {
     let answer: Vec<Subscription> = serde_json::from_slice(json).map_err(|e| e.to_string())?;
     answer
@@ -221,13 +222,13 @@ pub(super) fn parse_replication(json: &[u8]) -> Result<Vec<ReplicaSubscription>,
         .collect()
 }
 
-/// When the process began, from the answer to `GET /stats`; `None` if it does not say.
+/// The process start time from the response to `GET /stats`, if present.
 pub(super) fn parse_process_start(json: &[u8]) -> Option<jiff::Timestamp> {
     let answer: serde_json::Value = serde_json::from_slice(json).ok()?;
     answer.pointer("/proc/startTime")?.as_str()?.parse().ok()
 }
 
-/// The disk under the database, from the answer to `GET /stats`; `None` if it does not say, or says that it could not tell.
+/// The database disk from the response to `GET /stats`. `None` if it is absent or the server could not determine it.
 pub(super) fn parse_disk(json: &[u8]) -> Option<Disk> {
     let answer: serde_json::Value = serde_json::from_slice(json).ok()?;
     let (mount, disk) = answer.pointer("/sys/drive")?.as_object()?.iter().next()?;
@@ -235,8 +236,8 @@ pub(super) fn parse_disk(json: &[u8]) -> Option<Disk> {
     Disk::new(mount.as_str(), bytes("totalBytes")?, bytes("availableBytes")?)
 }
 
-/// What the machine has to do, from the answer to `GET /stats`; `None` if it says nothing of that. The share of the processors that some versions tell
-/// is of one moment, and is left out.
+/// The load and memory usage from the response to `GET /stats`, if present. The CPU percentage that some versions
+/// report is ignored, because it is a single instant's sample.
 pub(super) fn parse_usage(json: &[u8]) -> Option<Usage> {
     let answer: serde_json::Value = serde_json::from_slice(json).ok()?;
     let bytes = |path: &str| answer.pointer(path)?.as_u64();
@@ -247,7 +248,7 @@ pub(super) fn parse_usage(json: &[u8]) -> Option<Usage> {
     )
 }
 
-/// `ClusterSize` from the answer to `GET /info/options`: an array of objects with `name` and `value` (text).
+/// Extracts `ClusterSize` from the response to `GET /info/options`, an array of objects with `name` and `value`.
 pub(super) fn parse_cluster_size(json: &[u8]) -> Result<Option<u32>, String> {
     let options: Vec<serde_json::Map<String, serde_json::Value>> =
         serde_json::from_slice(json).map_err(|e| e.to_string())?;
@@ -266,8 +267,8 @@ pub(super) fn parse_cluster_size(json: &[u8]) -> Result<Option<u32>, String> {
     }
 }
 
-/// The scavenge that the answer to `GET /admin/scavenge/current` names (`ScavengeId: …, ScavengeLink: …`, both empty where none runs);
-/// `None` if it is no such answer.
+/// Parses the response to `GET /admin/scavenge/current`: `ScavengeId: …, ScavengeLink: …`. Returns `Some(None)` if the
+/// id is empty because no scavenge is running, and `None` if the format is not recognized.
 pub(super) fn parse_scavenge(text: &[u8]) -> Option<Option<String>> {
     let (id, _) = std::str::from_utf8(text).ok()?.strip_prefix("ScavengeId:")?.split_once(',')?;
     Some(Some(id.trim().to_owned()).filter(|id| !id.is_empty()))
@@ -290,7 +291,7 @@ mod tests {
 
     #[test]
     fn recorded_views() {
-        // The recordings were cut near their ends; the last lines are completed.
+        // The recordings were truncated near the end, so their last lines are reconstructed.
         for (json, host, version, members) in [(V23, "127.0.1.2", "23.10.5.0", 4), (V26, "127.0.2.3", "26.1.0", 3)] {
             let view = parse_view(json.as_bytes()).unwrap();
             assert_eq!(view.server, Address::new(host, 2113));
@@ -308,7 +309,7 @@ mod tests {
 
     #[test]
     fn versions_before_and_after() {
-        // 22.10 says no version; a state of tomorrow is nothing good; under TLS only the secure port is set.
+        // 22.10 reports no version, a future state is unrecognized, and with TLS only the secure port is set.
         let edited = V23
             .replace(",\n      \"esVersion\": \"23.10.5.0\"", "")
             .replace("\"Follower\"", "\"Archivist\"")

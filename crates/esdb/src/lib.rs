@@ -1,11 +1,11 @@
-//! The EventStoreDB adapter: the only place that says `eventstore`, and the nodes' HTTP calls.
+//! The EventStoreDB adapter: the only crate that uses the `eventstore` client library or calls the nodes' HTTP API.
 //!
-//! [`EventStoreLog`] is the store of events, over the `eventstore` crate; [`HttpAdmin`] asks and tells single nodes, over plain
-//! HTTP. The crate keeps a client that died, enforces no deadline, can spin and can panic: [`generation`] and
-//! [`subscription`] are built around that, and nothing of it leaves this module.
+//! [`EventStoreLog`] implements the event store with that library, and [`HttpAdmin`] queries and controls individual
+//! nodes. The library keeps dead connections, enforces no deadlines, and can spin or panic. [`renewable_client`] and
+//! [`subscription`] contain those faults, so that callers never see them.
 //!
-//! This module never installs a process-wide rustls provider: the crate does so itself, once, and fails for good if somebody
-//! was faster.
+//! This crate never installs a process-wide rustls provider. The library installs one itself, and fails permanently if
+//! one is already installed.
 
 mod admin;
 mod clients;
@@ -36,6 +36,6 @@ pub use probe::{PROBE_EVENT, ProbeError, ProbeEvent, Seen, WriteProbe, probe_id}
 pub use projections::{ProjectionStatus, ProjectionText, Projections, ProjectionsError, ProjectionsLeader};
 pub use store::EventStoreLog;
 
-// As it was released.
+// The name under which this type was first released.
 #[doc(hidden)]
 pub use self::ClientConfigError as ConfigError;

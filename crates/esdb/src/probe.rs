@@ -1,8 +1,8 @@
-//! A client that appends all the time, as an application would, to see what becomes of its writes meanwhile.
+//! A write probe that appends continuously, as an application would, to measure write availability.
 //!
-//! It is the worker's neighbour, not a part of it: a client of its own, with the care that the crate asks of every user (see
-//! [`super::generation`]): clients that died are replaced, each try has a time of its own, and each append says where it
-//! belongs and carries the id that belongs there, so that repeating it is safe.
+//! It is independent of the worker and has its own client, with the precautions that the `eventstore` crate requires
+//! (see [`super::renewable_client`]): dead clients are replaced and each attempt has a timeout. Each append has an
+//! expected revision and a deterministic id, so retries are safe.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,60 +22,60 @@ use super::generation::Generations;
 use super::seeds::Seeds;
 use esdb_rollout_core::domain::ids::StreamName;
 
-/// From one append to the next. The crate leaves Nagle's algorithm on, so that an append takes 40 ms where the server delays its
-/// acknowledgements: 20 to 40 appends a second.
+/// The interval between appends. The `eventstore` crate leaves Nagle's algorithm on, so an append takes 40 ms if the
+/// server delays its ACKs. The result is 20 to 40 appends per second.
 const EVERY: Duration = Duration::from_millis(25);
-/// Time for one try, as of the worker's store: a server without quorum says so after 2.2 s.
+/// The timeout for one attempt, the same as the worker's. A server without quorum responds after 2.2 s.
 const TRY_TIME: Duration = Duration::from_millis(2500);
-/// Pause after a try that was turned down: it bounds how exactly a gap is measured.
+/// The delay after a failed attempt. It limits the precision of a measured write gap.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Tries with one client that answers but will not serve, after which another is made: 1.5 s, an election with some margin.
+/// The number of failed attempts after which the client is replaced: 1.5 s, or an election with some margin.
 const PATIENCE: u32 = 30;
-/// Time that the last append gets when the probe is asked to stop.
+/// The time allowed for the last append after the probe is asked to stop.
 const LAST_WORD: Duration = Duration::from_secs(10);
-/// Namespace of the ids.
+/// The UUID namespace of the event ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0002);
 
-/// Stored type of the probe's events.
+/// The event type that the probe writes.
 pub const PROBE_EVENT: &str = "probeAppended";
 
-/// What an event of the probe says: the numbers ascend by one from 0.
+/// The data of a probe event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeEvent {
-    /// Its number.
+    /// The sequence number, counting from 0.
     pub number: u64,
 }
 
-/// What the probe has seen.
+/// The probe's measurements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Appends that were acknowledged: the events with the numbers below this one.
+    /// The number of acknowledged appends. Every event with a lower sequence number was acknowledged.
     pub acknowledged: u64,
-    /// Longest time from one acknowledgement to the next, as it passed at the client.
+    /// The longest time between two acknowledgements, measured at the client.
     pub longest_gap: Duration,
-    /// When that gap began, counted from the first acknowledgement.
+    /// The start of that gap, relative to the first acknowledgement.
     pub longest_gap_at: Duration,
-    /// When the last acknowledgement came, counted from the first.
+    /// The time of the last acknowledgement, relative to the first.
     pub last_acknowledgement: Duration,
 }
 
-/// Why the probe ended early.
+/// The reason why the probe ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
-    /// The store refuses what it appends.
-    #[error("the store refuses the probe's append number {number}: {found}")]
+    /// The event store permanently refused an append.
+    #[error("the event store refused the probe's append number {number}: {found}")]
     Refused {
-        /// The append.
+        /// The sequence number of the append.
         number: u64,
-        /// What the store said.
+        /// The event store's error.
         found: String,
     },
-    /// It panicked or was aborted.
-    #[error("the probe died: {0}")]
+    /// The probe's task panicked or was aborted.
+    #[error("the probe stopped unexpectedly: {0}")]
     Died(String),
 }
 
-/// A client that appends to one stream until it is asked to stop. Dropped, it ends at once.
+/// A client that appends to one stream until it is asked to stop. Dropping it aborts it immediately.
 #[derive(Debug)]
 pub struct WriteProbe {
     stop: watch::Sender<bool>,
@@ -87,7 +87,7 @@ impl WriteProbe {
     /// Starts to append to `stream`, which must not exist.
     ///
     /// # Errors
-    /// A configuration with which no client can be made.
+    /// Fails if no client can be created from the configuration.
     pub fn start(config: &StoreConfig, stream: StreamName) -> Result<WriteProbe, ClientConfigError> {
         let target = Target::of(config)?;
         let credentials = target.credentials.clone();
@@ -98,7 +98,7 @@ impl WriteProbe {
         Ok(WriteProbe { stop, seen, task })
     }
 
-    /// What it has seen so far.
+    /// The measurements so far.
     pub fn seen(&self) -> Seen {
         *self.seen.borrow()
     }
@@ -108,16 +108,16 @@ impl WriteProbe {
         timeout(time, self.seen.wait_for(|seen| seen.acknowledged > 0)).await.is_ok_and(|told| told.is_ok())
     }
 
-    /// Whether it has ended by itself, which only an error makes it do.
+    /// Whether the probe has ended on its own, which happens only on an error.
     pub fn is_finished(&self) -> bool {
         self.task.is_finished()
     }
 
-    /// Lets it bring its last append to an end, and says what it saw. An append without an answer by then counts as not
-    /// acknowledged, and its wait as a gap.
+    /// Stops the probe after its current append and returns the measurements. An append that gets no response in time
+    /// counts as unacknowledged, and its wait counts as a write gap.
     ///
     /// # Errors
-    /// What made it end early.
+    /// Returns the error that ended the probe early.
     pub async fn finish(mut self) -> Result<Seen, ProbeError> {
         self.stop.send_replace(true);
         match (&mut self.task).await {
@@ -146,11 +146,11 @@ struct ProbeWriter {
     tell: watch::Sender<Seen>,
 }
 
-/// How one try ended.
+/// The outcome of one append attempt.
 enum Tried {
-    /// The event stands at this revision.
+    /// The event is stored at this revision.
     Stands(u64),
-    /// The stream ends here (`None`: it does not exist), and the event is not its last.
+    /// The stream ends with another event at this revision, or does not exist (`None`).
     Elsewhere(Option<u64>),
 }
 
@@ -179,7 +179,7 @@ impl ProbeWriter {
         Ok(seen)
     }
 
-    /// Counts the time since the last acknowledgement, unless this is the first.
+    /// Updates the longest gap with the time since the last acknowledgement, if there has been one.
     fn note(&self, seen: &mut Seen, first: Option<Instant>, last: Instant) {
         let gap = last.elapsed();
         if let Some(first) = first
@@ -190,8 +190,8 @@ impl ProbeWriter {
         }
     }
 
-    /// Appends one event, again and again until that is acknowledged, and gives its revision. `None` if it was asked to stop and
-    /// no answer came.
+    /// Appends one event, retrying until it is acknowledged, and returns its revision. Returns `None` if the probe was
+    /// asked to stop and the append timed out.
     async fn append(&mut self, number: u64, mut expected: ExpectedRevision) -> Result<Option<u64>, ProbeError> {
         let mut waits = 0;
         let mut give_up_at = None;
@@ -208,7 +208,7 @@ impl ProbeWriter {
                         self.generations.worked();
                         return Ok(Some(revision));
                     }
-                    // Whatever stands there is not ours: what was acknowledged may be gone. The count at the end tells.
+                    // An acknowledged write may have been lost. Counting the events at the end reveals that.
                     Ok(Tried::Elsewhere(last)) => {
                         tracing::error!(number, ?last, "the probe's stream does not end with its last event");
                         expected = last.map_or(ExpectedRevision::NoStream, ExpectedRevision::Exact);
@@ -242,7 +242,7 @@ impl ProbeWriter {
     ) -> Result<Tried, Fault> {
         let id = probe_id(&self.stream, number);
         let event = EventData::json(PROBE_EVENT, &ProbeEvent { number })
-            .map_err(|e| Fault::NoClient(format!("the probe's event is no JSON: {e}")))?
+            .map_err(|e| Fault::NoClient(format!("cannot encode the probe's event: {e}")))?
             .id(id);
         let credentials = self.credentials.as_ref().map(to_crate);
         let mut options = AppendToStreamOptions::default().expected_revision(expected);
@@ -260,7 +260,7 @@ impl ProbeWriter {
             Err(fault) if fault.verdict().effect == Effect::Conflict => {}
             Err(fault) => return Err(fault),
         }
-        // An earlier try may have been written although no answer came: then the last event is this one.
+        // An earlier attempt may have been stored without a response, in which case this is the last event.
         let (stream, options) = (self.stream.0.clone(), stream_options(StreamPosition::End, 1, credentials));
         let last = generation
             .run(Instant::now() + TRY_TIME, move |client: Client| async move {

@@ -1,4 +1,4 @@
-//! The store's projections, asked of its leader: every other node lets the call hang.
+//! Manages the event store's projections. Calls go to the leader, because they hang on any other node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,85 +17,85 @@ use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
-/// Time for one call. Creating and resetting write to the log and may meet a subsystem that is just starting.
+/// The timeout for one call. Creating and resetting write to the log, and may wait for a starting subsystem.
 const CALL_TIME: Duration = Duration::from_secs(10);
-/// Service of all calls.
+/// The gRPC service that manages projections.
 const SERVICE: &str = "projections.Projections";
 
-/// Why projections could not be asked or told.
+/// The reason why a projection call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProjectionsError {
-    /// No node of the store names a leader.
-    #[error("no node of the store that answers names a leader: {found}")]
+    /// No event store node reports a leader.
+    #[error("no responding event store node reports a leader: {found}")]
     NoLeader {
-        /// What was met.
+        /// The nodes' responses or errors.
         found: String,
     },
-    /// The leader does not answer.
+    /// The leader did not respond.
     #[error(
-        "the store's leader does not answer: {0}; projections run on the leader only, and not while it is being replaced"
+        "the event store's leader did not respond: {0}; projections run only on the leader, and pause during an election"
     )]
     Node(#[from] NodeError),
-    /// The leader runs no projections.
-    #[error("the store's nodes run no projections; start them with RunProjections=All")]
+    /// Projections are disabled on the leader.
+    #[error("projections are disabled on the event store's nodes; start the nodes with RunProjections=All")]
     Off,
-    /// The leader refuses.
-    #[error("the store refuses {what}: {found}")]
+    /// The leader refused the call.
+    #[error("the event store refused {what}: {found}")]
     Refused {
-        /// Which call.
+        /// The refused call.
         what: String,
-        /// What it said.
+        /// The server's response.
         found: String,
     },
 }
 
-/// Where a projection is.
+/// The status and progress of a projection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProjectionStatus {
-    /// As the server words it: `Running`, `Stopped`, `Faulted (Enabled)`, …
+    /// The server's status text, such as `Running`, `Stopped` or `Faulted (Enabled)`.
     pub status: String,
-    /// Why it is faulted; empty otherwise.
+    /// The reason for a fault, or empty.
     pub reason: String,
-    /// Where it is.
+    /// The projection's position in the log.
     pub position: String,
-    /// Percent; −1 before its first event.
+    /// The progress in percent, or −1 before the first event.
     pub progress: f32,
 }
 
 impl ProjectionStatus {
-    /// Whether it stands by an error.
+    /// Whether the projection stopped because of an error.
     pub fn is_faulted(&self) -> bool {
         self.status.starts_with("Faulted")
     }
 
-    /// Whether it was stopped.
+    /// Whether the projection was stopped or aborted.
     pub fn is_stopped(&self) -> bool {
         self.status.starts_with("Stopped") || self.status.starts_with("Aborted")
     }
 
-    /// Whether it works.
+    /// Whether the projection is processing events.
     pub fn is_running(&self) -> bool {
         self.status.starts_with("Running")
     }
 }
 
-/// What a projection is made of.
+/// The definition of a projection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProjectionText {
-    /// Its JavaScript.
+    /// The JavaScript source.
     pub text: String,
-    /// Whether it may emit.
+    /// Whether the projection may emit events.
     pub emit: bool,
 }
 
-/// The store's projections.
+/// The entry point for managing the event store's projections.
 #[derive(Clone, Debug)]
 pub struct Projections {
     nodes: HttpAdmin,
     hosts: Vec<Address>,
 }
 
-/// The projections' manager: the node that led a moment ago.
+/// A client for the node that was the leader when [`Projections::leader`] was called.
 #[derive(Clone, Debug)]
 pub struct ProjectionsLeader {
     nodes: HttpAdmin,
@@ -103,10 +103,10 @@ pub struct ProjectionsLeader {
 }
 
 impl Projections {
-    /// Checks the configuration; connects to nobody yet.
+    /// Validates the configuration without connecting.
     ///
     /// # Errors
-    /// A connection string or CA file with which no client can be made.
+    /// Fails if the connection string or the CA file is unusable.
     pub fn new(config: &StoreConfig) -> Result<Self, ClientConfigError> {
         let target = Target::of(config)?;
         let nodes = nodes_of(&target, CALL_TIME, None)?;
@@ -116,7 +116,7 @@ impl Projections {
     /// Finds the leader by gossip.
     ///
     /// # Errors
-    /// No node of the connection string answers, or none names a leader.
+    /// Fails if no node in the connection string responds with a leader.
     pub async fn leader(&self) -> Result<ProjectionsLeader, ProjectionsError> {
         let views = self.hosts.iter().map(|host| self.nodes.gossip(host));
         let mut found = BTreeSet::new();
@@ -131,53 +131,53 @@ impl Projections {
             if let Some(leader) = view.members.iter().find(|m| m.is_alive && m.state == NodeState::Leader) {
                 return Ok(ProjectionsLeader { nodes: self.nodes.clone(), node: leader.address.clone() });
             }
-            found.insert(format!("{} names none", view.server));
+            found.insert(format!("{} reports no leader", view.server));
         }
         Err(ProjectionsError::NoLeader { found: Vec::from_iter(found).join(", ") })
     }
 }
 
 impl ProjectionsLeader {
-    /// The text of a projection; none if there is no such projection.
+    /// Returns a projection's definition, or `None` if the projection does not exist.
     ///
     /// # Errors
-    /// The leader does not answer, or not with a text.
+    /// Fails if the leader does not respond with a valid definition.
     pub async fn text(&self, name: &str) -> Result<Option<ProjectionText>, ProjectionsError> {
         let path = format!("/projection/{}/query?config=yes", utf8_percent_encode(name, NON_ALPHANUMERIC));
         let body = match self.nodes.get_known(&self.node, &path).await {
             Ok(body) => body,
-            // The same where there are no projections at all: the statistics tell.
+            // A server with projections disabled also returns 404. The statistics call tells the cases apart.
             Err(NodeError::Status { status: 404, .. }) => {
                 return match self.status(name).await? {
                     None => Ok(None),
-                    Some(_) => Err(refused("GET the text of", name, "404 for a projection that there is")),
+                    Some(_) => Err(refused("GET the text of", name, "404 for a projection that exists")),
                 };
             }
             Err(error) => return Err(error.into()),
         };
-        let body: Value =
-            serde_json::from_slice(&body).map_err(|e| refused("GET the text of", name, &format!("no JSON: {e}")))?;
+        let body: Value = serde_json::from_slice(&body)
+            .map_err(|e| refused("GET the text of", name, &format!("invalid JSON: {e}")))?;
         let (text, emit) =
             (body.get("query").and_then(Value::as_str), body.get("emitEnabled").and_then(Value::as_bool));
         match (text, emit) {
             (Some(text), Some(emit)) => Ok(Some(ProjectionText { text: text.to_owned(), emit })),
-            _ => Err(refused("GET the text of", name, "no query or no emitEnabled in it")),
+            _ => Err(refused("GET the text of", name, "the response lacks query or emitEnabled")),
         }
     }
 
     /// Creates a continuous projection, which starts at once and may not emit.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn create(&self, name: &str, text: &str) -> Result<(), ProjectionsError> {
         let continuous = Some(NameOnly { name: name.to_owned() });
         self.tell("Create", name, &Request { options: Some(Creation { continuous, query: text.to_owned() }) }).await
     }
 
-    /// Gives a projection this text, and takes or gives it the right to emit.
+    /// Replaces a projection's source, and sets whether it may emit events.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn update(&self, name: &str, text: &str, emit: bool) -> Result<(), ProjectionsError> {
         let change = Change { name: name.to_owned(), query: text.to_owned(), emit_enabled: Some(emit) };
         self.tell("Update", name, &Request { options: Some(change) }).await
@@ -186,7 +186,7 @@ impl ProjectionsLeader {
     /// Starts a projection.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn enable(&self, name: &str) -> Result<(), ProjectionsError> {
         self.tell("Enable", name, &Request { options: Some(NameOnly { name: name.to_owned() }) }).await
     }
@@ -194,24 +194,24 @@ impl ProjectionsLeader {
     /// Stops a projection.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn disable(&self, name: &str) -> Result<(), ProjectionsError> {
         self.tell("Disable", name, &Request { options: Some(checkpointed(name)) }).await
     }
 
-    /// Lets a projection begin anew.
+    /// Resets a projection, so that it processes the log from the beginning.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn reset(&self, name: &str) -> Result<(), ProjectionsError> {
         self.tell("Reset", name, &Request { options: Some(checkpointed(name)) }).await
     }
 
-    /// Where a projection is; none if there is no such projection. One whose text cannot be loaded is faulted, though the server
-    /// then says no more than that its handler threw.
+    /// Returns a projection's status, or `None` if it does not exist. A projection whose source cannot be loaded is
+    /// reported as faulted, although the server reports only an exception in its handler.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn status(&self, name: &str) -> Result<Option<ProjectionStatus>, ProjectionsError> {
         let request = Request { options: Some(NameOnly { name: name.to_owned() }) };
         let messages = match self.ask("Statistics", name, &request).await? {
@@ -220,7 +220,7 @@ impl ProjectionsLeader {
             Err(refusal) if refusal.code == 2 && refusal.message.contains("thrown by handler") => {
                 return Ok(Some(ProjectionStatus {
                     status: "Faulted".to_owned(),
-                    reason: format!("its text cannot be loaded (the server says: {})", refusal.message),
+                    reason: format!("its source cannot be loaded (server message: {})", refusal.message),
                     position: String::new(),
                     progress: -1.0,
                 }));
@@ -237,10 +237,10 @@ impl ProjectionsLeader {
         }))
     }
 
-    /// The state of a partition; an empty object where it has none, none where there is no such projection.
+    /// Returns a partition's state (an empty object if it has none), or `None` if the projection does not exist.
     ///
     /// # Errors
-    /// The leader does not answer, or refuses.
+    /// Fails if the leader does not respond or refuses the call.
     pub async fn state(&self, name: &str, partition: &str) -> Result<Option<Value>, ProjectionsError> {
         let options = Partition { name: name.to_owned(), partition: partition.to_owned() };
         match self.ask("State", name, &Request { options: Some(options) }).await? {
@@ -272,14 +272,14 @@ impl ProjectionsLeader {
             Reply::Status(refusal)
                 if matches!(refusal.http, 401 | 403) || refusal.message.contains("received NotAuthorized") =>
             {
-                Err(refused(method, name, &format!("{refusal}; a user in $admins or $ops may")))
+                Err(refused(method, name, &format!("{refusal}; this requires a user in $admins or $ops")))
             }
             Reply::Status(refusal) => Ok(Err(refusal)),
         }
     }
 }
 
-/// The status of each continuous projection, as the leader words it; none where the server runs no projections.
+/// The status text of each continuous projection. Empty if projections are disabled on the server.
 pub(super) async fn statuses(nodes: &HttpAdmin, leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
     let method = format!("{SERVICE}/Statistics");
     let unusable =
@@ -300,20 +300,20 @@ fn refused(what: &str, name: &str, found: &str) -> ProjectionsError {
     ProjectionsError::Refused { what: format!("{what} {name}"), found: found.to_owned() }
 }
 
-/// 23.10 words it as an envelope, 24.6 and later have a code for it.
+/// Version 23.10 reports a missing projection only in the message. From 24.6 there is a status code for it.
 fn is_missing(refusal: &Refusal) -> bool {
     refusal.code == 5 || (refusal.code == 2 && refusal.message.contains("received NotFound"))
 }
 
 fn decode<M: Message + Default>(what: &str, name: &str, bytes: &[u8]) -> Result<M, ProjectionsError> {
-    M::decode(bytes).map_err(|e| refused(what, name, &format!("an answer that cannot be read: {e}")))
+    M::decode(bytes).map_err(|e| refused(what, name, &format!("cannot decode the response: {e}")))
 }
 
 fn checkpointed(name: &str) -> Checkpointed {
     Checkpointed { name: name.to_owned(), write_checkpoint: true }
 }
 
-/// As JSON; whole numbers as such, since the service knows numbers with a fraction only.
+/// Converts a protobuf value to JSON. Protobuf has only floats, so whole numbers are converted back to integers.
 fn json(value: prost_types::Value) -> Value {
     match value.kind {
         None | Some(Kind::NullValue(_)) => Value::Null,
@@ -328,7 +328,7 @@ fn json(value: prost_types::Value) -> Value {
 }
 
 fn number(n: f64) -> Value {
-    /// Above it, not every whole number is one of these.
+    /// 2^53, above which an `f64` cannot represent every integer.
     const EXACT: f64 = 9_007_199_254_740_992.0;
     #[expect(clippy::cast_possible_truncation, reason = "it is whole, and small enough")]
     if n.fract() == 0.0 && n.abs() < EXACT { Value::from(n as i64) } else { Value::from(n) }
@@ -346,7 +346,7 @@ struct NameOnly {
     name: String,
 }
 
-/// Asks for all that are continuous.
+/// Selects all continuous projections.
 #[derive(Clone, PartialEq, Message)]
 struct Continuous {
     #[prost(message, optional, tag = "4")]

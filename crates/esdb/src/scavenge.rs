@@ -1,4 +1,4 @@
-//! Scavenges of a single node: begun and stopped over HTTP. How one ended stands in a stream, which the node itself is asked for.
+//! Starts and stops a node's scavenge over HTTP, and reads its result from the scavenge stream on that node.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ impl HttpAdmin {
     }
 }
 
-/// The id in an answer, which is text or JSON.
+/// Extracts the scavenge id from a text or JSON response.
 fn id_in(body: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(body).ok()?;
     let mut words = text.split(|c: char| !(c.is_ascii_hexdigit() || c == '-'));
@@ -82,7 +82,7 @@ fn completed(message: &[u8]) -> Option<Scavenged> {
     is_end.then(|| Scavenged::read(&event.data))?
 }
 
-/// `event_store.client.streams.ReadReq`, as far as the end of one stream needs it.
+/// The subset of `event_store.client.streams.ReadReq` needed to read a stream's last event.
 #[derive(Clone, PartialEq, Message)]
 struct ReadReq {
     #[prost(message, optional, tag = "1")]
@@ -123,7 +123,7 @@ struct UuidOption {
     text: Option<Empty>,
 }
 
-/// `event_store.client.streams.ReadResp`, where it holds an event.
+/// The event variant of `event_store.client.streams.ReadResp`.
 #[derive(Clone, PartialEq, Message)]
 struct ReadResp {
     #[prost(message, optional, tag = "1")]

@@ -1,8 +1,8 @@
-//! Whom a new client asks for the leader.
+//! Chooses the seed nodes through which a new client discovers the leader.
 //!
-//! Of `esdb+discover://name` the crate knows the name alone. It dials the name's addresses one after the other, each for as long as the system
-//! does, and gives up after a second: one machine that was stopped, and swallows what is sent to it, cuts it off from the whole store. So the
-//! members are asked for here, all at once, and each client is given those that live.
+//! With `esdb+discover://name`, the `eventstore` crate dials the name's addresses in sequence and gives up after a
+//! second. One stopped machine that drops packets can therefore cut it off from the whole event store. This module
+//! queries the members concurrently instead, and gives each client the live ones.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -22,51 +22,51 @@ use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::ClusterAdmin;
 
-/// Time for one node to answer: two rounds make a probe of the store, and fit a call.
+/// The timeout for one node's response. A probe of the event store takes two rounds, which must fit in one call.
 pub(super) const NODE_TIME: Duration = Duration::from_millis(1500);
-/// Time for a node that knows a leader to answer after one that knows none: one that works does so within milliseconds.
+/// After a response that names no leader, how long to wait for one that does. A healthy node takes milliseconds.
 const MORE_TIME: Duration = Duration::from_millis(200);
 
-/// Where the clients of one store begin.
+/// The seed nodes for one event store's clients.
 pub(super) struct Seeds {
     target: Target,
     nodes: HttpAdmin,
-    /// As the connection string has it.
+    /// The client settings derived from the connection string alone.
     configured: ClientSettings,
-    /// Members that lived when they were last asked for.
+    /// The members that were alive at the last discovery.
     members: Mutex<BTreeSet<Address>>,
 }
 
 impl Seeds {
     /// # Errors
-    /// A target with which no client can be made.
+    /// Fails if no client can be created for the target.
     pub(super) fn new(target: Target) -> Result<Self, ClientConfigError> {
         let configured = target.settings(Ask::Leader(&target.hosts))?;
         let nodes = nodes_of(&target, NODE_TIME, None)?;
         Ok(Self { target, nodes, configured, members: Mutex::default() })
     }
 
-    /// Whom the configuration names.
+    /// The parsed connection settings.
     pub(super) fn target(&self) -> &Target {
         &self.target
     }
 
-    /// The store's nodes, one by one.
+    /// The client for calls to individual event store nodes.
     pub(super) fn nodes(&self) -> &HttpAdmin {
         &self.nodes
     }
 
-    /// Members that lived when a client last looked for the leader; nobody where the connection string names them.
+    /// The members that were alive at the last discovery. Empty if no discovery was needed.
     pub(super) fn members(&self) -> BTreeSet<Address> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Settings for a new client that looks for the leader. Takes no longer than one node may.
+    /// The settings for a new client of the leader. Each discovery step is limited to the timeout for one node.
     pub(super) async fn settings(&self) -> ClientSettings {
         if let Some(leader) = self.leader_named_to_users_alone().await {
             match self.target.settings(Ask::Known(&leader)) {
                 Ok(settings) => return settings,
-                Err(error) => tracing::warn!(%error, %leader, "the store's leader cannot be given to a client"),
+                Err(error) => tracing::warn!(%error, %leader, "cannot configure a client for the event store's leader"),
             }
         }
         if !self.target.discover {
@@ -79,12 +79,12 @@ impl Seeds {
             return self.configured.clone();
         }
         self.target.settings(Ask::Leader(&members)).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the store's members cannot be given to a client; it is given the name alone");
+            tracing::warn!(%error, "cannot configure a client with the discovered members; using the host name");
             self.configured.clone()
         })
     }
 
-    /// The leader, where the nodes name their members to users alone: the client library asks without one, and finds nobody.
+    /// Finds the leader if gossip requires authentication, because the client library reads gossip anonymously.
     async fn leader_named_to_users_alone(&self) -> Option<Address> {
         if self.target.credentials.is_none() || (self.target.hosts.len() == 1 && !self.target.discover) {
             return None;
@@ -111,15 +111,15 @@ impl Seeds {
         None
     }
 
-    /// Members that live: as somebody says who knows a leader, else all that anybody names, and those that are known. A node that found nobody
-    /// knows only itself.
+    /// Returns the live members according to a node that knows a leader. Failing that, returns the union of all
+    /// responses and `known`, because an isolated node reports only itself.
     async fn ask(&self, known: BTreeSet<Address>) -> BTreeSet<Address> {
         let ask = |nodes: HttpAdmin, node: Address| async move { nodes.gossip(&node).await };
         let of_members: FuturesUnordered<_> = known.iter().map(|node| ask(self.nodes.clone(), node.clone())).collect();
         let of_names = async {
             let mut asked = Vec::new();
             for host in &self.target.hosts {
-                // Whoever knows members finds the others by them.
+                // Known members reveal the others, so a name's addresses are queried individually only at first.
                 let each = if known.is_empty() { self.each_behind(host).await } else { Vec::new() };
                 let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
                 asked.extend(each.into_iter().map(|nodes| ask(nodes, host.clone())));
@@ -138,17 +138,17 @@ impl Seeds {
                     found.extend(living(&view));
                     until = until.min(Instant::now() + MORE_TIME);
                 }
-                Err(error) => tracing::debug!(%error, "a node of the store does not say who its members are"),
+                Err(error) => tracing::debug!(%error, "cannot read gossip from an event store node"),
             }
         }
         found
     }
 
-    /// A client for each address that a name stands for, if it stands for several: the first may be that of a machine that takes a connection and
-    /// never answers.
+    /// Creates a client for each address of a name that resolves to several, because the first address may accept
+    /// connections and never respond.
     async fn each_behind(&self, host: &Address) -> Vec<HttpAdmin> {
         let found = self.nodes.resolve(&host.host).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "whom the store's name stands for");
+            tracing::debug!(%error, "cannot resolve the event store's host name");
             Vec::new()
         });
         if found.len() < 2 {
@@ -157,12 +157,12 @@ impl Seeds {
         let of = |ip: IpAddr| nodes_of(&self.target, NODE_TIME, Some((&host.host, ip)));
         found
             .into_iter()
-            .filter_map(|ip| of(ip).inspect_err(|error| tracing::warn!(%error, %ip, "no client")).ok())
+            .filter_map(|ip| of(ip).inspect_err(|error| tracing::warn!(%error, %ip, "cannot create a client")).ok())
             .collect()
     }
 }
 
-/// The store's nodes, one by one, with so much time for a call. `at` is whom a name stands for, where it stands for several.
+/// Creates a client for individual event store nodes. `at` pins a host name to one of its IP addresses.
 pub(super) fn nodes_of(
     target: &Target,
     time_out: Duration,
@@ -174,7 +174,7 @@ pub(super) fn nodes_of(
     HttpAdmin::with(recipe, credentials.clone(), Whose::Store)
 }
 
-/// The members of a view that live, as far as the crate can be told of them: among several hosts it takes no IPv6 address.
+/// The live members of a view, except IPv6 addresses, which the `eventstore` crate cannot parse in a list of hosts.
 fn living(view: &View) -> BTreeSet<Address> {
     let members = view.members.iter().filter(|m| m.is_alive && m.state != NodeState::Manager);
     members.map(|m| m.address.clone()).filter(|address| !address.host.contains(':')).collect()
@@ -191,14 +191,14 @@ mod tests {
 
     use super::*;
 
-    /// Whether a node answers before or after another.
+    /// Whether a node responds before or after the other one.
     #[derive(Clone)]
     enum Turn {
         First(Arc<Notify>),
         Second(Arc<Notify>),
     }
 
-    /// A node's `/gossip`: members by port, with their states; those in brackets are dead.
+    /// Serves `/gossip` with members given by port and state. A state in parentheses marks a dead member.
     async fn serve(listener: tokio::net::TcpListener, turn: Turn, members: &[(u16, &str)]) {
         let of = |(port, state): &(u16, &str)| {
             json!({
@@ -230,7 +230,7 @@ mod tests {
         members.into_iter().map(|m| m.port).collect()
     }
 
-    /// It restarted, and its peers do not take its certificate: whoever asks it first is told of nobody else.
+    /// The node restarted and its peers reject its certificate, so its gossip names no other live member.
     #[tokio::test]
     async fn a_node_that_found_nobody_does_not_lead_away_from_the_others() {
         for leader in ["Leader", "Unknown"] {
@@ -256,6 +256,6 @@ mod tests {
         let ask = |ip: &str| nodes_of(&target, NODE_TIME, Some(("store.invalid", ip.parse().unwrap()))).unwrap();
         let node = Address::new("store.invalid", port);
         assert_eq!(ask("127.0.0.1").gossip(&node).await.unwrap().members.len(), 1);
-        assert!(ask("127.0.0.9").gossip(&node).await.is_err(), "nobody listens there");
+        assert!(ask("127.0.0.9").gossip(&node).await.is_err(), "that address has no listener");
     }
 }

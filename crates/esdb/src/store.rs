@@ -1,4 +1,4 @@
-//! [`EventLog`] over the `eventstore` crate.
+//! Implements [`EventLog`] with the `eventstore` crate, adding timeouts and retries.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -27,42 +27,42 @@ use esdb_rollout_core::ports::{
     StoredEvent,
 };
 
-/// Time for one call of the port. An election takes 0.2 to 2.6 s, a client 0.1 to 1 s to connect: five seconds outlast
-/// either, and are short against the windows in which a worker must notice that it lost its store.
+/// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
+/// is short compared with the time in which a worker must detect an outage.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
-/// Time for one try. A server without quorum says so after 2.2 s; waiting longer only waits for the dead.
+/// The timeout for one attempt. A server without quorum responds after 2.2 s, so a slower one is presumed dead.
 const TRY_TIME: Duration = Duration::from_millis(2500);
-/// A call is not tried again with less time left than this. A try that is cut short has an unknown outcome, hides what the server said
-/// before, and costs a client that works.
+/// No retry starts with less time left than this. An attempt that is cut short has an unknown outcome, hides the
+/// server's previous error, and discards a working client.
 const SHORTEST_TRY: Duration = Duration::from_millis(500);
-/// Pause between tries with the same client: half of the quickest election.
+/// The delay between attempts with the same client, about half of the fastest election.
 const RETRY_PAUSE: Duration = Duration::from_millis(150);
-/// Tries with one client that answers but will not serve (no leader, not ready), after which another is made: the crate stays
-/// with a node that has been left behind, or goes round in circles between wrong hints.
+/// The number of "no leader" or "not ready" responses after which the client is replaced. The `eventstore` crate
+/// otherwise stays on an isolated node, or loops between stale redirects.
 const PATIENCE: u32 = 5;
-/// Tries that a denied call gets: a node that starts denies what it cannot look up yet. Within half a second that has passed, or takes so long that
-/// whoever called has to wait for it.
+/// The number of attempts for a denied call. A starting node denies users that it cannot look up yet. That clears
+/// within half a second, or takes so long that the caller must handle the wait.
 const DENIED_TRIES: u32 = 4;
-/// Events in one page of [`EventLog::read_back`]: half a megabyte of usual ones, which a node gives well within a try.
+/// The number of events per page of [`EventLog::read_back`]: typically 0.5 MB, which fits well within one attempt.
 const PAGE: usize = 500;
-/// A page of it ends early after so many bytes, or so much time: a store's events may have megabytes each.
+/// A page ends early after this many bytes, or after `PAGE_TIME`, because events can be megabytes each.
 const PAGE_BYTES: usize = 8 << 20;
 const PAGE_TIME: Duration = Duration::from_millis(1000);
 
-/// The store of events, in EventStoreDB.
+/// The event store, backed by EventStoreDB.
 ///
-/// Appends are sent again, to the byte the same, while time is left; reads and appends go to the leader and demand that it is one. Clients
-/// that died are replaced. Nothing here panics or hangs because the client library does.
+/// Reads and appends require the leader. Failed appends are retried with identical content until the call times out.
+/// Dead clients are replaced, and a panic or hang in the client library does not reach the caller.
 #[derive(Clone)]
 pub struct EventStoreLog {
     calls: Arc<LeaderCalls>,
 }
 
 impl EventStoreLog {
-    /// Checks the configuration; connects to nobody yet.
+    /// Validates the configuration without connecting.
     ///
     /// # Errors
-    /// A connection string, CA file or set of system certificates with which no client can be made.
+    /// Fails if the connection string, the CA file or the system certificates are unusable.
     pub fn new(config: StoreConfig) -> Result<Self, ClientConfigError> {
         let target = Target::of(&config)?;
         let seeds = Arc::new(Seeds::new(target.clone())?);
@@ -71,17 +71,17 @@ impl EventStoreLog {
     }
 }
 
-/// Calls to the leader, each tried until its time is up.
+/// Makes calls to the leader, retrying each until its deadline.
 struct LeaderCalls {
     target: Target,
     generations: Arc<Generations>,
     everywhere: Everywhere,
 }
 
-/// How a call ended that did not succeed.
+/// The result of a call that failed on its last attempt.
 struct GivenUp {
     verdict: Failed,
-    /// Whether any try may have been done, and what it met.
+    /// The error of an attempt that may have taken effect, if there was one.
     unknown: Option<String>,
 }
 
@@ -90,7 +90,7 @@ impl LeaderCalls {
         self.target.credentials.as_ref().map(to_crate)
     }
 
-    /// Tries until a try succeeds, is refused, or `deadline` is too near for another.
+    /// Retries until an attempt succeeds or is refused, or `deadline` is too close for another.
     async fn persist<T, F, Fut>(&self, deadline: Instant, call: F) -> Result<T, GivenUp>
     where
         F: Fn(Client) -> Fut,
@@ -101,7 +101,7 @@ impl LeaderCalls {
         let mut waits = 0;
         let mut denials = 0;
         let mut last = None;
-        // Asked beside the tries, so that no try waits for it.
+        // The diagnosis runs in the background, so that it delays no attempt.
         let mut diagnosis = JoinSet::new();
         let last_start = deadline - SHORTEST_TRY;
         loop {
@@ -118,7 +118,7 @@ impl LeaderCalls {
                 }
                 Err(fault) => fault.verdict(),
             };
-            tracing::debug!(outcome = ?verdict.effect, renew = verdict.renew, text = %verdict.text, "a call to the store failed");
+            tracing::debug!(outcome = ?verdict.effect, renew = verdict.renew, text = %verdict.text, "event store call failed");
             match verdict.effect {
                 Effect::Unknown => unknown = Some(verdict.text.clone()),
                 Effect::NotDone => waits += 1,
@@ -151,10 +151,10 @@ impl LeaderCalls {
         }
     }
 
-    /// Adds the hosts that were asked: the client library does not name them.
+    /// Appends the configured hosts to an error message, because the client library omits them.
     fn whom(&self, found: &str) -> String {
         let hosts: Vec<String> = self.target.hosts.iter().map(ToString::to_string).collect();
-        format!("{found} (asked {})", hosts.join(", "))
+        format!("{found} (tried {})", hosts.join(", "))
     }
 
     async fn persist_reading<T, F, Fut>(&self, what: &str, deadline: Instant, call: F) -> Result<T, ReadError>
@@ -191,7 +191,7 @@ impl LeaderCalls {
         .await
     }
 
-    /// A page of the whole log, backwards from before `from`, or from the end: `max` events, or fewer where they are large.
+    /// Reads up to `max` events of `$all` backwards from `from`. Returns fewer if they are large.
     async fn read_all_back(
         &self,
         from: StreamPosition<eventstore::Position>,
@@ -219,10 +219,13 @@ impl LeaderCalls {
     ) -> Result<Appended, AppendError> {
         let refused = |found: String| AppendError::Refused { stream: stream.clone(), found };
         if events.is_empty() {
-            return Err(refused("an append without events proves nothing".to_owned()));
+            return Err(refused("an append must contain at least one event".to_owned()));
         }
-        let proposals =
-            events.iter().map(proposed).collect::<Result<Vec<_>, _>>().map_err(|e| refused(format!("no JSON: {e}")))?;
+        let proposals = events
+            .iter()
+            .map(proposed)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|e| refused(format!("cannot encode JSON: {e}")))?;
         let mut options = AppendToStreamOptions::default().expected_revision(match expected {
             Expected::NoStream => ExpectedRevision::NoStream,
             Expected::Exact(revision) => ExpectedRevision::Exact(revision.0),
@@ -241,7 +244,7 @@ impl LeaderCalls {
         let (stream, found) = (stream.clone(), given_up.verdict.text);
         match (given_up.verdict.effect, given_up.unknown) {
             (Effect::Conflict, unknown) => {
-                // An earlier send, of this call or of one before it, may be what we collide with.
+                // The conflict may be with these same events, stored by an earlier attempt or an earlier call.
                 let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
                 match (self.is_ours(&stream, expected, &ids, deadline).await, unknown) {
                     (Ok(Some(last)), _) => Ok(Appended { last }),
@@ -262,7 +265,8 @@ impl LeaderCalls {
         }
     }
 
-    /// Changes a stream's metadata, keeping what it says otherwise; `change` says whether there is anything to write. Says whether it wrote.
+    /// Edits a stream's metadata, preserving the other keys. `change` returns whether a write is needed. Returns
+    /// whether one was made.
     async fn change_metadata(
         &self,
         stream: &StreamName,
@@ -276,7 +280,7 @@ impl LeaderCalls {
             ReadError::Refused { found, .. } => AppendError::Refused { stream: stream.clone(), found },
         })?;
         let last = last.into_iter().next();
-        // Metadata that is no object means nothing to the server, so nothing of it is lost.
+        // The server ignores metadata that is not an object, so nothing is lost by replacing it.
         let mut metadata: BTreeMap<String, Value> = match last.as_ref().map(|e| e.data.clone()) {
             Some(Value::Object(map)) => map.into_iter().collect(),
             Some(Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_)) | None => {
@@ -288,13 +292,14 @@ impl LeaderCalls {
         }
         let data = Value::Object(metadata.into_iter().collect());
         let revision = last.map(|e| e.revision);
-        // Whoever sets the same at the same revision does the same: one id for all.
+        // A deterministic id makes identical concurrent changes idempotent.
         let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{metadata_stream} {revision:?} {data}").as_bytes());
         let event = NewEvent { id, event_type: "$metadata".to_owned(), data, metadata: Value::Null };
         self.append(&metadata_stream, Expected::after(revision), &[event], deadline).await.map(|_| true)
     }
 
-    /// Whether exactly these events follow `expected`: they are ours if their ids are, since ids hold our incarnation.
+    /// Returns the last revision if exactly these event ids follow `expected`. Matching ids prove that this process
+    /// wrote them, because ids are derived from its incarnation.
     async fn is_ours(
         &self,
         stream: &StreamName,
@@ -313,8 +318,8 @@ impl LeaderCalls {
     }
 }
 
-/// Adds a user to those who may read, in a stream's metadata; whether that changed it. Who could read without it, by the default for
-/// system streams, still can.
+/// Adds a user to the read ACL in a stream's metadata, and returns whether that changed it. A new ACL keeps `$admins`,
+/// the default for system streams.
 fn admit_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
     let acl = metadata.entry("$acl".to_owned()).or_insert_with(|| Value::Object(Map::new()));
     if !acl.is_object() {
@@ -326,7 +331,7 @@ fn admit_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
         Some(Value::Array(several)) => several.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
         Some(Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_)) | None => vec!["$admins".to_owned()],
     };
-    // `$all` in a list of roles is every user.
+    // The role `$all` means every user.
     if readers.iter().any(|r| r == user || r == "$all") {
         return false;
     }
@@ -339,12 +344,12 @@ fn out_of_time(last: Option<Failed>, unknown: Option<String>) -> GivenUp {
     let verdict = last.unwrap_or_else(|| Failed {
         effect: Effect::NotDone,
         renew: false,
-        text: "no client could be made in time".to_owned(),
+        text: "timed out creating a client".to_owned(),
     });
     GivenUp { verdict, unknown }
 }
 
-/// Adds what is wrong with TLS or the user, if that was found meanwhile.
+/// Replaces the error text with the TLS or credentials diagnosis, if one has finished.
 fn explained(mut given_up: GivenUp, diagnosis: &mut JoinSet<Option<String>>) -> GivenUp {
     if let Some(Ok(Some(found))) = diagnosis.try_join_next() {
         given_up.verdict.text = found;
@@ -385,7 +390,7 @@ impl EventLog for EventStoreLog {
         }
     }
 
-    /// Reads page by page. If time ends after the first page, what was found so far is the answer: the number says how far.
+    /// Reads page by page. A timeout after the first page returns a partial result, with the number of events scanned.
     async fn read_back(
         &self,
         prefixes: &[&str],
@@ -400,7 +405,7 @@ impl EventLog for EventStoreLog {
             let from = before.map_or(StreamPosition::End, |p| {
                 StreamPosition::Position(eventstore::Position { commit: p.commit, prepare: p.prepare })
             });
-            // One more than wanted, should the server include the position itself.
+            // Request one extra event, in case the server includes the starting position.
             let page = (look_at_most - looked_at).min(PAGE);
             let events = match self.calls.read_all_back(from, page + usize::from(before.is_some()), deadline).await {
                 Ok(events) => events,

@@ -1,9 +1,9 @@
-//! The subscription to the whole log, which never ends by itself.
+//! A subscription to `$all` that reconnects indefinitely.
 //!
-//! The crate's own one cannot be cancelled and resumed, spins for ever when the server ends it with OK, stays on a node that
-//! died, and says nothing when its node is cut off. So each attempt gets a thread, a runtime and a client of its own, which
-//! pump into a channel from an explicit position; a supervisor passes on what comes, counts the silence, and starts the next
-//! attempt after the last position that was passed on.
+//! The `eventstore` crate's subscription cannot be cancelled and resumed, spins forever when the server ends it with
+//! OK, stays on a dead node, and does not detect a network partition. Each attempt therefore gets its own thread,
+//! runtime and client, and sends events into a channel from an explicit position. A supervisor forwards them, enforces
+//! an idle timeout, and starts the next attempt after the last forwarded position.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -24,26 +24,26 @@ use super::events::stored;
 use super::generation::{Generations, pause};
 use esdb_rollout_core::ports::{Feed, Position, StartFrom, StoredEvent};
 
-/// Silence after which the subscription is made anew. Asking the leader again is then the proof that it was silent for want
-/// of events: a subscription lives on, and may stay silent, on a node that lost its leadership.
+/// The idle time after which the subscription reconnects. A subscription can stay open but idle on a node that has
+/// lost leadership, so only reconnecting to the leader proves that there were no events.
 const SILENCE: Duration = Duration::from_secs(30);
-/// Time for the server to confirm a subscription: a connection's worth of elections.
+/// The time for the server to confirm a subscription, including leader elections while connecting.
 const CONFIRMATION: Duration = Duration::from_secs(10);
-/// Rest before the leader that a node names is asked: during an election it names the old one for seconds.
+/// The delay before following a redirect to the leader. During an election, nodes name the old leader for seconds.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// An attempt that lasted so long was no failure: the next follows soon.
+/// An attempt that lasts this long resets the backoff.
 const LASTED: Duration = Duration::from_secs(10);
-/// Items on their way: enough that none is waited for, and 64 MiB where each is as large as the store takes them. More wait at the server.
+/// The channel capacity: enough to avoid stalls, and at most 64 MiB of maximum-size events. The server holds the rest.
 const QUEUE: usize = 64;
-/// Events of any stream that the server looks at before it reports how far it came: as many are read again, in milliseconds, where the subscription
-/// is made anew.
+/// The number of events that the server scans between checkpoints. A reconnect scans up to this many again, which
+/// takes milliseconds.
 const WINDOW: u32 = 500;
 
-/// What an attempt yields.
+/// A message from one subscription attempt.
 enum Item {
     Confirmed,
     Event(Box<StoredEvent>),
-    /// Everything before this was looked at.
+    /// The server has scanned the log up to this position.
     Checkpoint(Position),
     CaughtUp,
     Ended(String),
@@ -78,7 +78,7 @@ async fn supervise(
             return;
         }
         failures = if began.elapsed() >= LASTED { 0 } else { failures + 1 };
-        tracing::debug!(why, failures, "the subscription is made anew");
+        tracing::debug!(why, failures, "reconnecting the subscription");
         if out.send(Feed::Reconnecting(why)).await.is_err() {
             return;
         }
@@ -89,7 +89,7 @@ async fn supervise(
     }
 }
 
-/// Passes on what one attempt yields, and moves `from`; says why it ended.
+/// Runs one attempt, forwarding its items and advancing `from`. Returns the reason why it ended.
 async fn attempt(
     generations: &Generations,
     options: &impl Fn(StartFrom) -> SubscribeToAllOptions,
@@ -102,17 +102,17 @@ async fn attempt(
     let settings = generations.seeds().settings().await;
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
     if let Err(error) = pump.spawn(move || run_pump(settings, options, sender)) {
-        return format!("no thread for the subscription: {error}");
+        return format!("cannot start the subscription's thread: {error}");
     }
     let mut patience = CONFIRMATION;
     loop {
         let item = tokio::select! {
-            () = out.closed() => return "nobody listens".to_owned(),
-            _ = retirements.changed() => return "the store's client was given up".to_owned(),
+            () = out.closed() => return "the receiver was dropped".to_owned(),
+            _ = retirements.changed() => return "the event store client was replaced".to_owned(),
             item = timeout(patience, items.recv()) => item,
         };
         let passed = match item {
-            Err(_) => return format!("silent for {} s", patience.as_secs()),
+            Err(_) => return format!("no message for {} s", patience.as_secs()),
             Ok(None) => return "the subscription's thread ended".to_owned(),
             Ok(Some(Item::Ended(why))) => return why,
             Ok(Some(Item::Confirmed)) => None,
@@ -128,12 +128,12 @@ async fn attempt(
         if let Some(feed) = passed
             && out.send(feed).await.is_err()
         {
-            return "nobody listens".to_owned();
+            return "the receiver was dropped".to_owned();
         }
     }
 }
 
-/// Moves the place to resume at forwards; whether it did.
+/// Advances the resume position, and returns whether it moved.
 fn advance(from: &mut StartFrom, to: Position) -> bool {
     let forwards = match *from {
         StartFrom::Beginning => true,
@@ -165,10 +165,10 @@ fn options(
     }
 }
 
-/// The thread of one attempt.
+/// The body of one attempt's thread.
 fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: mpsc::Sender<Item>) {
     let ended = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Err(error) => format!("no runtime for the subscription: {error}"),
+        Err(error) => format!("cannot start the subscription's runtime: {error}"),
         Ok(runtime) => {
             let guard = Dispatch::new(SpinGuard { inner: tracing::dispatcher::get_default(Clone::clone) });
             let pumped = catch_unwind(AssertUnwindSafe(|| {
@@ -179,7 +179,7 @@ fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: mp
         }
     };
     if sender.blocking_send(Item::Ended(ended)).is_err() {
-        tracing::trace!("the subscription was given up before it ended");
+        tracing::trace!("the subscription attempt was abandoned before it ended");
     }
 }
 
@@ -188,20 +188,20 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
         Ok(client) => client,
         Err(error) => return error.to_string(),
     };
-    // Without retry options: those that the crate offers stay on a dead node, or give up after a second.
+    // The client's own retry options are not used, because they stay on a dead node or give up after a second.
     let mut subscription = client.subscribe_to_all(&options).await;
     loop {
         SPINS.set(0);
-        // Leaving `next` is final here, so it matters not that it cannot be resumed.
+        // `next_subscription_event` is not cancel-safe, but it is cancelled only when the attempt ends.
         let next = tokio::select! {
-            () = sender.closed() => return "nobody listens".to_owned(),
+            () = sender.closed() => return "the receiver was dropped".to_owned(),
             next = subscription.next_subscription_event() => next,
         };
         let item = match next {
-            // As one node's only address may lead to a follower. The client moves on to the leader that is named, and this subscription with it,
-            // where it is asked once more; how long, the attempt's patience says.
+            // A single configured address may lead to a follower. On the next poll the client moves to the leader that
+            // the follower named. The attempt's timeout limits these redirects.
             Err(eventstore::Error::NotLeaderException(leader)) => {
-                tracing::debug!(leader = %format!("{}:{}", leader.host, leader.port), "the subscription follows the leader");
+                tracing::debug!(leader = %format!("{}:{}", leader.host, leader.port), "redirecting the subscription to the leader");
                 sleep(ASK_AGAIN).await;
                 continue;
             }
@@ -210,8 +210,8 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
                 if verdict.effect == Effect::Denied {
                     tracing::warn!(
                         text = verdict.text,
-                        "the store denies the subscription to $all, so that new requests are not seen: an admin must let this user read it \
-                         (`esdb-rollout init --worker-user`)"
+                        "the event store denied the subscription to $all, so new requests are not seen: an admin must \
+                         grant this user read permission (`esdb-rollout init --worker-user`)"
                     );
                 }
                 return verdict.text;
@@ -231,20 +231,20 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
             ) => continue,
         };
         if sender.send(item).await.is_err() {
-            return "nobody listens".to_owned();
+            return "the receiver was dropped".to_owned();
         }
     }
 }
 
 thread_local! {
-    /// Complaints of the crate since the last item.
+    /// The number of "unknown subscription message" warnings since the last item.
     static SPINS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Complaints without an item between them that only an endless loop utters: an unknown message gives one, and then waits.
+/// This many consecutive warnings indicate an endless loop. A message that really is unknown causes only one.
 const SPIN: u32 = 64;
 
-/// What unwinds a thread that spins.
+/// The panic payload that unwinds a spinning thread.
 struct StreamEnded;
 
 fn why_unwound(payload: &(dyn Any + Send)) -> String {
@@ -255,9 +255,11 @@ fn why_unwound(payload: &(dyn Any + Send)) -> String {
     }
 }
 
-/// A subscriber of traces for the pump's thread alone. When the server ends a subscription with OK, the crate loops without ever
-/// waiting: no time-out fires, and a thread cannot be killed. But it complains at each turn, and who hears the complaint runs
-/// inside the loop: so this unwinds it. All other traces go where they would have gone.
+/// A tracing subscriber that breaks the `eventstore` crate's endless loop, installed only on an attempt's thread.
+///
+/// When the server ends a subscription with OK, that crate loops without yielding, so no timeout fires, and a thread
+/// cannot be killed. It does log a warning on each iteration, so this subscriber runs inside the loop and can unwind
+/// it. All other events are forwarded to the previous subscriber.
 struct SpinGuard {
     inner: Dispatch,
 }
@@ -310,7 +312,7 @@ impl tracing::Subscriber for SpinGuard {
         }
     }
 
-    // Spans are not passed on: the pump has none of ours.
+    // Spans are not forwarded, because this thread has none of the application's.
     fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
         tracing::span::Id::from_u64(1)
     }
@@ -330,7 +332,7 @@ mod tests {
         let at = |n| Position { commit: n, prepare: n };
         let mut from = StartFrom::Beginning;
         assert!(advance(&mut from, at(0)));
-        assert!(!advance(&mut from, at(0)), "an event that comes twice is passed on once");
+        assert!(!advance(&mut from, at(0)), "a duplicate event is forwarded once");
         assert!(advance(&mut from, at(5)));
         assert!(!advance(&mut from, at(4)));
         assert_eq!(from, StartFrom::After(at(5)));

@@ -1,15 +1,16 @@
-//! Roots of trust, checked before any client is made: the `eventstore` crate panics on a file that it cannot read or parse.
+//! Loads and validates root certificates before any client is created, because the `eventstore` crate panics on a file
+//! that it cannot read or parse.
 
 use std::path::Path;
 
 use super::config::{ClientConfigError, chain};
 
-/// What a server's certificate is checked against.
+/// The root certificates against which a server's certificate is verified.
 #[derive(Clone, Debug)]
 pub(super) enum Roots {
-    /// The certificates of this file, and no others.
+    /// Only the certificates from a CA file.
     File(Vec<reqwest::Certificate>),
-    /// The system's.
+    /// The system's certificates.
     Native,
 }
 
@@ -19,7 +20,7 @@ impl Roots {
         ca_file.map_or(Ok(Roots::Native), |path| read(path).map(Roots::File))
     }
 
-    /// Gives the roots to a client in the making.
+    /// Configures a client builder to trust these roots.
     pub(super) fn apply(&self, builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
         match self {
             Roots::File(certificates) => certificates
@@ -36,38 +37,38 @@ fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
     let bad = |found: String, remedy: &str| {
         ClientConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
     };
-    let bytes = std::fs::read(path).map_err(|e| bad(e.to_string(), "check the path and who may read it"))?;
-    // Behind a byte-order mark the first certificate is passed over without a word; the client library reads the file itself, and does so too.
+    let bytes = std::fs::read(path).map_err(|e| bad(e.to_string(), "check the path and its permissions"))?;
+    // After a byte-order mark, the first certificate is silently skipped, here and by the `eventstore` crate.
     if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
     }
     let certificates = reqwest::Certificate::from_pem_bundle(&bytes)
-        .map_err(|e| bad(chain(&e), "give the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----)"))?;
+        .map_err(|e| bad(chain(&e), "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----)"))?;
     if certificates.is_empty() {
         return Err(bad(
             format!("{} bytes without a certificate", bytes.len()),
-            "give the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----), not its key or DER",
+            "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----), not its key or DER",
         ));
     }
-    check(&certificates).map_err(|found| bad(found, "give X.509 certificates of the CA"))?;
+    check(&certificates).map_err(|found| bad(found, "provide the CA's X.509 certificates"))?;
     Ok(certificates)
 }
 
-/// Whether a TLS client accepts these as roots: building one parses them.
+/// Checks that these are valid root certificates by building a client with them.
 fn check(certificates: &[reqwest::Certificate]) -> Result<(), String> {
     let roots = Roots::File(certificates.to_vec());
     roots.apply(reqwest::Client::builder()).build().map(drop).map_err(|e| chain(&e))
 }
 
-/// Whether the `eventstore` crate can load the system's certificates. It panics, in a background task, at the first file that
-/// cannot be read and at the first certificate that rustls does not take.
+/// Checks that the `eventstore` crate can load the system's certificates. It panics in a background task on any file
+/// that it cannot read and any certificate that rustls rejects.
 pub(super) fn check_native() -> Result<(), ClientConfigError> {
     let bad = |found: String| {
         ClientConfigError::new(
             "the system's certificates",
             "all of them readable",
             found,
-            "name the store's CA with ca_file, or mend SSL_CERT_FILE and SSL_CERT_DIR",
+            "set ca_file to the event store's CA, or correct SSL_CERT_FILE and SSL_CERT_DIR",
         )
     };
     let loaded = rustls_native_certs::load_native_certs();

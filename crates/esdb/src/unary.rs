@@ -1,7 +1,10 @@
-//! gRPC calls to exactly one node, of those that the crate makes badly or sends where it likes. It cannot set a negative priority, and
-//! what it takes for "track emitted streams" the server reads as the right to emit. The calls stay open where `DisableAdminUi` removes
-//! HTTP routes. tonic's channel, with two rustls providers in the build, panics without a process-wide one, which nobody but the crate
-//! may install. A call with one request is one POST with a five-byte prefix, so it is made with the HTTP client that is there.
+//! Single-request gRPC calls to one specific node, for calls that the `eventstore` crate routes or encodes wrongly.
+//!
+//! That crate cannot set a negative priority, and the server reads its "track emitted streams" field as permission to
+//! emit. The gRPC calls also keep working when `DisableAdminUi` removes the HTTP routes.
+//!
+//! tonic's channel is not used: with two rustls providers in the build it panics without a process-wide provider, which
+//! only the `eventstore` crate may install. Such a call is one POST with a five-byte prefix, so `reqwest` suffices.
 
 use http_body_util::BodyExt;
 use prost::Message;
@@ -20,23 +23,23 @@ pub(super) struct SetNodePriorityReq {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Empty {}
 
-/// How a call ended that reached a server.
+/// The response to a call that reached a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// Status 0: the messages, as they came.
+    /// Status 0, with the undecoded messages.
     Ok(Vec<Vec<u8>>),
-    /// Another gRPC status, or none.
+    /// Any other gRPC status, or a response without one.
     Status(Refusal),
 }
 
 /// A gRPC status other than 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refusal {
-    /// The code; 2 (UNKNOWN) where there was none.
+    /// The gRPC status code, or 2 (UNKNOWN) if there was none.
     pub(super) code: i32,
-    /// The HTTP status that says the same, or the one that came without a gRPC status.
+    /// The equivalent HTTP status, or the actual one if there was no gRPC status.
     pub(super) http: u16,
-    /// The sentence.
+    /// The status message.
     pub(super) message: String,
 }
 
@@ -49,7 +52,7 @@ impl std::fmt::Display for Refusal {
 /// Calls `method`, such as `operations.Operations/ResignNode`, at `base` (scheme, host, port).
 ///
 /// # Errors
-/// What the HTTP client met.
+/// Returns the HTTP client's transport error.
 pub(super) async fn call(
     http: &reqwest::Client,
     base: &str,
@@ -81,7 +84,7 @@ pub(super) async fn call(
     })
 }
 
-/// A message behind its prefix: not compressed, and its length.
+/// Encodes a message with the gRPC prefix: the "uncompressed" flag and the length.
 fn frame(message: &impl Message) -> Vec<u8> {
     let body = message.encode_to_vec();
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
@@ -91,18 +94,18 @@ fn frame(message: &impl Message) -> Vec<u8> {
     framed
 }
 
-/// The messages behind their prefixes.
+/// Splits a response body into its length-prefixed messages.
 fn messages(mut body: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
-    let broken = |what: &str| Refusal { code: 13, http: 500, message: format!("the answer is {what}") };
+    let broken = |what: &str| Refusal { code: 13, http: 500, message: format!("the response is {what}") };
     let mut found = Vec::new();
     while !body.is_empty() {
-        let (prefix, rest) = body.split_at_checked(5).ok_or_else(|| broken("cut off"))?;
+        let (prefix, rest) = body.split_at_checked(5).ok_or_else(|| broken("truncated"))?;
         if prefix[0] != 0 {
-            return Err(broken("compressed, which was not offered"));
+            return Err(broken("compressed, which was not requested"));
         }
         let length = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]);
         let length = usize::try_from(length).map_err(|_| broken("too long"))?;
-        let (message, rest) = rest.split_at_checked(length).ok_or_else(|| broken("cut off"))?;
+        let (message, rest) = rest.split_at_checked(length).ok_or_else(|| broken("truncated"))?;
         found.push(message.to_vec());
         body = rest;
     }
@@ -142,7 +145,7 @@ mod tests {
     fn messages_are_taken_out_of_their_frames() {
         let two = [frame(&SetNodePriorityReq { priority: 3 }), frame(&Empty {})].concat();
         assert_eq!(messages(&two), Ok(vec![vec![8, 3], vec![]]));
-        for (body, what) in [(&two[..4], "cut off"), (&two[..6], "cut off"), (&[1, 0, 0, 0, 0], "compressed")] {
+        for (body, what) in [(&two[..4], "truncated"), (&two[..6], "truncated"), (&[1, 0, 0, 0, 0], "compressed")] {
             assert!(messages(body).unwrap_err().message.contains(what), "{body:?}");
         }
     }

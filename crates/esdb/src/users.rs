@@ -1,4 +1,4 @@
-//! The store's users.
+//! Looks up users of the event store.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -7,14 +7,14 @@ use super::config::Credentials;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::NodeError;
 
-/// Whether the store has a user of that name, as an admin is told; `None` where nobody says so.
+/// Whether the event store has a user with this name. Requires admin credentials. `None` if it cannot be determined.
 pub(super) async fn has(nodes: &HttpAdmin, hosts: &[Address], asks: Option<&Credentials>, name: &str) -> Option<bool> {
     for host in hosts {
         match is_known(nodes, host, name).await {
             Ok(true) => return Some(true),
-            // A node whose users are kept elsewhere knows none, not even the one who asks.
+            // With external authentication a node knows no users, so trust a 404 only if it knows the caller.
             Ok(false) => return is_known(nodes, host, &asks?.user).await.ok().filter(|known| *known).map(|_| false),
-            Err(error) => tracing::debug!(%error, "does not say whether there is such a user"),
+            Err(error) => tracing::debug!(%error, "cannot check whether the user exists"),
         }
     }
     None
