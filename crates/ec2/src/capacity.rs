@@ -14,7 +14,7 @@ use crate::domain::instance::{FENCE_TAG, is_fence_of};
 use crate::ports::{Done, FleetError};
 
 /// The states of a reservation that exists or may become active.
-const THERE: [CapacityReservationState; 5] = [
+const LIVE_STATES: [CapacityReservationState; 5] = [
     CapacityReservationState::Active,
     CapacityReservationState::Assessing,
     CapacityReservationState::Cancelling,
@@ -23,14 +23,14 @@ const THERE: [CapacityReservationState; 5] = [
 ];
 
 /// The attributes that an instance must share with a reservation to use it.
-struct PlaceKind {
+struct ReservationAttributes {
     platform: String,
     zone: String,
     tenancy: String,
 }
 
 /// Reads those attributes from an instance. Fails if the instance would not use an open reservation automatically.
-fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<PlaceKind, FleetError> {
+fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<ReservationAttributes, FleetError> {
     let unfit = |why: &str| {
         let id = found.instance_id().unwrap_or_default();
         let message = format!("cannot reserve capacity for {id}: {why}; resubmit without capacity reservations");
@@ -50,7 +50,7 @@ fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<PlaceKind, FleetError> {
         return Err(unfit("it is on a dedicated host"));
     }
     let (platform, zone) = (text(&found.platform_details), text(&placement.availability_zone));
-    Ok(PlaceKind {
+    Ok(ReservationAttributes {
         platform: platform.ok_or_else(|| unfit("EC2 did not return its platform"))?,
         zone: zone.ok_or_else(|| unfit("EC2 did not return its zone"))?,
         tenancy: tenancy.to_owned(),
@@ -58,7 +58,7 @@ fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<PlaceKind, FleetError> {
 }
 
 impl Ec2Fleet {
-    pub(super) async fn reserve_place(&self, place: &WantedPlace) -> Result<Done, FleetError> {
+    pub(super) async fn create_reservation_for(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         let found = self.client().describe_instances().instance_ids(place.instance.as_str()).send().await;
         let found = found.map_err(|e| failed("DescribeInstances", e))?;
         let instance = found.reservations().iter().flat_map(|r| r.instances()).next();
@@ -87,7 +87,7 @@ impl Ec2Fleet {
 
     /// Lists an update's reservations. Tags are matched here, because this API has no tag filter.
     pub(super) async fn reserved_for(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
-        let there = filter("state", THERE.iter().map(CapacityReservationState::as_str));
+        let there = filter("state", LIVE_STATES.iter().map(CapacityReservationState::as_str));
         let request = self.client().describe_capacity_reservations().filters(there);
         let mut pages = request.into_paginator().items().send();
         let mut reserved = Vec::new();

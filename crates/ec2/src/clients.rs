@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::AwsConfig;
 use super::fleet::{CALL_TIME, CONNECT_TIME, ours};
-use super::profile::OfProfile;
+use super::profile::ProfileCredentials;
 use super::region;
 use crate::ports::{CallClass, FleetError};
 
@@ -29,7 +29,7 @@ const READ_TRIES: u32 = 3;
 /// The SDK's initial backoff between read attempts, which doubles and has jitter.
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The minimum interval between client renewals, because rejected credentials are rarely replaced immediately.
-const RENEWED_EVERY: Duration = Duration::from_secs(10);
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 /// The environment variable that overrides the endpoint for EC2 only.
 const ENDPOINT_OF_EC2: &str = "AWS_ENDPOINT_URL_EC2";
 
@@ -41,7 +41,7 @@ pub(super) struct Ec2Clients {
     config: AwsConfig,
     source: Source,
     /// Whether the EC2 endpoint is on loopback.
-    pub(super) moved: bool,
+    pub(super) is_loopback: bool,
     current: Mutex<CurrentClient>,
 }
 
@@ -72,16 +72,21 @@ impl Ec2Clients {
             config.endpoint.clone().or_else(|| std::env::var(ENDPOINT_OF_EC2).ok().filter(|url| !url.is_empty()));
         let endpoint = named.as_deref().or(shared.endpoint_url());
         // A custom endpoint may use any region name.
-        if endpoint.is_none() && !region::may_be_one(region.as_ref()) {
+        if endpoint.is_none() && !region::is_region_code(region.as_ref()) {
             let place =
                 if config.region.is_some() { "the cluster's `aws` section" } else { "AWS_REGION or the profile" };
             return Err(ours("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
         }
-        let moved = endpoint.is_some_and(is_this_machine);
+        let is_loopback = endpoint.is_some_and(is_this_machine);
         // Pin the region, so that renewed clients do not resolve it again.
         config.region = Some(region.to_string());
         let client = client(&config, shared).await;
-        Ok(Self { config, source, moved, current: Mutex::new(CurrentClient { client, refused: false, renewed: None }) })
+        Ok(Self {
+            config,
+            source,
+            is_loopback,
+            current: Mutex::new(CurrentClient { client, refused: false, renewed: None }),
+        })
     }
 
     /// The resolved region.
@@ -103,7 +108,7 @@ impl Ec2Clients {
     pub(super) async fn renewed(&self) -> Client {
         let is_due = {
             let mut current = self.current();
-            let is_due = current.refused && current.renewed.is_none_or(|at| at.elapsed() >= RENEWED_EVERY);
+            let is_due = current.refused && current.renewed.is_none_or(|at| at.elapsed() >= MIN_RENEWAL_INTERVAL);
             if is_due {
                 (current.refused, current.renewed) = (false, Some(Instant::now()));
             }
@@ -118,7 +123,7 @@ impl Ec2Clients {
     }
 
     /// Marks the client for renewal if the error shows that its credentials were rejected.
-    pub(super) fn heard(&self, error: &FleetError) {
+    pub(super) fn note_error(&self, error: &FleetError) {
         if error.class == CallClass::Unauthenticated {
             self.current().refused = true;
         }
@@ -152,7 +157,7 @@ async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
         .with_region(shared.region().cloned())
         .with_retry_config(retries)
         .with_timeout_config(time_outs);
-    let credentials = OfProfile::new(profile, &of_provider, shared.credentials_provider()).await;
+    let credentials = ProfileCredentials::new(profile, &of_provider, shared.credentials_provider()).await;
     shared.into_builder().credentials_provider(SharedCredentialsProvider::new(credentials)).build()
 }
 

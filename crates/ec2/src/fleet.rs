@@ -31,7 +31,7 @@ pub(super) const CALL_TIME: Duration = Duration::from_secs(10);
 /// The connection timeout. It allows for two lost packets to a region a third of a second away.
 pub(super) const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// The states of an instance that is not being terminated.
-const LASTING: [&str; 4] = ["pending", "running", "stopping", "stopped"];
+const LIVE_INSTANCE_STATES: [&str; 4] = ["pending", "running", "stopping", "stopped"];
 
 /// A client for the EC2 instances of one account and region.
 ///
@@ -63,7 +63,7 @@ impl Ec2Fleet {
 
     /// Whether the EC2 endpoint is on loopback. If so, the instances are simulated and no worker runs on them.
     pub fn is_moved(&self) -> bool {
-        self.clients.moved
+        self.clients.is_loopback
     }
 
     /// Sets the identity of the machine that this process runs on.
@@ -98,7 +98,7 @@ impl Ec2Fleet {
         while let Some(reservation) = reservations.next().await {
             let reservation = reservation
                 .map_err(|e| failed("DescribeInstances", e))
-                .inspect_err(|error| self.clients.heard(error))?;
+                .inspect_err(|error| self.clients.note_error(error))?;
             for instance in reservation.instances() {
                 instances.push(observed(instance)?);
             }
@@ -107,7 +107,7 @@ impl Ec2Fleet {
     }
 
     /// Treats `IncorrectInstanceState` as success if the instance is already in the wanted state.
-    async fn already(
+    async fn accept_if_already(
         &self,
         error: FleetError,
         id: &InstanceId,
@@ -315,7 +315,7 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        let lasting = filter("instance-state-name", LASTING);
+        let lasting = filter("instance-state-name", LIVE_INSTANCE_STATES);
         let filters: Vec<Filter> = match wanted {
             Wanted::PrivateIps(ips) => {
                 let of = |name: &str, v4: bool| {
@@ -388,7 +388,7 @@ impl Fleet for Ec2Fleet {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
                 let stopped = |i: &Instance| matches!(i.state, InstanceState::Stopping | InstanceState::Stopped);
-                self.already(failed("StopInstances", e), id, stopped).await
+                self.accept_if_already(failed("StopInstances", e), id, stopped).await
             }
         }
     }
@@ -398,7 +398,9 @@ impl Fleet for Ec2Fleet {
         let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
         match request.customize().config_override(once()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
-            Err(e) => self.already(failed("ModifyInstanceAttribute", e), id, |i| i.instance_type == *to).await,
+            Err(e) => {
+                self.accept_if_already(failed("ModifyInstanceAttribute", e), id, |i| i.instance_type == *to).await
+            }
         }
     }
 
@@ -408,7 +410,7 @@ impl Fleet for Ec2Fleet {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => {
                 let started = |i: &Instance| matches!(i.state, InstanceState::Pending | InstanceState::Running);
-                self.already(failed("StartInstances", e), id, started).await
+                self.accept_if_already(failed("StartInstances", e), id, started).await
             }
         }
     }
@@ -439,7 +441,7 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
-        self.reserve_place(place).await
+        self.create_reservation_for(place).await
     }
 
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
@@ -456,7 +458,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_take_their_values_by_the_letter() {
+    fn filter_values_are_escaped() {
         assert_eq!(literal("esdb-*?\\x"), r"esdb-\*\?\\x");
         assert_eq!(literal("10.0.0.1"), "10.0.0.1");
     }

@@ -105,26 +105,30 @@ impl Ec2Fleet {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
         let ec2 = self.client();
         Some(match verb {
-            IamAction::Stop => judged(verb, ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await),
-            IamAction::Start => judged(verb, ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await),
+            IamAction::Stop => {
+                dry_run_result(verb, ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await)
+            }
+            IamAction::Start => {
+                dry_run_result(verb, ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await)
+            }
             IamAction::Reboot => {
-                judged(verb, ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await)
+                dry_run_result(verb, ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await)
             }
             IamAction::Tag => {
                 let request = ec2.create_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
-                judged(verb, request.dry_run(true).send().await)
+                dry_run_result(verb, request.dry_run(true).send().await)
             }
             IamAction::Untag => {
                 let request = ec2.delete_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
-                judged(verb, request.dry_run(true).send().await)
+                dry_run_result(verb, request.dry_run(true).send().await)
             }
-            IamAction::Modify => return self.right_to_modify(instances).await,
+            IamAction::Modify => return self.permission_to_modify(instances).await,
         })
     }
 
     /// Runs a dry run for each instance and candidate type, because a policy can restrict the type, and returns the
     /// worst result. Returns `None` if no instance changes its type.
-    async fn right_to_modify(&self, instances: &Touched<'_>) -> Option<Right> {
+    async fn permission_to_modify(&self, instances: &Touched<'_>) -> Option<Right> {
         let mut worst = None;
         let changed = instances.iter().filter(|(_, types)| types.len() > 1);
         let each: Vec<(&InstanceId, &InstanceType)> =
@@ -133,7 +137,7 @@ impl Ec2Fleet {
             let value = AttributeValue::builder().value(to.as_str()).build();
             let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
             let of_type = |why: String| format!("{id} as {to}: {why}");
-            match judged(IamAction::Modify, request.dry_run(true).send().await) {
+            match dry_run_result(IamAction::Modify, request.dry_run(true).send().await) {
                 Right::Allowed => worst = worst.or(Some(Right::Allowed)),
                 Right::Denied(why) => return Some(Right::Denied(of_type(why))),
                 Right::Unknown(error) => {
@@ -146,7 +150,7 @@ impl Ec2Fleet {
 }
 
 /// Interprets the response to a dry run. EC2 reports success as the error `DryRunOperation`.
-fn judged<T, E>(verb: IamAction, answer: Result<T, SdkError<E>>) -> Right
+fn dry_run_result<T, E>(verb: IamAction, answer: Result<T, SdkError<E>>) -> Right
 where
     E: Error + ProvideErrorMetadata + 'static,
 {

@@ -7,8 +7,8 @@ mod clients;
 mod details;
 mod fleet;
 mod inspect;
+mod instance_identity;
 mod key;
-mod own;
 mod profile;
 mod region;
 #[cfg(test)]
@@ -16,7 +16,7 @@ mod tests;
 
 pub use crate::domain::ec2::classify;
 pub use fleet::Ec2Fleet;
-pub use own::{OwnMachine, own_machine};
+pub use instance_identity::{OwnMachine, own_machine};
 
 /// The region, identity and endpoint for EC2 calls. Unset values come from the SDK's default chain: environment,
 /// profile, container, instance.

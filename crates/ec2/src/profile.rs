@@ -11,14 +11,14 @@ const DEFAULT: &str = "default";
 
 /// Provides a profile's credentials, or the default chain's if the profile has none (for example, only a region).
 #[derive(Debug)]
-pub(super) struct OfProfile {
+pub(super) struct ProfileCredentials {
     name: String,
     is_defined: bool,
     own: ProfileFileCredentialsProvider,
     chain: Option<SharedCredentialsProvider>,
 }
 
-impl OfProfile {
+impl ProfileCredentials {
     pub(super) async fn new(name: &str, config: &ProviderConfig, chain: Option<SharedCredentialsProvider>) -> Self {
         let (files, of) = (Default::default(), Some(name.to_owned().into()));
         // Unreadable files count as defining the profile, so that the provider reports the real error.
@@ -46,7 +46,7 @@ impl OfProfile {
     }
 }
 
-impl ProvideCredentials for OfProfile {
+impl ProvideCredentials for ProfileCredentials {
     fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
     where
         Self: 'a,

@@ -43,7 +43,7 @@ const PLACES: [(&str, &str); 38] = [
 ];
 
 /// Whether the text has the form of a region code: words, then a number. No list is checked, because AWS adds regions.
-pub(super) fn may_be_one(text: &str) -> bool {
+pub(super) fn is_region_code(text: &str) -> bool {
     let is_word = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_lowercase())
             && part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
@@ -57,13 +57,13 @@ pub(super) fn may_be_one(text: &str) -> bool {
 }
 
 /// Guesses the intended region from a misformatted code, a zone name or a location name.
-fn meant(text: &str) -> Option<String> {
+fn suggest(text: &str) -> Option<String> {
     let text = text.trim().to_lowercase();
     let place = PLACES.iter().find(|(place, _)| text.contains(place)).map(|(_, region)| (*region).to_owned());
     place.or_else(|| {
         let plain: String = text.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
         let plain = plain.trim_matches('-');
-        (0..=plain.len()).rev().map(|end| &plain[..end]).find(|start| may_be_one(start)).map(str::to_owned)
+        (0..=plain.len()).rev().map(|end| &plain[..end]).find(|start| is_region_code(start)).map(str::to_owned)
     })
 }
 
@@ -71,7 +71,7 @@ fn meant(text: &str) -> Option<String> {
 pub(super) fn refusal(text: &str, place: &str) -> String {
     let found =
         if text.trim().is_empty() { "the region is empty".into() } else { format!("`{text}` is not an AWS region") };
-    let wanted = meant(text).unwrap_or_else(|| "its code, such as eu-west-1,".into());
+    let wanted = suggest(text).unwrap_or_else(|| "its code, such as eu-west-1,".into());
     format!("{found}; set {wanted} in {place}")
 }
 
@@ -80,14 +80,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn regions_pass_whether_they_are_known_or_not_and_what_is_none_tells_which_was_meant() {
+    fn accepts_any_region_code_and_suggests_corrections() {
         for region in
             ["eu-west-1", "us-gov-east-1", "us-isob-east-1", "eusc-de-east-1", "ap-southeast-12", "xy-north-1"]
         {
-            assert!(may_be_one(region), "{region}");
+            assert!(is_region_code(region), "{region}");
         }
         for (_, region) in PLACES {
-            assert!(may_be_one(region), "{region}");
+            assert!(is_region_code(region), "{region}");
         }
         let table = [
             ("eu_west_1", Some("eu-west-1")),
@@ -110,8 +110,8 @@ mod tests {
             ("prod – eu", None),
         ];
         for (text, region) in table {
-            assert!(!may_be_one(text), "{text}");
-            assert_eq!(meant(text).as_deref(), region, "{text}");
+            assert!(!is_region_code(text), "{text}");
+            assert_eq!(suggest(text).as_deref(), region, "{text}");
         }
     }
 }

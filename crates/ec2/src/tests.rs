@@ -160,7 +160,7 @@ fn with_two_interfaces() -> String {
 }
 
 #[tokio::test]
-async fn every_address_is_told_and_only_the_owner_of_the_public_one_makes_it_elastic() {
+async fn lists_every_address_and_detects_an_elastic_ip_by_its_owner() {
     let (fleet, _) = serve(|_, _| (200, reservations(&[with_two_interfaces()], None))).await;
     let found = fleet.describe(&[id("i-1")]).await.unwrap().remove(0);
     let addresses: Vec<String> = found.addresses().map(|ip| ip.to_string()).collect();
@@ -178,7 +178,7 @@ async fn every_address_is_told_and_only_the_owner_of_the_public_one_makes_it_ela
 }
 
 #[tokio::test]
-async fn rights_are_tried_with_each_type_and_any_denial_denies() {
+async fn permissions_are_checked_per_type_and_any_denial_counts() {
     let (fleet, calls) = serve(|_, p| match p["Action"].as_str() {
         "ModifyInstanceAttribute" if p["InstanceType.Value"] == "r6i.large" => (403, error("UnauthorizedOperation")),
         "StopInstances" => (403, error("AccessDenied")),
@@ -203,11 +203,11 @@ async fn rights_are_tried_with_each_type_and_any_denial_denies() {
     assert!(
         calls.lock().unwrap().iter().filter(|c| !c["Action"].starts_with("Describe")).all(|c| c["DryRun"] == "true")
     );
-    let already = calls.lock().unwrap().len();
+    let before = calls.lock().unwrap().len();
     let some = fleet.inspect(&BTreeMap::from([(id("i-1"), vec![]), (id("i-2"), vec!["m6i.large".into()])])).await;
     assert!(!some.rights.contains_key(&IamAction::Modify), "no instance changes its type");
     assert_eq!(some.attributes.len(), 2, "all instances are inspected");
-    let made = calls.lock().unwrap()[already..].to_vec();
+    let made = calls.lock().unwrap()[before..].to_vec();
     let dry: Vec<&Parameters> = made.iter().filter(|c| c.contains_key("DryRun")).collect();
     let tried: BTreeSet<&str> = dry.iter().map(|c| c["Action"].as_str()).collect();
     assert_eq!(tried.len(), 5, "{tried:?}");
@@ -256,7 +256,7 @@ async fn reads_are_repeated_and_paged() {
 }
 
 #[tokio::test]
-async fn what_matches_nothing_asks_nothing() {
+async fn empty_filters_make_no_call() {
     let (fleet, calls) = serve(|_, _| (200, reservations(&[], None))).await;
     let nothing =
         [Wanted::PrivateIps(vec![]), Wanted::PrivateDns(vec![]), Wanted::Tag { key: "k".into(), values: vec![] }];
@@ -312,7 +312,7 @@ async fn calls_that_change_something_are_sent_once() {
 }
 
 #[tokio::test]
-async fn accepted_calls_say_their_request() {
+async fn accepted_calls_return_the_request_id() {
     let (fleet, _) = serve(|_, p| (200, accepted(&p["Action"]))).await;
     let instance = id("i-1");
     for done in [
@@ -327,7 +327,7 @@ async fn accepted_calls_say_their_request() {
 }
 
 #[tokio::test]
-async fn a_refusal_for_the_state_is_no_refusal_where_the_wish_is_fulfilled() {
+async fn incorrect_state_is_success_if_already_in_the_wanted_state() {
     async fn with(answer: Answer) -> [Result<(), CallClass>; 3] {
         let (fleet, _) = serve(answer).await;
         let (i, t) = (id("i-1"), InstanceType::from("m6i.large"));
@@ -418,9 +418,9 @@ async fn a_check_of_credentials_is_a_dry_run() {
 type Problem = fn() -> CredentialsError;
 
 #[derive(Debug)]
-struct Nobody(Problem);
+struct FailingProvider(Problem);
 
-impl ProvideCredentials for Nobody {
+impl ProvideCredentials for FailingProvider {
     fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
     where
         Self: 'a,
@@ -430,7 +430,7 @@ impl ProvideCredentials for Nobody {
 }
 
 #[tokio::test]
-async fn without_credentials_a_person_is_called_and_told_what_to_do() {
+async fn credential_errors_are_classified_and_name_the_remedy() {
     let rows: [(Problem, &str, CallClass); 4] = [
         (|| CredentialsError::not_loaded("none"), "NoCredentials", CallClass::Unauthenticated),
         (|| CredentialsError::invalid_configuration("loop"), "NoCredentials", CallClass::Unauthenticated),
@@ -438,7 +438,8 @@ async fn without_credentials_a_person_is_called_and_told_what_to_do() {
         (|| CredentialsError::provider_timed_out(std::time::Duration::from_secs(1)), "Timeout", CallClass::Unknown),
     ];
     for (problem, code, class) in rows {
-        let source = Box::new(move || defaults(BehaviorVersion::latest()).credentials_provider(Nobody(problem)));
+        let source =
+            Box::new(move || defaults(BehaviorVersion::latest()).credentials_provider(FailingProvider(problem)));
         let fleet = Ec2Fleet::with_source(config("http://127.0.0.1:9"), source).await.unwrap();
         let error = fleet.start(&id("i-1")).await.unwrap_err();
         assert_eq!((error.code.as_str(), error.class), (code, class), "{error}");
@@ -484,7 +485,7 @@ const CHILD: &str = "ESDB_ROLLOUT_TEST_ENDPOINT";
 
 /// The environment has the keys and region of a different account than the profiles.
 #[tokio::test]
-async fn the_profile_that_is_written_down_outranks_the_environment() {
+async fn configured_profile_overrides_the_environment() {
     let of = |profile: &str, role: Option<&str>, endpoint: &str| AwsConfig {
         region: None,
         profile: Some(profile.into()),
@@ -521,7 +522,7 @@ async fn the_profile_that_is_written_down_outranks_the_environment() {
     std::fs::write(&keys, "[prod]\naws_access_key_id = AKIDPROD\naws_secret_access_key = s\n").unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());
     child
-        .args(["--exact", "tests::the_profile_that_is_written_down_outranks_the_environment"])
+        .args(["--exact", "tests::configured_profile_overrides_the_environment"])
         .env(CHILD, &endpoint)
         .env("AWS_ENDPOINT_URL", &endpoint)
         .env("AWS_ENDPOINT_URL_STS", &endpoint)
@@ -573,8 +574,8 @@ async fn metadata(id: &'static str) -> String {
 }
 
 #[tokio::test]
-async fn the_metadata_service_tells_the_own_instance_and_nobody_waits_for_one_that_is_not_there() {
-    use super::own::{ask, patient};
+async fn metadata_service_identifies_the_instance_or_times_out_quickly() {
+    use super::instance_identity::{ask, with_timeouts};
     use aws_config::imds::Client;
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let nobody = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
@@ -584,12 +585,12 @@ async fn the_metadata_service_tells_the_own_instance_and_nobody_waits_for_one_th
         (format!("http://{}", silent.local_addr().unwrap()), None),
         (format!("http://{nobody}"), None),
     ];
-    for (endpoint, told) in table {
-        let client = patient(Client::builder().endpoint(&endpoint).unwrap()).build();
+    for (endpoint, instance_id) in table {
+        let client = with_timeouts(Client::builder().endpoint(&endpoint).unwrap()).build();
         let asked = tokio::time::timeout(std::time::Duration::from_secs(3), ask(&client)).await;
-        assert_eq!(asked, Ok(told), "{endpoint}");
+        assert_eq!(asked, Ok(instance_id), "{endpoint}");
     }
-    let moved = fleet("http://127.0.0.1:1").await;
+    let simulated_fleet = fleet("http://127.0.0.1:1").await;
     for simulated in [
         "http://127.0.0.1:1",
         "http://localhost:5000/",
@@ -616,13 +617,13 @@ async fn the_metadata_service_tells_the_own_instance_and_nobody_waits_for_one_th
     ] {
         assert!(!fleet(real).await.is_moved(), "{real} may lead to the same instances");
     }
-    assert_eq!(moved.own_instance(), None);
-    assert_eq!(moved.running_on(id("i-0abc").into()).own_instance(), Some(&id("i-0abc")));
+    assert_eq!(simulated_fleet.own_instance(), None);
+    assert_eq!(simulated_fleet.running_on(id("i-0abc").into()).own_instance(), Some(&id("i-0abc")));
 }
 
 #[tokio::test]
-async fn the_firmware_tells_the_own_instance_where_it_is_one_of_ec2() {
-    use super::own::by_firmware;
+async fn firmware_identifies_only_ec2_instances() {
+    use super::instance_identity::by_firmware;
     let table = [
         (Some("Amazon EC2\n"), Some("i-0abc\n"), Some(id("i-0abc")), true),
         (Some("Amazon EC2\n"), Some("Not Specified\n"), None, true),
@@ -642,7 +643,7 @@ async fn the_firmware_tells_the_own_instance_where_it_is_one_of_ec2() {
 }
 
 #[tokio::test]
-async fn a_region_that_is_none_is_refused_before_anybody_is_asked() {
+async fn invalid_region_is_rejected_before_any_call() {
     let of = |region: &str, endpoint: Option<&str>| AwsConfig {
         region: Some(region.into()),
         endpoint: endpoint.map(str::to_owned),

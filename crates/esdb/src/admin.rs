@@ -8,7 +8,7 @@ use reqwest::header::WWW_AUTHENTICATE;
 use reqwest::{Method, StatusCode};
 use tokio_rustls::rustls;
 
-use super::clients::{Pair, Recipe, StoreClients};
+use super::clients::{ClientPair, HttpSettings, StoreClients};
 use super::config::{ClientConfigError, Credentials, chain};
 use super::gossip;
 use super::unary::{self, Empty, Reply};
@@ -36,19 +36,19 @@ pub struct AdminConfig {
 
 /// Which nodes a client calls. This determines the settings that its error messages name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Whose {
+pub(super) enum NodeOwner {
     /// The nodes of a managed cluster. Updates depend on their full gossip.
     Cluster,
     /// The nodes of the event store, which are queried only for membership and the leader.
     Store,
 }
 
-impl Whose {
+impl NodeOwner {
     /// The remedy for a rejected certificate. Empty for a managed cluster, because the caller adds its own.
     fn trust(self) -> &'static str {
         match self {
-            Whose::Cluster => "",
-            Whose::Store => {
+            NodeOwner::Cluster => "",
+            NodeOwner::Store => {
                 "; set ca_file to the CA that signed the nodes' certificates, and address each node by a name in its certificate"
             }
         }
@@ -57,8 +57,8 @@ impl Whose {
     /// The remedy when the configured TLS setting does not match the node's.
     fn set_tls(self, to: bool) -> String {
         match self {
-            Whose::Cluster => format!("set `clusters.NAME.tls` to {to} in the configuration"),
-            Whose::Store => {
+            NodeOwner::Cluster => format!("set `clusters.NAME.tls` to {to} in the configuration"),
+            NodeOwner::Store => {
                 format!("set ?tls={to} in the event store's connection string (`store.connection`, or --store)")
             }
         }
@@ -72,7 +72,7 @@ impl Whose {
 #[derive(Clone, Debug)]
 pub struct HttpAdmin {
     clients: Arc<StoreClients>,
-    pub(super) whose: Whose,
+    pub(super) owner: NodeOwner,
     tls: bool,
     pub(super) credentials: Option<Credentials>,
     pub(super) time_out: Duration,
@@ -85,18 +85,18 @@ impl HttpAdmin {
     /// Fails if the CA file is unusable.
     pub fn new(config: AdminConfig) -> Result<Self, ClientConfigError> {
         let AdminConfig { tls, ca_file, credentials } = config;
-        let recipe = Recipe { tls, verify: true, ca_file, time_out: CALL_TIME_OUT, at: None };
-        Self::with(recipe, credentials, Whose::Cluster)
+        let settings = HttpSettings { tls, verify: true, ca_file, time_out: CALL_TIME_OUT, at: None };
+        Self::with(settings, credentials, NodeOwner::Cluster)
     }
 
     /// Like [`HttpAdmin::new`], with explicit client settings.
     pub(super) fn with(
-        recipe: Recipe,
+        settings: HttpSettings,
         credentials: Option<Credentials>,
-        whose: Whose,
+        owner: NodeOwner,
     ) -> Result<Self, ClientConfigError> {
-        let (tls, time_out) = (recipe.tls, recipe.time_out);
-        Ok(Self { clients: Arc::new(StoreClients::new(recipe)?), whose, tls, credentials, time_out })
+        let (tls, time_out) = (settings.tls, settings.time_out);
+        Ok(Self { clients: Arc::new(StoreClients::new(settings)?), owner, tls, credentials, time_out })
     }
 
     pub(super) fn after_ms(&self) -> u64 {
@@ -109,7 +109,12 @@ impl HttpAdmin {
 
     /// Makes a call. If the node's certificate is rejected, reloads the CA file and retries once. That is safe because
     /// the request was not sent.
-    async fn called<T, F>(&self, node: &Address, what: &str, call: impl Fn(Pair) -> F) -> Result<T, NodeError>
+    async fn call_with_renewal<T, F>(
+        &self,
+        node: &Address,
+        what: &str,
+        call: impl Fn(ClientPair) -> F,
+    ) -> Result<T, NodeError>
     where
         F: Future<Output = Result<T, reqwest::Error>>,
     {
@@ -120,7 +125,7 @@ impl HttpAdmin {
         };
         let is_certificate = matches!(tls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
         if !is_certificate {
-            return Err(self.without_an_answer(node, what, error).await);
+            return Err(self.transport_error(node, what, error).await);
         }
         match self.clients.after(&clients) {
             Some(renewed) => call(renewed).await.map_err(|error| self.error(node, what, error)),
@@ -129,14 +134,14 @@ impl HttpAdmin {
     }
 
     /// Converts an error other than a rejected certificate. After a malformed response, checks for a TLS mismatch.
-    async fn without_an_answer(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
-        let said = self.error(node, what, error);
-        let is_odd = matches!(said, NodeError::Tls { .. } | NodeError::Other { .. });
-        if !is_odd || !self.clients.is_spoken_to_the_wrong_way(node).await {
-            return said;
+    async fn transport_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
+        let response = self.error(node, what, error);
+        let is_odd = matches!(response, NodeError::Tls { .. } | NodeError::Other { .. });
+        if !is_odd || !self.clients.has_tls_mismatch(node).await {
+            return response;
         }
         let is = if self.tls { SPEAKS_NO_TLS } else { SPEAKS_TLS_ALONE };
-        NodeError::Tls { node: node.clone(), found: format!("{is}; {}", self.whose.set_tls(!self.tls)) }
+        NodeError::Tls { node: node.clone(), found: format!("{is}; {}", self.owner.set_tls(!self.tls)) }
     }
 
     fn error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
@@ -146,7 +151,7 @@ impl HttpAdmin {
         } else if is_refused(&error) {
             NodeError::Refused { node }
         } else if let Some(tls) = tls_error(&error) {
-            NodeError::Tls { node, found: format!("{tls}{}", self.whose.trust()) }
+            NodeError::Tls { node, found: format!("{tls}{}", self.owner.trust()) }
         } else {
             NodeError::Other { node, what: what.to_owned(), found: chain(&error.without_url()) }
         }
@@ -159,12 +164,12 @@ impl HttpAdmin {
         path: &str,
         credentials: Option<&Credentials>,
     ) -> Result<(StatusCode, Vec<u8>), NodeError> {
-        self.sent(node, method, path, credentials).await.map(|(status, _, body)| (status, body))
+        self.send_with_challenge(node, method, path, credentials).await.map(|(status, _, body)| (status, body))
     }
 
     /// Like `send`, and also returns whether the response has a `WWW-Authenticate` challenge. A node sends one for a
     /// wrong password, but not for a missing permission.
-    async fn sent(
+    async fn send_with_challenge(
         &self,
         node: &Address,
         method: Method,
@@ -172,7 +177,7 @@ impl HttpAdmin {
         credentials: Option<&Credentials>,
     ) -> Result<(StatusCode, bool, Vec<u8>), NodeError> {
         let what = format!("{method} {path}");
-        let send = |clients: Pair| {
+        let send = |clients: ClientPair| {
             let mut request = clients.http.request(method.clone(), format!("{}{path}", self.base(node)));
             if method == Method::POST {
                 // The server requires a content length, and ignores the body.
@@ -183,7 +188,7 @@ impl HttpAdmin {
             }
             request.send()
         };
-        let mut response = self.called(node, &what, send).await?;
+        let mut response = self.call_with_renewal(node, &what, send).await?;
         let status = response.status();
         let challenged = response.headers().contains_key(WWW_AUTHENTICATE);
         let mut body = Vec::new();
@@ -218,15 +223,15 @@ impl HttpAdmin {
         credentials: Option<&Credentials>,
     ) -> Result<Reply, NodeError> {
         let base = self.base(node);
-        let call = |clients: Pair| {
+        let call = |clients: ClientPair| {
             let base = &base;
             async move { unary::call(&clients.grpc, base, method, message, credentials).await }
         };
-        self.called(node, method, call).await
+        self.call_with_renewal(node, method, call).await
     }
 
     /// Sends a GET with this client's credentials.
-    pub(super) async fn get_known(&self, node: &Address, path: &str) -> Result<Vec<u8>, NodeError> {
+    pub(super) async fn get_authenticated(&self, node: &Address, path: &str) -> Result<Vec<u8>, NodeError> {
         self.get(node, path, self.credentials.as_ref()).await
     }
 
@@ -236,7 +241,7 @@ impl HttpAdmin {
         path: &str,
         credentials: Option<&Credentials>,
     ) -> Result<Vec<u8>, NodeError> {
-        let (status, challenged, body) = self.sent(node, Method::GET, path, credentials).await?;
+        let (status, challenged, body) = self.send_with_challenge(node, Method::GET, path, credentials).await?;
         if status == StatusCode::OK {
             Ok(body)
         } else {
@@ -255,9 +260,9 @@ impl HttpAdmin {
     /// Reads a node's gossip, anonymously if `credentials` is `None`. For event store nodes it falls back to gRPC,
     /// whose reduced gossip is enough to find the members and the leader.
     pub(super) async fn view(&self, node: &Address, credentials: Option<&Credentials>) -> Result<View, NodeError> {
-        match (self.get(node, "/gossip", credentials).await, self.whose) {
+        match (self.get(node, "/gossip", credentials).await, self.owner) {
             (Ok(body), _) => gossip::parse_view(&body).map_err(|e| unreadable(node, "GET /gossip", e)),
-            (Err(NodeError::Status { status: 404, .. }), Whose::Store) => {
+            (Err(NodeError::Status { status: 404, .. }), NodeOwner::Store) => {
                 match self.call_as(node, "gossip.Gossip/Read", &Empty {}, credentials).await? {
                     Reply::Ok(messages) => {
                         gossip::parse_members(node, &messages).map_err(|e| unreadable(node, "Gossip/Read", e))
@@ -265,7 +270,7 @@ impl HttpAdmin {
                     Reply::Status(refusal) => Err(refused_with(node, format!("Gossip/Read: {refusal}"), refusal.http)),
                 }
             }
-            (Err(NodeError::Status { status: 404, .. }), Whose::Cluster) => {
+            (Err(NodeError::Status { status: 404, .. }), NodeOwner::Cluster) => {
                 let what = "GET /gossip (gossip over HTTP is disabled: DisableGossipOnHttp)";
                 Err(refused_with(node, what.to_owned(), 404))
             }
@@ -277,7 +282,7 @@ impl HttpAdmin {
     ///
     /// # Errors
     /// Fails if gossip cannot be read for any other reason.
-    pub(super) async fn names_members_to_users_alone(&self, node: &Address) -> Result<bool, NodeError> {
+    pub(super) async fn gossip_requires_auth(&self, node: &Address) -> Result<bool, NodeError> {
         match self.view(node, None).await {
             Ok(_) => Ok(false),
             Err(NodeError::Status { status: 401 | 403, .. }) => Ok(true),
@@ -286,7 +291,7 @@ impl HttpAdmin {
     }
 
     /// Sends a POST to an `/admin` route, or the equivalent gRPC call if the route is disabled.
-    pub(super) async fn tell(
+    pub(super) async fn post_admin(
         &self,
         node: &Address,
         path: &str,
@@ -294,12 +299,12 @@ impl HttpAdmin {
         message: &impl prost::Message,
     ) -> Result<(), NodeError> {
         // The two calls share one timeout.
-        tokio::time::timeout(self.time_out, self.tell_either_way(node, path, method, message))
+        tokio::time::timeout(self.time_out, self.post_or_grpc(node, path, method, message))
             .await
             .unwrap_or_else(|_| Err(NodeError::TimedOut { node: node.clone(), after_ms: self.after_ms() }))
     }
 
-    async fn tell_either_way(
+    async fn post_or_grpc(
         &self,
         node: &Address,
         path: &str,
@@ -307,7 +312,7 @@ impl HttpAdmin {
         message: &impl prost::Message,
     ) -> Result<(), NodeError> {
         let credentials = self.credentials.as_ref();
-        let (status, challenged, _) = self.sent(node, Method::POST, path, credentials).await?;
+        let (status, challenged, _) = self.send_with_challenge(node, Method::POST, path, credentials).await?;
         if status == StatusCode::OK {
             return Ok(());
         }

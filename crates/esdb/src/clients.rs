@@ -14,13 +14,13 @@ use super::tls::Roots;
 use esdb_rollout_core::domain::ids::Address;
 
 /// The minimum interval between renewals, so that a certificate that stays invalid does not cause constant file reads.
-const RENEWED_EVERY: Duration = Duration::from_secs(5);
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for checking whether a node uses the opposite TLS setting.
-const OTHER_WAY_TIME: Duration = Duration::from_secs(1);
+const TLS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings from which clients are built.
 #[derive(Clone, Debug)]
-pub(super) struct Recipe {
+pub(super) struct HttpSettings {
     pub(super) tls: bool,
     pub(super) verify: bool,
     pub(super) ca_file: Option<PathBuf>,
@@ -31,20 +31,20 @@ pub(super) struct Recipe {
 
 /// An HTTP/1 client and a gRPC client with the same settings.
 #[derive(Clone, Debug)]
-pub(super) struct Pair {
+pub(super) struct ClientPair {
     pub(super) http: reqwest::Client,
     pub(super) grpc: reqwest::Client,
     number: u64,
 }
 
 struct InUse {
-    pair: Pair,
+    pair: ClientPair,
     renewed: Option<Instant>,
 }
 
 /// Holds the current clients, and recreates them on demand.
 pub(super) struct StoreClients {
-    recipe: Recipe,
+    settings: HttpSettings,
     current: Mutex<InUse>,
 }
 
@@ -53,29 +53,29 @@ impl StoreClients {
     ///
     /// # Errors
     /// Fails if the CA file is unusable.
-    pub(super) fn new(recipe: Recipe) -> Result<Self, ClientConfigError> {
-        let pair = recipe.make(1)?;
-        Ok(Self { recipe, current: Mutex::new(InUse { pair, renewed: None }) })
+    pub(super) fn new(settings: HttpSettings) -> Result<Self, ClientConfigError> {
+        let pair = settings.make(1)?;
+        Ok(Self { settings, current: Mutex::new(InUse { pair, renewed: None }) })
     }
 
     fn current(&self) -> MutexGuard<'_, InUse> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn get(&self) -> Pair {
+    pub(super) fn get(&self) -> ClientPair {
         self.current().pair.clone()
     }
 
     /// Returns newer clients than `refused`, which rejected a certificate. Returns `None` if renewal is not yet due or
     /// fails.
-    pub(super) fn after(&self, refused: &Pair) -> Option<Pair> {
+    pub(super) fn after(&self, refused: &ClientPair) -> Option<ClientPair> {
         let mut current = self.current();
         if current.pair.number == refused.number {
-            if current.renewed.is_some_and(|at| at.elapsed() < RENEWED_EVERY) {
+            if current.renewed.is_some_and(|at| at.elapsed() < MIN_RENEWAL_INTERVAL) {
                 return None;
             }
             current.renewed = Some(Instant::now());
-            match self.recipe.make(refused.number + 1) {
+            match self.settings.make(refused.number + 1) {
                 Ok(pair) => current.pair = pair,
                 Err(error) => {
                     tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");
@@ -87,18 +87,18 @@ impl StoreClients {
     }
 
     /// Whether the node responds with the opposite TLS setting. The request carries no data and no credentials.
-    pub(super) async fn is_spoken_to_the_wrong_way(&self, node: &Address) -> bool {
+    pub(super) async fn has_tls_mismatch(&self, node: &Address) -> bool {
         let client =
-            self.recipe.builder(OTHER_WAY_TIME).danger_accept_invalid_certs(true).tls_built_in_root_certs(false);
+            self.settings.builder(TLS_CHECK_TIMEOUT).danger_accept_invalid_certs(true).tls_built_in_root_certs(false);
         let Ok(client) = client.http1_only().build() else { return false };
-        let scheme = if self.recipe.tls { "http" } else { "https" };
+        let scheme = if self.settings.tls { "http" } else { "https" };
         let asked = client.get(format!("{scheme}://{node}/health/live")).send().await;
         // Some TLS servers respond to plain HTTP with a 400.
         asked.is_ok_and(|answer| answer.status() != reqwest::StatusCode::BAD_REQUEST)
     }
 }
 
-impl Recipe {
+impl HttpSettings {
     /// Disables redirects, proxies and connection reuse, because each call must reach exactly the named node.
     fn builder(&self, time_out: Duration) -> reqwest::ClientBuilder {
         let builder = reqwest::Client::builder()
@@ -114,7 +114,7 @@ impl Recipe {
         }
     }
 
-    fn make(&self, number: u64) -> Result<Pair, ClientConfigError> {
+    fn make(&self, number: u64) -> Result<ClientPair, ClientConfigError> {
         let roots = if self.tls { Roots::load(self.ca_file.as_deref())? } else { Roots::Native };
         let builder = || {
             let builder = self.builder(self.time_out).danger_accept_invalid_certs(!self.verify).https_only(self.tls);
@@ -130,12 +130,12 @@ impl Recipe {
         };
         let http = builder().http1_only().build().map_err(bad)?;
         let grpc = if self.tls { builder() } else { builder().http2_prior_knowledge() };
-        Ok(Pair { http, grpc: grpc.build().map_err(bad)?, number })
+        Ok(ClientPair { http, grpc: grpc.build().map_err(bad)?, number })
     }
 }
 
 impl fmt::Debug for StoreClients {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clients").field("recipe", &self.recipe).finish_non_exhaustive()
+        f.debug_struct("Clients").field("recipe", &self.settings).finish_non_exhaustive()
     }
 }

@@ -35,7 +35,7 @@ impl ClusterAdmin for HttpAdmin {
             Err(NodeError::Status { status: 401 | 403, .. }) if self.credentials.is_some() => {
                 self.view(node, self.credentials.as_ref()).await
             }
-            said => said,
+            response => response,
         }
     }
 
@@ -97,11 +97,11 @@ impl ClusterAdmin for HttpAdmin {
 
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError> {
         let path = format!("/admin/node/priority/{priority}");
-        self.tell(node, &path, "SetNodePriority", &SetNodePriorityReq { priority }).await
+        self.post_admin(node, &path, "SetNodePriority", &SetNodePriorityReq { priority }).await
     }
 
     async fn resign(&self, node: &Address) -> Result<(), NodeError> {
-        self.tell(node, "/admin/node/resign", "ResignNode", &Empty {}).await
+        self.post_admin(node, "/admin/node/resign", "ResignNode", &Empty {}).await
     }
 
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {

@@ -43,7 +43,7 @@ pub(super) struct Target {
 
 /// The node that a client connects to.
 #[derive(Clone, Debug)]
-pub(super) enum Ask<'a> {
+pub(super) enum ConnectTo<'a> {
     /// The leader, discovered through these seeds, with `requires-leader` on every call.
     Leader(&'a [Address]),
     /// This node, which is the leader or redirects to it, with `requires-leader` on every call.
@@ -222,16 +222,16 @@ impl Target {
     /// `maxDiscoverAttempts` is small because the adapter retries, but the client cannot connect with a value of 1. The
     /// client sleeps for `discoveryInterval` before every connect, including the first. `defaultDeadline` is only a
     /// hint to the server. Credentials are passed per call, because the client does not percent-decode them here.
-    pub(super) fn settings(&self, ask: Ask<'_>) -> Result<ClientSettings, ClientConfigError> {
+    pub(super) fn settings(&self, ask: ConnectTo<'_>) -> Result<ClientSettings, ClientConfigError> {
         let (scheme, hosts, preference) = match ask {
-            Ask::Leader(seeds) => {
+            ConnectTo::Leader(seeds) => {
                 let hosts: Vec<String> = seeds.iter().map(ToString::to_string).collect();
                 // Without `+discover`, the client does not read gossip from a single host.
                 (if self.discover && seeds.len() == 1 { "esdb+discover" } else { "esdb" }, hosts.join(","), "leader")
             }
-            Ask::Known(leader) => ("esdb", leader.to_string(), "leader"),
+            ConnectTo::Known(leader) => ("esdb", leader.to_string(), "leader"),
             // Only the preference `random` omits `requires-leader`.
-            Ask::Node(node) => ("esdb", node.to_string(), "random"),
+            ConnectTo::Node(node) => ("esdb", node.to_string(), "random"),
         };
         let mut text = format!(
             "{scheme}://{hosts}?tls={}&tlsVerifyCert={}&nodePreference={preference}&maxDiscoverAttempts=3&discoveryInterval=100\
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_that_are_right() {
+    fn parses_valid_connection_strings() {
         let table: [(&str, &[&str], bool, bool); 14] = [
             ("esdb://a", &["a:2113"], false, true),
             ("esdb://a:1?tls=false", &["a:1"], false, false),
@@ -368,7 +368,7 @@ mod tests {
             let found: Vec<String> = target.hosts.iter().map(ToString::to_string).collect();
             assert_eq!(found, hosts, "{text}");
             assert_eq!((target.discover, target.tls), (discover, tls), "{text}");
-            let settings = target.settings(Ask::Leader(&target.hosts)).unwrap_or_else(|e| panic!("{text}: {e}"));
+            let settings = target.settings(ConnectTo::Leader(&target.hosts)).unwrap_or_else(|e| panic!("{text}: {e}"));
             assert_eq!(settings.hosts().len(), hosts.len(), "{text}: no phantom host");
             for (crate_host, ours) in settings.hosts().iter().zip(hosts) {
                 assert_eq!(&format!("{}:{}", crate_host.host, crate_host.port), ours);
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_that_are_wrong_say_how() {
+    fn invalid_connection_strings_name_the_mistake() {
         let table = [
             ("", "nothing", "esdb://"),
             ("localhost:2113", "no scheme", "esdb://"),
@@ -421,7 +421,7 @@ mod tests {
     #[test]
     fn one_node_is_asked_without_requiring_a_leader() {
         let target = Target::parse("esdb://a:1,b:2?tls=false").unwrap();
-        let settings = target.settings(Ask::Node(&Address::new("b", 2))).unwrap();
+        let settings = target.settings(ConnectTo::Node(&Address::new("b", 2))).unwrap();
         assert_eq!(settings.hosts().len(), 1);
         assert_eq!(settings.node_preference(), eventstore::NodePreference::Random);
     }

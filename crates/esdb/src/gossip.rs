@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_decisions_rest_on_must_be_there() {
+    fn required_gossip_fields_must_be_present() {
         for key in [
             "instanceId",
             "timeStamp",
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn every_state_by_its_word() {
+    fn parses_every_node_state() {
         for word in "Initializing DiscoverLeader Unknown PreReplica CatchingUp Clone Follower PreLeader Leader Manager ShuttingDown \
                      Shutdown ReadOnlyLeaderless PreReadOnlyReplica ReadOnlyReplica ResigningLeader"
             .split_whitespace()
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn what_machines_have_to_do() {
+    fn parses_load_and_memory_usage() {
         let recorded = |json: &str| {
             let answer: serde_json::Value = serde_json::from_str(json).unwrap();
             parse_usage(answer["body"].to_string().as_bytes()).unwrap()

@@ -18,21 +18,21 @@ use super::config::{ClientConfigError, Credentials};
 use super::connection::{StoreConfig, Target};
 use super::error::{Effect, Fault};
 use super::events::{read_stream, stream_options, to_crate};
-use super::generation::Generations;
+use super::renewable_client::RenewableClient;
 use super::seeds::Seeds;
 use esdb_rollout_core::domain::ids::StreamName;
 
 /// The interval between appends. The `eventstore` crate leaves Nagle's algorithm on, so an append takes 40 ms if the
 /// server delays its ACKs. The result is 20 to 40 appends per second.
-const EVERY: Duration = Duration::from_millis(25);
+const WRITE_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout for one attempt, the same as the worker's. A server without quorum responds after 2.2 s.
-const TRY_TIME: Duration = Duration::from_millis(2500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The delay after a failed attempt. It limits the precision of a measured write gap.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The number of failed attempts after which the client is replaced: 1.5 s, or an election with some margin.
-const PATIENCE: u32 = 30;
+const ATTEMPTS_PER_CLIENT: u32 = 30;
 /// The time allowed for the last append after the probe is asked to stop.
-const LAST_WORD: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The UUID namespace of the event ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0002);
 
@@ -91,10 +91,10 @@ impl WriteProbe {
     pub fn start(config: &StoreConfig, stream: StreamName) -> Result<WriteProbe, ClientConfigError> {
         let target = Target::of(config)?;
         let credentials = target.credentials.clone();
-        let generations = Generations::new(Arc::new(Seeds::new(target)?));
+        let clients = RenewableClient::new(Arc::new(Seeds::new(target)?));
         let (stop, stopped) = watch::channel(false);
-        let (tell, seen) = watch::channel(Seen::default());
-        let task = tokio::spawn(ProbeWriter { generations, credentials, stream, stopped, tell }.run());
+        let (measurements, seen) = watch::channel(Seen::default());
+        let task = tokio::spawn(ProbeWriter { clients, credentials, stream, stopped, measurements }.run());
         Ok(WriteProbe { stop, seen, task })
     }
 
@@ -139,19 +139,19 @@ pub fn probe_id(stream: &StreamName, number: u64) -> Uuid {
 }
 
 struct ProbeWriter {
-    generations: Generations,
+    clients: RenewableClient,
     credentials: Option<Credentials>,
     stream: StreamName,
     stopped: watch::Receiver<bool>,
-    tell: watch::Sender<Seen>,
+    measurements: watch::Sender<Seen>,
 }
 
 /// The outcome of one append attempt.
-enum Tried {
+enum AppendAttempt {
     /// The event is stored at this revision.
-    Stands(u64),
+    Stored(u64),
     /// The stream ends with another event at this revision, or does not exist (`None`).
-    Elsewhere(Option<u64>),
+    Diverged(Option<u64>),
 }
 
 impl ProbeWriter {
@@ -160,7 +160,7 @@ impl ProbeWriter {
         let mut first = None;
         let mut last = Instant::now();
         let mut expected = ExpectedRevision::NoStream;
-        let mut ticks = interval(EVERY);
+        let mut ticks = interval(WRITE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !*self.stopped.borrow() {
             ticks.tick().await;
@@ -174,7 +174,7 @@ impl ProbeWriter {
             last = Instant::now();
             let first = *first.get_or_insert(last);
             seen.last_acknowledgement = last - first;
-            self.tell.send_replace(seen);
+            self.measurements.send_replace(seen);
         }
         Ok(seen)
     }
@@ -197,19 +197,19 @@ impl ProbeWriter {
         let mut give_up_at = None;
         loop {
             if *self.stopped.borrow() {
-                let at = *give_up_at.get_or_insert_with(|| Instant::now() + LAST_WORD);
+                let at = *give_up_at.get_or_insert_with(|| Instant::now() + STOP_TIMEOUT);
                 if Instant::now() >= at {
                     return Ok(None);
                 }
             }
-            let fault = match self.generations.current().await {
+            let fault = match self.clients.current().await {
                 Ok(generation) => match self.try_once(&generation, number, expected).await {
-                    Ok(Tried::Stands(revision)) => {
-                        self.generations.worked();
+                    Ok(AppendAttempt::Stored(revision)) => {
+                        self.clients.note_success();
                         return Ok(Some(revision));
                     }
                     // An acknowledged write may have been lost. Counting the events at the end reveals that.
-                    Ok(Tried::Elsewhere(last)) => {
+                    Ok(AppendAttempt::Diverged(last)) => {
                         tracing::error!(number, ?last, "the probe's stream does not end with its last event");
                         expected = last.map_or(ExpectedRevision::NoStream, ExpectedRevision::Exact);
                         None
@@ -225,21 +225,21 @@ impl ProbeWriter {
                     return Err(ProbeError::Refused { number, found: verdict.text });
                 }
                 waits += 1;
-                if verdict.renew || waits >= PATIENCE {
+                if verdict.renew || waits >= ATTEMPTS_PER_CLIENT {
                     waits = 0;
-                    self.generations.retire(generation, &verdict.text).await;
+                    self.clients.retire(generation, &verdict.text).await;
                 }
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     async fn try_once(
         &self,
-        generation: &super::generation::Generation,
+        generation: &super::renewable_client::Generation,
         number: u64,
         expected: ExpectedRevision,
-    ) -> Result<Tried, Fault> {
+    ) -> Result<AppendAttempt, Fault> {
         let id = probe_id(&self.stream, number);
         let event = EventData::json(PROBE_EVENT, &ProbeEvent { number })
             .map_err(|e| Fault::NoClient(format!("cannot encode the probe's event: {e}")))?
@@ -251,26 +251,26 @@ impl ProbeWriter {
         }
         let stream = self.stream.0.clone();
         let sent = generation
-            .run(Instant::now() + TRY_TIME, move |client: Client| async move {
+            .run(Instant::now() + ATTEMPT_TIMEOUT, move |client: Client| async move {
                 client.append_to_stream(stream, &options, event).await
             })
             .await;
         match sent {
-            Ok(written) => return Ok(Tried::Stands(written.next_expected_version)),
+            Ok(written) => return Ok(AppendAttempt::Stored(written.next_expected_version)),
             Err(fault) if fault.verdict().effect == Effect::Conflict => {}
             Err(fault) => return Err(fault),
         }
         // An earlier attempt may have been stored without a response, in which case this is the last event.
         let (stream, options) = (self.stream.0.clone(), stream_options(StreamPosition::End, 1, credentials));
         let last = generation
-            .run(Instant::now() + TRY_TIME, move |client: Client| async move {
+            .run(Instant::now() + ATTEMPT_TIMEOUT, move |client: Client| async move {
                 read_stream(&client, &stream, &options).await
             })
             .await?;
         Ok(match last.first() {
-            Some(event) if event.id == id => Tried::Stands(event.revision.0),
-            Some(event) => Tried::Elsewhere(Some(event.revision.0)),
-            None => Tried::Elsewhere(None),
+            Some(event) if event.id == id => AppendAttempt::Stored(event.revision.0),
+            Some(event) => AppendAttempt::Diverged(Some(event.revision.0)),
+            None => AppendAttempt::Diverged(None),
         })
     }
 }

@@ -144,7 +144,7 @@ impl ProjectionsLeader {
     /// Fails if the leader does not respond with a valid definition.
     pub async fn text(&self, name: &str) -> Result<Option<ProjectionText>, ProjectionsError> {
         let path = format!("/projection/{}/query?config=yes", utf8_percent_encode(name, NON_ALPHANUMERIC));
-        let body = match self.nodes.get_known(&self.node, &path).await {
+        let body = match self.nodes.get_authenticated(&self.node, &path).await {
             Ok(body) => body,
             // A server with projections disabled also returns 404. The statistics call tells the cases apart.
             Err(NodeError::Status { status: 404, .. }) => {
@@ -171,7 +171,7 @@ impl ProjectionsLeader {
     /// Fails if the leader does not respond or refuses the call.
     pub async fn create(&self, name: &str, text: &str) -> Result<(), ProjectionsError> {
         let continuous = Some(NameOnly { name: name.to_owned() });
-        self.tell("Create", name, &Request { options: Some(Creation { continuous, query: text.to_owned() }) }).await
+        self.command("Create", name, &Request { options: Some(Creation { continuous, query: text.to_owned() }) }).await
     }
 
     /// Replaces a projection's source, and sets whether it may emit events.
@@ -180,7 +180,7 @@ impl ProjectionsLeader {
     /// Fails if the leader does not respond or refuses the call.
     pub async fn update(&self, name: &str, text: &str, emit: bool) -> Result<(), ProjectionsError> {
         let change = Change { name: name.to_owned(), query: text.to_owned(), emit_enabled: Some(emit) };
-        self.tell("Update", name, &Request { options: Some(change) }).await
+        self.command("Update", name, &Request { options: Some(change) }).await
     }
 
     /// Starts a projection.
@@ -188,7 +188,7 @@ impl ProjectionsLeader {
     /// # Errors
     /// Fails if the leader does not respond or refuses the call.
     pub async fn enable(&self, name: &str) -> Result<(), ProjectionsError> {
-        self.tell("Enable", name, &Request { options: Some(NameOnly { name: name.to_owned() }) }).await
+        self.command("Enable", name, &Request { options: Some(NameOnly { name: name.to_owned() }) }).await
     }
 
     /// Stops a projection.
@@ -196,7 +196,7 @@ impl ProjectionsLeader {
     /// # Errors
     /// Fails if the leader does not respond or refuses the call.
     pub async fn disable(&self, name: &str) -> Result<(), ProjectionsError> {
-        self.tell("Disable", name, &Request { options: Some(checkpointed(name)) }).await
+        self.command("Disable", name, &Request { options: Some(checkpointed(name)) }).await
     }
 
     /// Resets a projection, so that it processes the log from the beginning.
@@ -204,7 +204,7 @@ impl ProjectionsLeader {
     /// # Errors
     /// Fails if the leader does not respond or refuses the call.
     pub async fn reset(&self, name: &str) -> Result<(), ProjectionsError> {
-        self.tell("Reset", name, &Request { options: Some(checkpointed(name)) }).await
+        self.command("Reset", name, &Request { options: Some(checkpointed(name)) }).await
     }
 
     /// Returns a projection's status, or `None` if it does not exist. A projection whose source cannot be loaded is
@@ -214,7 +214,7 @@ impl ProjectionsLeader {
     /// Fails if the leader does not respond or refuses the call.
     pub async fn status(&self, name: &str) -> Result<Option<ProjectionStatus>, ProjectionsError> {
         let request = Request { options: Some(NameOnly { name: name.to_owned() }) };
-        let messages = match self.ask("Statistics", name, &request).await? {
+        let messages = match self.call_service("Statistics", name, &request).await? {
             Ok(messages) => messages,
             Err(refusal) if is_missing(&refusal) => return Ok(None),
             Err(refusal) if refusal.code == 2 && refusal.message.contains("thrown by handler") => {
@@ -243,7 +243,7 @@ impl ProjectionsLeader {
     /// Fails if the leader does not respond or refuses the call.
     pub async fn state(&self, name: &str, partition: &str) -> Result<Option<Value>, ProjectionsError> {
         let options = Partition { name: name.to_owned(), partition: partition.to_owned() };
-        match self.ask("State", name, &Request { options: Some(options) }).await? {
+        match self.call_service("State", name, &Request { options: Some(options) }).await? {
             Ok(messages) => {
                 let first = messages.first().map(Vec::as_slice).unwrap_or_default();
                 let decoded: StateResp = decode("State of", name, first)?;
@@ -254,12 +254,12 @@ impl ProjectionsLeader {
         }
     }
 
-    async fn tell(&self, method: &str, name: &str, message: &impl Message) -> Result<(), ProjectionsError> {
-        let answer = self.ask(method, name, message).await?;
+    async fn command(&self, method: &str, name: &str, message: &impl Message) -> Result<(), ProjectionsError> {
+        let answer = self.call_service(method, name, message).await?;
         answer.map(drop).map_err(|refusal| refused(method, name, &refusal.to_string()))
     }
 
-    async fn ask(
+    async fn call_service(
         &self,
         method: &str,
         name: &str,
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_creation_says_nothing_of_emitting() {
+    fn create_request_omits_the_emit_fields() {
         let continuous = Some(NameOnly { name: "a".into() });
         let request = Request { options: Some(Creation { continuous, query: "b".into() }) };
         assert_eq!(request.encode_to_vec(), [10, 8, 26, 3, 10, 1, b'a', 34, 1, b'b']);

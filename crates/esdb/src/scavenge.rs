@@ -41,8 +41,8 @@ impl HttpAdmin {
         if status == StatusCode::OK {
             return Ok(body);
         }
-        let said = String::from_utf8_lossy(&body);
-        let what = if said.is_empty() { what } else { format!("{what} ({})", said.trim()) };
+        let response = String::from_utf8_lossy(&body);
+        let what = if response.is_empty() { what } else { format!("{what} ({})", response.trim()) };
         Err(refused_with(node, what, status.as_u16()))
     }
 

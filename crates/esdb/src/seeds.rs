@@ -14,18 +14,18 @@ use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use super::admin::{HttpAdmin, Whose};
-use super::clients::Recipe;
+use super::admin::{HttpAdmin, NodeOwner};
+use super::clients::HttpSettings;
 use super::config::ClientConfigError;
-use super::connection::{Ask, Target};
+use super::connection::{ConnectTo, Target};
 use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::ClusterAdmin;
 
 /// The timeout for one node's response. A probe of the event store takes two rounds, which must fit in one call.
-pub(super) const NODE_TIME: Duration = Duration::from_millis(1500);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// After a response that names no leader, how long to wait for one that does. A healthy node takes milliseconds.
-const MORE_TIME: Duration = Duration::from_millis(200);
+const LEADER_GRACE: Duration = Duration::from_millis(200);
 
 /// The seed nodes for one event store's clients.
 pub(super) struct Seeds {
@@ -41,8 +41,8 @@ impl Seeds {
     /// # Errors
     /// Fails if no client can be created for the target.
     pub(super) fn new(target: Target) -> Result<Self, ClientConfigError> {
-        let configured = target.settings(Ask::Leader(&target.hosts))?;
-        let nodes = nodes_of(&target, NODE_TIME, None)?;
+        let configured = target.settings(ConnectTo::Leader(&target.hosts))?;
+        let nodes = nodes_of(&target, NODE_TIMEOUT, None)?;
         Ok(Self { target, nodes, configured, members: Mutex::default() })
     }
 
@@ -63,8 +63,8 @@ impl Seeds {
 
     /// The settings for a new client of the leader. Each discovery step is limited to the timeout for one node.
     pub(super) async fn settings(&self) -> ClientSettings {
-        if let Some(leader) = self.leader_named_to_users_alone().await {
-            match self.target.settings(Ask::Known(&leader)) {
+        if let Some(leader) = self.leader_from_authenticated_gossip().await {
+            match self.target.settings(ConnectTo::Known(&leader)) {
                 Ok(settings) => return settings,
                 Err(error) => tracing::warn!(%error, %leader, "cannot configure a client for the event store's leader"),
             }
@@ -78,21 +78,20 @@ impl Seeds {
         if members.is_empty() {
             return self.configured.clone();
         }
-        self.target.settings(Ask::Leader(&members)).unwrap_or_else(|error| {
+        self.target.settings(ConnectTo::Leader(&members)).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot configure a client with the discovered members; using the host name");
             self.configured.clone()
         })
     }
 
     /// Finds the leader if gossip requires authentication, because the client library reads gossip anonymously.
-    async fn leader_named_to_users_alone(&self) -> Option<Address> {
+    async fn leader_from_authenticated_gossip(&self) -> Option<Address> {
         if self.target.credentials.is_none() || (self.target.hosts.len() == 1 && !self.target.discover) {
             return None;
         }
         let nodes: BTreeSet<Address> = self.target.hosts.iter().cloned().chain(self.members()).collect();
-        let until = Instant::now() + NODE_TIME;
-        let mut told: FuturesUnordered<_> =
-            nodes.iter().map(|node| self.nodes.names_members_to_users_alone(node)).collect();
+        let until = Instant::now() + NODE_TIMEOUT;
+        let mut told: FuturesUnordered<_> = nodes.iter().map(|node| self.nodes.gossip_requires_auth(node)).collect();
         loop {
             match timeout_at(until, told.next()).await {
                 Ok(Some(Ok(true))) => break,
@@ -104,7 +103,7 @@ impl Seeds {
         while let Ok(Some(view)) = timeout_at(until, views.next()).await {
             let Ok(view) = view else { continue };
             if let Some(leader) = view.members.iter().find(|m| m.is_alive && m.state == NodeState::Leader) {
-                self.members.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&living(&view));
+                self.members.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&live_members(&view));
                 return Some(leader.address.clone());
             }
         }
@@ -120,23 +119,23 @@ impl Seeds {
             let mut asked = Vec::new();
             for host in &self.target.hosts {
                 // Known members reveal the others, so a name's addresses are queried individually only at first.
-                let each = if known.is_empty() { self.each_behind(host).await } else { Vec::new() };
+                let each = if known.is_empty() { self.clients_per_address(host).await } else { Vec::new() };
                 let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
                 asked.extend(each.into_iter().map(|nodes| ask(nodes, host.clone())));
             }
             asked.into_iter().collect::<FuturesUnordered<_>>()
         };
         let mut answers = std::pin::pin!(stream::select(of_members, of_names.flatten_stream()));
-        let mut until = Instant::now() + NODE_TIME;
+        let mut until = Instant::now() + NODE_TIMEOUT;
         let mut found = known.clone();
         while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
             match answer {
                 Ok(view) if view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader) => {
-                    return living(&view);
+                    return live_members(&view);
                 }
                 Ok(view) => {
-                    found.extend(living(&view));
-                    until = until.min(Instant::now() + MORE_TIME);
+                    found.extend(live_members(&view));
+                    until = until.min(Instant::now() + LEADER_GRACE);
                 }
                 Err(error) => tracing::debug!(%error, "cannot read gossip from an event store node"),
             }
@@ -146,7 +145,7 @@ impl Seeds {
 
     /// Creates a client for each address of a name that resolves to several, because the first address may accept
     /// connections and never respond.
-    async fn each_behind(&self, host: &Address) -> Vec<HttpAdmin> {
+    async fn clients_per_address(&self, host: &Address) -> Vec<HttpAdmin> {
         let found = self.nodes.resolve(&host.host).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "cannot resolve the event store's host name");
             Vec::new()
@@ -154,7 +153,7 @@ impl Seeds {
         if found.len() < 2 {
             return Vec::new();
         }
-        let of = |ip: IpAddr| nodes_of(&self.target, NODE_TIME, Some((&host.host, ip)));
+        let of = |ip: IpAddr| nodes_of(&self.target, NODE_TIMEOUT, Some((&host.host, ip)));
         found
             .into_iter()
             .filter_map(|ip| of(ip).inspect_err(|error| tracing::warn!(%error, %ip, "cannot create a client")).ok())
@@ -170,12 +169,12 @@ pub(super) fn nodes_of(
 ) -> Result<HttpAdmin, ClientConfigError> {
     let Target { tls, verify, ca_file, credentials, .. } = target;
     let at = at.map(|(name, ip)| (name.to_owned(), ip));
-    let recipe = Recipe { tls: *tls, verify: *verify, ca_file: ca_file.clone(), time_out, at };
-    HttpAdmin::with(recipe, credentials.clone(), Whose::Store)
+    let settings = HttpSettings { tls: *tls, verify: *verify, ca_file: ca_file.clone(), time_out, at };
+    HttpAdmin::with(settings, credentials.clone(), NodeOwner::Store)
 }
 
 /// The live members of a view, except IPv6 addresses, which the `eventstore` crate cannot parse in a list of hosts.
-fn living(view: &View) -> BTreeSet<Address> {
+fn live_members(view: &View) -> BTreeSet<Address> {
     let members = view.members.iter().filter(|m| m.is_alive && m.state != NodeState::Manager);
     members.map(|m| m.address.clone()).filter(|address| !address.host.contains(':')).collect()
 }
@@ -232,7 +231,7 @@ mod tests {
 
     /// The node restarted and its peers reject its certificate, so its gossip names no other live member.
     #[tokio::test]
-    async fn a_node_that_found_nobody_does_not_lead_away_from_the_others() {
+    async fn isolated_node_does_not_hide_the_other_members() {
         for leader in ["Leader", "Unknown"] {
             let ((alone, a), (listener, b)) = (listen().await, listen().await);
             let answered = Arc::new(Notify::new());
@@ -249,11 +248,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_address_behind_a_name_is_asked_by_that_name() {
+    async fn host_name_can_be_pinned_to_one_address() {
         let (listener, port) = listen().await;
         serve(listener, Turn::First(Arc::default()), &[(port, "Leader")]).await;
         let target = Target::parse("esdb+discover://store.invalid?tls=false").unwrap();
-        let ask = |ip: &str| nodes_of(&target, NODE_TIME, Some(("store.invalid", ip.parse().unwrap()))).unwrap();
+        let ask = |ip: &str| nodes_of(&target, NODE_TIMEOUT, Some(("store.invalid", ip.parse().unwrap()))).unwrap();
         let node = Address::new("store.invalid", port);
         assert_eq!(ask("127.0.0.1").gossip(&node).await.unwrap().members.len(), 1);
         assert!(ask("127.0.0.9").gossip(&node).await.is_err(), "that address has no listener");

@@ -17,8 +17,8 @@ use super::config::ClientConfigError;
 use super::connection::{StoreConfig, Target};
 use super::error::{Effect, Failed};
 use super::events::{drain, proposed, read_stream, stream_options, to_crate};
-use super::everywhere::Everywhere;
-use super::generation::Generations;
+use super::node_reads::NodeReader;
+use super::renewable_client::RenewableClient;
 use super::seeds::Seeds;
 use super::{diagnosis, subscription, users};
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
@@ -31,15 +31,15 @@ use esdb_rollout_core::ports::{
 /// is short compared with the time in which a worker must detect an outage.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
 /// The timeout for one attempt. A server without quorum responds after 2.2 s, so a slower one is presumed dead.
-const TRY_TIME: Duration = Duration::from_millis(2500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2500);
 /// No retry starts with less time left than this. An attempt that is cut short has an unknown outcome, hides the
 /// server's previous error, and discards a working client.
 const SHORTEST_TRY: Duration = Duration::from_millis(500);
 /// The delay between attempts with the same client, about half of the fastest election.
-const RETRY_PAUSE: Duration = Duration::from_millis(150);
+const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// The number of "no leader" or "not ready" responses after which the client is replaced. The `eventstore` crate
 /// otherwise stays on an isolated node, or loops between stale redirects.
-const PATIENCE: u32 = 5;
+const ATTEMPTS_PER_CLIENT: u32 = 5;
 /// The number of attempts for a denied call. A starting node denies users that it cannot look up yet. That clears
 /// within half a second, or takes so long that the caller must handle the wait.
 const DENIED_TRIES: u32 = 4;
@@ -66,20 +66,22 @@ impl EventStoreLog {
     pub fn new(config: StoreConfig) -> Result<Self, ClientConfigError> {
         let target = Target::of(&config)?;
         let seeds = Arc::new(Seeds::new(target.clone())?);
-        let everywhere = Everywhere::new(seeds.clone());
-        Ok(Self { calls: Arc::new(LeaderCalls { generations: Arc::new(Generations::new(seeds)), everywhere, target }) })
+        let node_reader = NodeReader::new(seeds.clone());
+        Ok(Self {
+            calls: Arc::new(LeaderCalls { clients: Arc::new(RenewableClient::new(seeds)), node_reader, target }),
+        })
     }
 }
 
 /// Makes calls to the leader, retrying each until its deadline.
 struct LeaderCalls {
     target: Target,
-    generations: Arc<Generations>,
-    everywhere: Everywhere,
+    clients: Arc<RenewableClient>,
+    node_reader: NodeReader,
 }
 
 /// The result of a call that failed on its last attempt.
-struct GivenUp {
+struct CallFailure {
     verdict: Failed,
     /// The error of an attempt that may have taken effect, if there was one.
     unknown: Option<String>,
@@ -91,7 +93,7 @@ impl LeaderCalls {
     }
 
     /// Retries until an attempt succeeds or is refused, or `deadline` is too close for another.
-    async fn persist<T, F, Fut>(&self, deadline: Instant, call: F) -> Result<T, GivenUp>
+    async fn with_retries<T, F, Fut>(&self, deadline: Instant, call: F) -> Result<T, CallFailure>
     where
         F: Fn(Client) -> Fut,
         Fut: Future<Output = eventstore::Result<T>> + Send + 'static,
@@ -105,15 +107,15 @@ impl LeaderCalls {
         let mut diagnosis = JoinSet::new();
         let last_start = deadline - SHORTEST_TRY;
         loop {
-            let generation = match timeout_at(last_start, self.generations.current()).await {
+            let generation = match timeout_at(last_start, self.clients.current()).await {
                 Ok(Ok(generation)) => generation,
-                Ok(Err(fault)) => return Err(GivenUp { verdict: fault.verdict(), unknown }),
+                Ok(Err(fault)) => return Err(CallFailure { verdict: fault.verdict(), unknown }),
                 Err(_) => return Err(explained(out_of_time(last, unknown), &mut diagnosis)),
             };
-            let until = deadline.min(Instant::now() + TRY_TIME);
+            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
             let mut verdict = match generation.run(until, &call).await {
                 Ok(value) => {
-                    self.generations.worked();
+                    self.clients.note_success();
                     return Ok(value);
                 }
                 Err(fault) => fault.verdict(),
@@ -123,27 +125,27 @@ impl LeaderCalls {
                 Effect::Unknown => unknown = Some(verdict.text.clone()),
                 Effect::NotDone => waits += 1,
                 Effect::Denied => denials += 1,
-                Effect::Conflict | Effect::Refused => return Err(GivenUp { verdict, unknown }),
+                Effect::Conflict | Effect::Refused => return Err(CallFailure { verdict, unknown }),
             }
             if denials >= DENIED_TRIES {
-                if let Some(found) = diagnosis::of(self.generations.seeds().nodes(), &self.target.hosts).await {
+                if let Some(found) = diagnosis::of(self.clients.seeds().nodes(), &self.target.hosts).await {
                     verdict.text = found;
                 }
-                return Err(GivenUp { verdict, unknown });
+                return Err(CallFailure { verdict, unknown });
             }
-            if waits >= PATIENCE {
+            if waits >= ATTEMPTS_PER_CLIENT {
                 verdict.renew = true;
             }
             if verdict.renew {
                 waits = 0;
                 if diagnosis.is_empty() {
-                    let (nodes, hosts) = (self.generations.seeds().nodes().clone(), self.target.hosts.clone());
+                    let (nodes, hosts) = (self.clients.seeds().nodes().clone(), self.target.hosts.clone());
                     diagnosis.spawn(async move { diagnosis::of(&nodes, &hosts).await });
                 }
-                self.generations.retire(generation.number, &verdict.text).await;
+                self.clients.retire(generation.number, &verdict.text).await;
             }
             last = Some(verdict);
-            let next = Instant::now() + RETRY_PAUSE;
+            let next = Instant::now() + RETRY_DELAY;
             if next >= last_start {
                 return Err(explained(out_of_time(last, unknown), &mut diagnosis));
             }
@@ -152,21 +154,21 @@ impl LeaderCalls {
     }
 
     /// Appends the configured hosts to an error message, because the client library omits them.
-    fn whom(&self, found: &str) -> String {
+    fn with_hosts(&self, found: &str) -> String {
         let hosts: Vec<String> = self.target.hosts.iter().map(ToString::to_string).collect();
         format!("{found} (tried {})", hosts.join(", "))
     }
 
-    async fn persist_reading<T, F, Fut>(&self, what: &str, deadline: Instant, call: F) -> Result<T, ReadError>
+    async fn read_with_retries<T, F, Fut>(&self, what: &str, deadline: Instant, call: F) -> Result<T, ReadError>
     where
         F: Fn(Client) -> Fut,
         Fut: Future<Output = eventstore::Result<T>> + Send + 'static,
         T: Send + 'static,
     {
-        self.persist(deadline, call).await.map_err(|given_up| {
-            let (what, found) = (what.to_owned(), given_up.verdict.text);
-            match given_up.verdict.effect {
-                Effect::NotDone | Effect::Unknown => ReadError::Unavailable { what, found: self.whom(&found) },
+        self.with_retries(deadline, call).await.map_err(|failure| {
+            let (what, found) = (what.to_owned(), failure.verdict.text);
+            match failure.verdict.effect {
+                Effect::NotDone | Effect::Unknown => ReadError::Unavailable { what, found: self.with_hosts(&found) },
                 Effect::Denied => ReadError::Denied { what, found },
                 Effect::Conflict | Effect::Refused => ReadError::Refused { what, found },
             }
@@ -184,7 +186,7 @@ impl LeaderCalls {
             return Ok(Vec::new());
         }
         let options = stream_options(from, max, self.credentials());
-        self.persist_reading(stream.as_str(), deadline, |client| {
+        self.read_with_retries(stream.as_str(), deadline, |client| {
             let (options, stream) = (options.clone(), stream.0.clone());
             async move { read_stream(&client, &stream, &options).await }
         })
@@ -202,7 +204,7 @@ impl LeaderCalls {
         if let Some(credentials) = self.credentials() {
             options = options.authenticated(credentials);
         }
-        self.persist_reading("$all", deadline, |client| {
+        self.read_with_retries("$all", deadline, |client| {
             let options = options.clone();
             async move { drain(client.read_all(&options).await?, PAGE_BYTES, PAGE_TIME).await }
         })
@@ -233,16 +235,16 @@ impl LeaderCalls {
         if let Some(credentials) = self.credentials() {
             options = options.authenticated(credentials);
         }
-        let sent = self.persist(deadline, |client| {
+        let sent = self.with_retries(deadline, |client| {
             let (options, stream, proposals) = (options.clone(), stream.0.clone(), proposals.clone());
             async move { client.append_to_stream(stream, &options, proposals).await }
         });
-        let given_up = match sent.await {
+        let failure = match sent.await {
             Ok(written) => return Ok(Appended { last: Revision(written.next_expected_version) }),
-            Err(given_up) => given_up,
+            Err(failure) => failure,
         };
-        let (stream, found) = (stream.clone(), given_up.verdict.text);
-        match (given_up.verdict.effect, given_up.unknown) {
+        let (stream, found) = (stream.clone(), failure.verdict.text);
+        match (failure.verdict.effect, failure.unknown) {
             (Effect::Conflict, unknown) => {
                 // The conflict may be with these same events, stored by an earlier attempt or an earlier call.
                 let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
@@ -255,10 +257,10 @@ impl LeaderCalls {
                 }
             }
             (_, Some(unknown)) => {
-                Err(AppendError::Unknown { stream, found: self.whom(&format!("{unknown}; last: {found}")) })
+                Err(AppendError::Unknown { stream, found: self.with_hosts(&format!("{unknown}; last: {found}")) })
             }
             (Effect::NotDone | Effect::Unknown, None) => {
-                Err(AppendError::Unavailable { stream, found: self.whom(&found) })
+                Err(AppendError::Unavailable { stream, found: self.with_hosts(&found) })
             }
             (Effect::Denied, None) => Err(AppendError::Denied { stream, found }),
             (Effect::Refused, None) => Err(AppendError::Refused { stream, found }),
@@ -320,7 +322,7 @@ impl LeaderCalls {
 
 /// Adds a user to the read ACL in a stream's metadata, and returns whether that changed it. A new ACL keeps `$admins`,
 /// the default for system streams.
-fn admit_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
+fn add_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
     let acl = metadata.entry("$acl".to_owned()).or_insert_with(|| Value::Object(Map::new()));
     if !acl.is_object() {
         *acl = Value::Object(Map::new());
@@ -340,21 +342,21 @@ fn admit_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
     true
 }
 
-fn out_of_time(last: Option<Failed>, unknown: Option<String>) -> GivenUp {
+fn out_of_time(last: Option<Failed>, unknown: Option<String>) -> CallFailure {
     let verdict = last.unwrap_or_else(|| Failed {
         effect: Effect::NotDone,
         renew: false,
         text: "timed out creating a client".to_owned(),
     });
-    GivenUp { verdict, unknown }
+    CallFailure { verdict, unknown }
 }
 
 /// Replaces the error text with the TLS or credentials diagnosis, if one has finished.
-fn explained(mut given_up: GivenUp, diagnosis: &mut JoinSet<Option<String>>) -> GivenUp {
+fn explained(mut failure: CallFailure, diagnosis: &mut JoinSet<Option<String>>) -> CallFailure {
     if let Some(Ok(Some(found))) = diagnosis.try_join_next() {
-        given_up.verdict.text = found;
+        failure.verdict.text = found;
     }
-    given_up
+    failure
 }
 
 #[async_trait]
@@ -431,7 +433,7 @@ impl EventLog for EventStoreLog {
 
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
         let prefixes = prefixes.iter().map(ToString::to_string).collect();
-        subscription::start(self.calls.generations.clone(), self.calls.credentials(), from, prefixes)
+        subscription::start(self.calls.clients.clone(), self.calls.credentials(), from, prefixes)
     }
 
     async fn set_max_count(&self, stream: &StreamName, max_count: u64) -> Result<bool, AppendError> {
@@ -447,19 +449,19 @@ impl EventLog for EventStoreLog {
     }
 
     async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.calls.change_metadata(&StreamName::from("$all"), |metadata| admit_reader(metadata, user)).await
+        self.calls.change_metadata(&StreamName::from("$all"), |metadata| add_reader(metadata, user)).await
     }
 
     async fn has_user(&self, name: &str) -> Option<bool> {
         let Target { hosts, credentials, .. } = &self.calls.target;
-        users::has(self.calls.generations.seeds().nodes(), hosts, credentials.as_ref(), name).await
+        users::has(self.calls.clients.seeds().nodes(), hosts, credentials.as_ref(), name).await
     }
 
     async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead> {
-        self.calls.everywhere.read(stream).await
+        self.calls.node_reader.read(stream).await
     }
 
     async fn probe(&self) -> StoreProbe {
-        self.calls.everywhere.probe().await.probe
+        self.calls.node_reader.probe().await.probe
     }
 }

@@ -21,18 +21,18 @@ use tracing::{Dispatch, Event, Level, Metadata};
 
 use super::error::Effect;
 use super::events::stored;
-use super::generation::{Generations, pause};
+use super::renewable_client::{RenewableClient, backoff};
 use esdb_rollout_core::ports::{Feed, Position, StartFrom, StoredEvent};
 
 /// The idle time after which the subscription reconnects. A subscription can stay open but idle on a node that has
 /// lost leadership, so only reconnecting to the leader proves that there were no events.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for the server to confirm a subscription, including leader elections while connecting.
 const CONFIRMATION: Duration = Duration::from_secs(10);
 /// The delay before following a redirect to the leader. During an election, nodes name the old leader for seconds.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const REDIRECT_DELAY: Duration = Duration::from_millis(100);
 /// An attempt that lasts this long resets the backoff.
-const LASTED: Duration = Duration::from_secs(10);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 /// The channel capacity: enough to avoid stalls, and at most 64 MiB of maximum-size events. The server holds the rest.
 const QUEUE: usize = 64;
 /// The number of events that the server scans between checkpoints. A reconnect scans up to this many again, which
@@ -51,7 +51,7 @@ enum Item {
 
 /// Starts a subscription; it ends when the receiver is dropped.
 pub(super) fn start(
-    generations: Arc<Generations>,
+    clients: Arc<RenewableClient>,
     credentials: Option<eventstore::Credentials>,
     from: StartFrom,
     prefixes: Vec<String>,
@@ -59,13 +59,13 @@ pub(super) fn start(
     let (out, feed) = mpsc::channel(QUEUE);
     tokio::spawn(async move {
         let options = |from| options(from, &prefixes, credentials.clone());
-        supervise(&generations, options, from, &out).await;
+        supervise(&clients, options, from, &out).await;
     });
     feed
 }
 
 async fn supervise(
-    generations: &Generations,
+    clients: &RenewableClient,
     options: impl Fn(StartFrom) -> SubscribeToAllOptions,
     mut from: StartFrom,
     out: &mpsc::Sender<Feed>,
@@ -73,46 +73,46 @@ async fn supervise(
     let mut failures = 0;
     loop {
         let began = Instant::now();
-        let why = attempt(generations, &options, &mut from, out).await;
+        let why = attempt(clients, &options, &mut from, out).await;
         if out.is_closed() {
             return;
         }
-        failures = if began.elapsed() >= LASTED { 0 } else { failures + 1 };
+        failures = if began.elapsed() >= BACKOFF_RESET_AFTER { 0 } else { failures + 1 };
         tracing::debug!(why, failures, "reconnecting the subscription");
         if out.send(Feed::Reconnecting(why)).await.is_err() {
             return;
         }
         tokio::select! {
             () = out.closed() => return,
-            () = sleep(pause(failures)) => {}
+            () = sleep(backoff(failures)) => {}
         }
     }
 }
 
 /// Runs one attempt, forwarding its items and advancing `from`. Returns the reason why it ended.
 async fn attempt(
-    generations: &Generations,
+    clients: &RenewableClient,
     options: &impl Fn(StartFrom) -> SubscribeToAllOptions,
     from: &mut StartFrom,
     out: &mpsc::Sender<Feed>,
 ) -> String {
-    let mut retirements = generations.retirements();
+    let mut retirements = clients.retirements();
     let (sender, mut items) = mpsc::channel(QUEUE);
     let options = options(*from);
-    let settings = generations.seeds().settings().await;
+    let settings = clients.seeds().settings().await;
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
     if let Err(error) = pump.spawn(move || run_pump(settings, options, sender)) {
         return format!("cannot start the subscription's thread: {error}");
     }
-    let mut patience = CONFIRMATION;
+    let mut time_limit = CONFIRMATION;
     loop {
         let item = tokio::select! {
             () = out.closed() => return "the receiver was dropped".to_owned(),
             _ = retirements.changed() => return "the event store client was replaced".to_owned(),
-            item = timeout(patience, items.recv()) => item,
+            item = timeout(time_limit, items.recv()) => item,
         };
         let passed = match item {
-            Err(_) => return format!("no message for {} s", patience.as_secs()),
+            Err(_) => return format!("no message for {} s", time_limit.as_secs()),
             Ok(None) => return "the subscription's thread ended".to_owned(),
             Ok(Some(Item::Ended(why))) => return why,
             Ok(Some(Item::Confirmed)) => None,
@@ -124,7 +124,7 @@ async fn attempt(
                 Some(_) => None,
             },
         };
-        patience = SILENCE;
+        time_limit = IDLE_TIMEOUT;
         if let Some(feed) = passed
             && out.send(feed).await.is_err()
         {
@@ -202,7 +202,7 @@ async fn pump(settings: ClientSettings, options: SubscribeToAllOptions, sender: 
             // the follower named. The attempt's timeout limits these redirects.
             Err(eventstore::Error::NotLeaderException(leader)) => {
                 tracing::debug!(leader = %format!("{}:{}", leader.host, leader.port), "redirecting the subscription to the leader");
-                sleep(ASK_AGAIN).await;
+                sleep(REDIRECT_DELAY).await;
                 continue;
             }
             Err(error) => {
@@ -265,14 +265,14 @@ struct SpinGuard {
 }
 
 impl SpinGuard {
-    fn is_complaint(metadata: &Metadata<'_>) -> bool {
+    fn is_client_warning(metadata: &Metadata<'_>) -> bool {
         *metadata.level() == Level::WARN && metadata.target() == "eventstore::commands"
     }
 }
 
-struct Complaint(bool);
+struct SpinWarning(bool);
 
-impl Visit for Complaint {
+impl Visit for SpinWarning {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         self.0 |= field.name() == "message" && format!("{value:?}").contains("unknown subscription message");
     }
@@ -280,7 +280,7 @@ impl Visit for Complaint {
 
 impl tracing::Subscriber for SpinGuard {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> tracing::subscriber::Interest {
-        if Self::is_complaint(metadata) {
+        if Self::is_client_warning(metadata) {
             tracing::subscriber::Interest::always()
         } else {
             tracing::subscriber::Interest::sometimes()
@@ -288,7 +288,7 @@ impl tracing::Subscriber for SpinGuard {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        Self::is_complaint(metadata) || (metadata.is_event() && self.inner.enabled(metadata))
+        Self::is_client_warning(metadata) || (metadata.is_event() && self.inner.enabled(metadata))
     }
 
     fn max_level_hint(&self) -> Option<tracing::level_filters::LevelFilter> {
@@ -296,10 +296,10 @@ impl tracing::Subscriber for SpinGuard {
     }
 
     fn event(&self, event: &Event<'_>) {
-        if Self::is_complaint(event.metadata()) {
-            let mut complaint = Complaint(false);
-            event.record(&mut complaint);
-            if complaint.0 {
+        if Self::is_client_warning(event.metadata()) {
+            let mut warning = SpinWarning(false);
+            event.record(&mut warning);
+            if warning.0 {
                 SPINS.set(SPINS.get() + 1);
                 if SPINS.get() >= SPIN {
                     resume_unwind(Box::new(StreamEnded));
@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_place_to_resume_only_moves_forwards() {
+    fn resume_position_only_advances() {
         let at = |n| Position { commit: n, prepare: n };
         let mut from = StartFrom::Beginning;
         assert!(advance(&mut from, at(0)));

@@ -21,7 +21,7 @@ pub(super) async fn has(nodes: &HttpAdmin, hosts: &[Address], asks: Option<&Cred
 }
 
 async fn is_known(nodes: &HttpAdmin, host: &Address, name: &str) -> Result<bool, NodeError> {
-    match nodes.get_known(host, &format!("/users/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))).await {
+    match nodes.get_authenticated(host, &format!("/users/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))).await {
         Ok(_) => Ok(true),
         Err(NodeError::Status { status: 404, .. }) => Ok(false),
         Err(error) => Err(error),

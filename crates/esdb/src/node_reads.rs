@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::connection::Ask;
+use super::connection::ConnectTo;
 use super::events::{stored, stream_options, to_crate};
 use super::runtime::SideRuntime;
 use super::seeds::Seeds;
@@ -44,12 +44,12 @@ pub(super) struct Probed {
 }
 
 /// Reads from individual nodes. It caches the membership, which matters most when the nodes that know it are down.
-pub(super) struct Everywhere {
+pub(super) struct NodeReader {
     seeds: Arc<Seeds>,
     known: Mutex<Known>,
 }
 
-impl Everywhere {
+impl NodeReader {
     pub(super) fn new(seeds: Arc<Seeds>) -> Self {
         Self { seeds, known: Mutex::default() }
     }
@@ -112,7 +112,7 @@ impl Everywhere {
         };
         let mut tasks = JoinSet::new();
         for node in nodes {
-            let settings = match self.seeds.target().settings(Ask::Node(&node)) {
+            let settings = match self.seeds.target().settings(ConnectTo::Node(&node)) {
                 Ok(settings) => settings,
                 Err(error) => {
                     tracing::warn!(%node, %error, "cannot create a client for an event store node");
@@ -223,7 +223,7 @@ mod tests {
 
     /// The cluster's shared name may sort before or after the node's own address.
     #[test]
-    fn a_node_is_read_at_its_own_address_where_it_was_reached_there_too() {
+    fn prefers_a_nodes_own_address_to_an_alias() {
         let own = MemberEntry {
             process: ProcessId(Uuid::from_u128(5)),
             time_stamp: "1".into(),

@@ -20,9 +20,9 @@ use super::runtime::SideRuntime;
 use super::seeds::Seeds;
 
 /// The initial backoff before a client is replaced, equal to the fastest election.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum backoff. It is kept short so that a new leader is found quickly.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// One client and its dedicated runtime.
 pub(super) struct Generation {
@@ -64,7 +64,7 @@ struct CurrentGeneration {
 }
 
 /// Holds the current generation, and replaces it after a failure.
-pub(super) struct Generations {
+pub(super) struct RenewableClient {
     seeds: Arc<Seeds>,
     current: Mutex<CurrentGeneration>,
     /// Held while the next client is created, because discovering its seeds takes time.
@@ -75,7 +75,7 @@ pub(super) struct Generations {
     retired: watch::Sender<u64>,
 }
 
-impl Generations {
+impl RenewableClient {
     pub(super) fn new(seeds: Arc<Seeds>) -> Self {
         Self {
             seeds,
@@ -126,22 +126,22 @@ impl Generations {
             return;
         }
         current.generation = None;
-        let pause = pause(self.failures.fetch_add(1, Ordering::Relaxed));
+        let pause = backoff(self.failures.fetch_add(1, Ordering::Relaxed));
         current.not_before = Some(Instant::now() + pause);
         tracing::debug!(generation = number, why, pause_ms = pause.as_millis(), "retiring the event store client");
         self.retired.send_modify(|count| *count += 1);
     }
 
     /// Resets the backoff after a successful call.
-    pub(super) fn worked(&self) {
+    pub(super) fn note_success(&self) {
         self.failures.store(0, Ordering::Relaxed);
     }
 }
 
 /// The delay before replacement number `failures`, counting from 0. It doubles up to a limit, with jitter between 50%
 /// and 100%, so that workers which lost the same leader do not reconnect together.
-pub(super) fn pause(failures: u32) -> Duration {
-    let full = FIRST_PAUSE.saturating_mul(1 << failures.min(8)).min(LONGEST_PAUSE);
+pub(super) fn backoff(failures: u32) -> Duration {
+    let full = INITIAL_BACKOFF.saturating_mul(1 << failures.min(8)).min(MAX_BACKOFF);
     // A hasher with fresh keys is the standard library's only source of randomness.
     let random = std::collections::hash_map::RandomState::new().build_hasher().finish();
     full / 2 + (full / 2).mul_f64((random % 1024) as f64 / 1024.0)
@@ -150,7 +150,7 @@ pub(super) fn pause(failures: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connection::{Ask, Target};
+    use crate::connection::{ConnectTo, Target};
 
     fn closed_port() -> u16 {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -158,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_bound() {
+    fn backoff_grows_to_its_limit() {
         for failures in 0..40 {
-            let full = (FIRST_PAUSE * 2u32.pow(failures.min(8))).min(LONGEST_PAUSE);
-            let pause = pause(failures);
+            let full = (INITIAL_BACKOFF * 2u32.pow(failures.min(8))).min(MAX_BACKOFF);
+            let pause = backoff(failures);
             assert!(pause >= full / 2 && pause <= full, "{failures}: {pause:?}");
         }
     }
@@ -171,9 +171,9 @@ mod tests {
     #[tokio::test]
     async fn a_client_against_a_closed_port_is_not_poisoned() {
         let target = Target::parse(&format!("esdb://127.0.0.1:{}?tls=false", closed_port())).unwrap();
-        let generations = Generations::new(Arc::new(Seeds::new(target).unwrap()));
+        let clients = RenewableClient::new(Arc::new(Seeds::new(target).unwrap()));
         for round in 1..=2u64 {
-            let generation = generations.current().await.map_err(|f| f.verdict().text).unwrap();
+            let generation = clients.current().await.map_err(|f| f.verdict().text).unwrap();
             assert_eq!(generation.number, round);
             let until = Instant::now() + Duration::from_secs(5);
             let fault = generation.run(until, |client| async move { client.server_info().await }).await.unwrap_err();
@@ -182,10 +182,10 @@ mod tests {
                 "round {round}: {fault:?}"
             );
             assert!(fault.verdict().renew);
-            generations.retire(generation.number, "test").await;
-            generations.retire(generation.number, "a second time changes nothing").await;
+            clients.retire(generation.number, "test").await;
+            clients.retire(generation.number, "a second time changes nothing").await;
         }
-        assert_eq!(*generations.retirements().borrow(), 2);
+        assert_eq!(*clients.retirements().borrow(), 2);
     }
 
     /// The `eventstore` crate panics in the background on invalid roots, so it must accept any that pass validation.
@@ -197,7 +197,7 @@ mod tests {
             ..Default::default()
         };
         let target = Target::of(&config).unwrap();
-        let generation = Generation::start(1, target.settings(Ask::Leader(&target.hosts)).unwrap())
+        let generation = Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts)).unwrap())
             .map_err(|f| f.verdict().text)
             .unwrap();
         let until = Instant::now() + Duration::from_secs(5);
@@ -208,7 +208,7 @@ mod tests {
     #[tokio::test]
     async fn calls_that_hang_or_panic_end() {
         let target = Target::parse("esdb://127.0.0.1:1?tls=false").unwrap();
-        let generation = Generation::start(1, target.settings(Ask::Leader(&target.hosts)).unwrap())
+        let generation = Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts)).unwrap())
             .map_err(|f| f.verdict().text)
             .unwrap();
         let until = || Instant::now() + Duration::from_millis(50);

@@ -8,9 +8,9 @@ use aws_config::imds::Client;
 use crate::domain::ids::InstanceId;
 
 /// The timeout for connecting and for each response. The service is local, and responds in milliseconds.
-const ANSWER_TIME: Duration = Duration::from_millis(700);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 /// The total timeout for fetching the token and the instance id.
-const TIME: Duration = Duration::from_secs(2);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The standard AWS environment variable that disables the metadata service.
 const DISABLED: &str = "AWS_EC2_METADATA_DISABLED";
 
@@ -38,8 +38,8 @@ impl From<InstanceId> for OwnMachine {
 /// unreachable outside EC2, and from a container with its own network if the instance's hop limit is 1.
 pub async fn own_machine() -> OwnMachine {
     let disabled = std::env::var(DISABLED).is_ok_and(|value| value.eq_ignore_ascii_case("true"));
-    let told = if disabled { None } else { ask(&patient(Client::builder()).build()).await };
-    match told {
+    let instance_id = if disabled { None } else { ask(&with_timeouts(Client::builder()).build()).await };
+    match instance_id {
         Some(id) => id.into(),
         None => by_firmware(Path::new(FIRMWARE)).await,
     }
@@ -63,17 +63,17 @@ pub(super) async fn by_firmware(directory: &Path) -> OwnMachine {
     OwnMachine { instance: id, is_of_ec2: true }
 }
 
-pub(super) fn patient(client: aws_config::imds::client::Builder) -> aws_config::imds::client::Builder {
+pub(super) fn with_timeouts(client: aws_config::imds::client::Builder) -> aws_config::imds::client::Builder {
     client
         .max_attempts(1)
-        .connect_timeout(ANSWER_TIME)
-        .read_timeout(ANSWER_TIME)
-        .operation_attempt_timeout(ANSWER_TIME)
-        .operation_timeout(TIME)
+        .connect_timeout(RESPONSE_TIMEOUT)
+        .read_timeout(RESPONSE_TIMEOUT)
+        .operation_attempt_timeout(RESPONSE_TIMEOUT)
+        .operation_timeout(TOTAL_TIMEOUT)
 }
 
 pub(super) async fn ask(client: &Client) -> Option<InstanceId> {
-    match tokio::time::timeout(TIME, client.get("/latest/meta-data/instance-id")).await {
+    match tokio::time::timeout(TOTAL_TIMEOUT, client.get("/latest/meta-data/instance-id")).await {
         Ok(Ok(id)) => Some(String::from(id)).filter(|id| id.starts_with("i-")).map(InstanceId),
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot get the instance id from the metadata service");
