@@ -1,9 +1,14 @@
 //! Loads and validates root certificates before any client is created, because the `eventstore` crate panics on a file
 //! that it cannot read or parse.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use super::config::{ClientConfigError, chain};
+
+/// The size limit for a CA file. A bundle of all public CAs is about 250 kB.
+const MAX_CA_FILE_BYTES: u64 = 4 << 20;
 
 /// The root certificates against which a server's certificate is verified.
 #[derive(Clone, Debug)]
@@ -37,7 +42,13 @@ fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
     let bad = |found: String, remedy: &str| {
         ClientConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
     };
-    let bytes = std::fs::read(path).map_err(|e| bad(e.to_string(), "check the path and its permissions"))?;
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes))
+        .map_err(|e| bad(e.to_string(), "check the path and its permissions"))?;
+    if bytes.len() as u64 > MAX_CA_FILE_BYTES {
+        return Err(bad(format!("a file larger than the limit of {} MiB", MAX_CA_FILE_BYTES >> 20), "check the path"));
+    }
     // After a byte-order mark, the first certificate is silently skipped, here and by the `eventstore` crate.
     if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
@@ -82,4 +93,24 @@ pub(super) fn check_native() -> Result<(), ClientConfigError> {
         .collect::<Result<Vec<_>, _>>()
         .map_err(|e| bad(chain(&e)))?;
     check(&certificates).map_err(bad)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ca_file_over_the_size_limit_is_refused() {
+        let too_large = "a file larger than the limit of 4 MiB";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut pem = include_bytes!("../../../tests/fixtures/recorded/test-ca.pem").to_vec();
+        pem.resize(4 << 20, b'\n');
+        std::fs::write(&file, &pem).unwrap();
+        assert_eq!(read(file.path()).unwrap().len(), 1);
+        pem.push(b'\n');
+        std::fs::write(&file, &pem).unwrap();
+        assert_eq!(read(file.path()).unwrap_err().found, too_large);
+        #[cfg(unix)]
+        assert_eq!(read(Path::new("/dev/zero")).unwrap_err().found, too_large);
+    }
 }
