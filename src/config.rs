@@ -725,7 +725,7 @@ tls = false
                 &format!("[clusters.p]\n{seeds}[clusters.p.nodes.n]\n"),
                 "clusters.p.nodes.n.instance_id: expected an instance id",
             ),
-            (&format!("[clusters.p]\n{seeds}[clusters.p.nodes.n]\ninstance_id = \"x\"\n"), "found `x`; take it from"),
+            (&format!("[clusters.p]\n{seeds}[clusters.p.nodes.n]\ninstance_id = \"x\"\n"), "found `x`; copy it from"),
             (
                 &format!("[clusters.p]\n{seeds}[clusters.p.nodes.n]\ninstance_id = \"i-1\"\naddress_translated = 1\n"),
                 "clusters.p.nodes.n.address_translated: expected true or false, found 1; correct it",
