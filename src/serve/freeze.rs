@@ -13,7 +13,7 @@ use super::problem::ApiProblem;
 use super::start::cluster_list;
 use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::ClusterName;
-use crate::worker::{Freeze, Thaw};
+use crate::worker::{Freeze, Thaw, frozen};
 
 /// The body of a freeze or thaw request.
 #[derive(Clone, Debug, Deserialize)]
@@ -58,6 +58,15 @@ pub(super) async fn set_or_lift(
         return Err(invalid(format!("{until} is in the past"), "use a time in the future"));
     }
     let freeze = Freeze::until(until, by, why);
+    // A freeze is urgent, so a failed read of the previous one must not prevent it.
+    let previous = frozen(log, &cluster, clock.wall()).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, %cluster, "cannot read the change freeze that is being replaced");
+        None
+    });
     set_freeze(log, clock, &cluster, &freeze).await?;
-    Ok(Json(json!({ "frozen": freeze })))
+    let mut response = json!({ "frozen": freeze });
+    if let Some(shortened) = previous.filter(|previous| previous.until > until) {
+        response["shortened"] = json!(shortened);
+    }
+    Ok(Json(response))
 }
