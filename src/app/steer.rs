@@ -60,7 +60,7 @@ pub(crate) enum SteeringAction {
     Start(FollowUp),
 }
 
-/// The reason why a command does not apply to an update. Each front end words it with its own remedy.
+/// The reason why a command does not apply to an update. Each front end adds its own message and remedy.
 pub(crate) enum SteeringError {
     /// The update has ended, and the command is neither `retry` nor `rollback`.
     Ended,

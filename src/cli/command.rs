@@ -292,7 +292,7 @@ async fn steer(
     }
 }
 
-/// Words the reason why a command does not apply, with the command to run next.
+/// Explains why a command does not apply, and names the command to run next.
 fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) -> Failure {
     let (id, state) = (tracked.update, tracked.state());
     match (error, &state.awaited) {

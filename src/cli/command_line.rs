@@ -39,7 +39,7 @@ pub(crate) struct CommandLine {
     pub global: Global,
     #[command(subcommand)]
     pub command: CliCommand,
-    /// Set where the update's id is abbreviated or omitted, and must be looked up in the store.
+    /// Set if the update's id is abbreviated or omitted, and must be looked up in the store.
     #[arg(skip)]
     pub short_id: Option<ShortId>,
 }

@@ -26,8 +26,8 @@ impl LivenessCheck {
         self.to == *process
     }
 
-    /// The time since the last new heartbeat, polling at most once per `every`. A failed read resets the timer, because
-    /// no heartbeat is visible while the event store is unavailable.
+    /// The time since the last new heartbeat, polling at most once per `interval`. A failed read resets the timer,
+    /// because no heartbeat is visible while the event store is unavailable.
     pub async fn silent_for(&mut self, log: &dyn EventLog, clock: &dyn Clock, interval: Duration) -> Duration {
         let now = clock.now();
         if self.last_poll.is_none_or(|at| now.since(at) >= interval) {

@@ -35,7 +35,8 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the event store rejects the claim for this long, the responsible worker sends without recording it.
 const UNRECORDED_SEND_DELAY: Duration = Duration::from_secs(10);
 
-/// Other workers wait this long before they send without a claim, or in place of a live worker that has not claimed.
+/// How long other workers wait before they take over from a live worker that has not claimed the message. Also how long
+/// they retry a failing claim before they send without one.
 const STANDBY_DELAY: Duration = Duration::from_secs(120);
 
 /// How long other workers wait for a live worker that has claimed the message. It may be unable to reach the receiver.

@@ -51,7 +51,7 @@ fn variables(job: &Job) -> Vec<(String, String)> {
     all.map(|(name, value)| (format!("ESDB_ROLLOUT_{name}"), value)).collect()
 }
 
-/// Reads `output` to the end, and keeps its last bytes in `kept`.
+/// Reads `output` to the end, and keeps its last bytes in `buffer`.
 async fn buffer_tail(mut output: impl AsyncRead + Unpin, buffer: Arc<Mutex<Vec<u8>>>) {
     let mut part = [0; 4096];
     while let Ok(read @ 1..) = output.read(&mut part).await {

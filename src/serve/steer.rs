@@ -26,8 +26,8 @@ pub(super) struct SteeringBody {
     /// The reason, which is recorded in the history. It is optional for `pause` and `resume`.
     #[serde(default)]
     pub why: String,
-    /// Revision of the event that `approve` or `retry` responds to, so that nobody responds to an event that they have
-    /// not seen.
+    /// Revision of the event that `approve` or `retry` responds to. It prevents an operator from responding to an event
+    /// that they have not seen.
     pub answers: Option<Revision>,
 }
 

@@ -50,7 +50,8 @@ pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
     update.changed_nodes().filter(is_uncertain).cloned().collect()
 }
 
-/// `uncertain` is the subset of `changed` that may not have been changed after all.
+/// Explains that the operation cannot be rolled back, and names the changed nodes. `uncertain` is the subset of
+/// `changed` for which the change is not confirmed.
 pub(crate) fn rollback_limits(operation: &Operation, changed: &[NodeName], uncertain: &[NodeName]) -> String {
     let certain: Vec<NodeName> = changed.iter().filter(|node| !uncertain.contains(node)).cloned().collect();
     let certain = match certain.as_slice() {

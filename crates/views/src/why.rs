@@ -45,7 +45,7 @@ impl Why {
         Self::new(&parked.code, parked.found.as_str()).remedy(parked.remedy.as_str())
     }
 
-    /// Adjusts a park's reason if a rollback was requested afterwards, so that it does not recommend a rollback again.
+    /// If a rollback was requested after the update was parked, adjusts the reason so that it does not recommend one.
     pub(crate) fn after_rollback_request(mut self, state: &State, history: &History) -> Self {
         if state.rollback_at > state.parked_at {
             self.detail.push_str("; a rollback has been requested");
@@ -182,8 +182,8 @@ fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
 
 /// What a superseding request is waiting for, based on its own state and that of the cluster's active update.
 ///
-/// `active` must end first. It is the update that the request names, or one that that update superseded, and is `None`
-/// if the cluster is free.
+/// `active` must end first. It is either the update named in the request's `supersedes`, or an update that the named
+/// one superseded. It is `None` if the cluster is free.
 pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now: jiff::Timestamp) -> Option<Why> {
     let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
     let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;

@@ -247,7 +247,7 @@ impl Matcher {
         self.filter.matches(&record.stream, &record.event_type) != self.excludes
     }
 
-    /// Returns the filter if the world can apply it during the read. Inverted filters are applied afterwards.
+    /// Returns the filter if the simulator can apply it during the read. Inverted filters are applied afterwards.
     fn in_world(&self) -> Option<&CompiledFilter> {
         (!self.excludes).then_some(&self.filter)
     }
@@ -375,7 +375,8 @@ impl Pages for StreamPages {
 
         let mut responses = Vec::new();
         if self.first && self.compatibility >= 1 && self.direction == Direction::Forwards {
-            // The server's first page covers the requested revisions, even if they have been truncated.
+            // The server's first page covers the requested revisions, even if they have been truncated. If all of them
+            // have been, it reports the first revision that still exists.
             let start = match self.from {
                 StreamStart::Start => 0,
                 StreamStart::Revision(n) => n,
@@ -653,8 +654,9 @@ impl Subscription {
 }
 
 impl Window {
-    /// Returns the matching events and any checkpoints that are due. During catch-up, the server works in whole pages,
-    /// and a checkpoint is the page's last match, or its start if nothing matched. Once live, it is the current record.
+    /// Returns the matching events and any checkpoints that are due. During catch-up, the server works in whole pages:
+    /// a checkpoint is at the page's last match, or at the start of the page if nothing matched. Once the subscription
+    /// is live, a checkpoint is at the current record.
     fn messages(
         &mut self,
         records: &[&Record],

@@ -71,7 +71,7 @@ pub struct Execution {
     pub effect: SideEffect,
 }
 
-/// A side effect of a task, a hook or held capacity.
+/// A side effect of a task, a hook or a capacity reservation.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum SideEffect {

@@ -34,8 +34,8 @@ const READS_APART_MAX: Duration = Duration::from_secs(10);
 /// was acknowledged between them. An outage of the store therefore never expires a lease.
 ///
 /// A failed read in between does not matter: the two reads show that the holder sent no heartbeat, and this process's
-/// own shows that it could have. If the holder is alive anyway, its next heartbeat resets the timer. If that comes too
-/// late, expected revisions still prevent both workers from acting.
+/// own heartbeat shows that the store was accepting them. If the holder is alive anyway, its next heartbeat resets the
+/// timer. If that arrives too late, expected revisions still prevent both workers from acting.
 #[derive(Clone, Debug, Default)]
 pub struct Silence {
     watched: Option<Incarnation>,

@@ -74,7 +74,7 @@ impl Driver {
         self.probes.running = Some(RunningProbe { name, started: now, unrecorded_from: wall, probe, remote });
     }
 
-    /// Reports the probes' measurements since the last call to the aggregate.
+    /// Collects the probes' new measurements and passes them to the aggregate.
     pub(super) fn collect_writes(&mut self) {
         let (Some(running), watch) = (&self.probes.running, &mut self.signals.probe) else { return };
         let limit_seconds = self.aggregate.spec().probe.and_then(|probe| probe.max_write_gap_seconds);

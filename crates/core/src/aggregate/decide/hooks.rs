@@ -264,7 +264,7 @@ impl Deciding<'_> {
                 return skip(found);
             }
             let gate = Some(GateName::AfterNode);
-            // The lifecycle's own reason to park comes first.
+            // If the node lifecycle has its own reason to park, that takes precedence.
             let may_park = self.state.parked.is_none() || !matches!(self.proposal, Next::Wait(_));
             if is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
                 let remedy = format!(

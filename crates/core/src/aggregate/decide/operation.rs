@@ -104,7 +104,7 @@ impl Deciding<'_> {
         claims && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
     }
 
-    /// Whether a cancelled update ends in place of such an event.
+    /// Whether a cancelled or rolling-back update ends instead of recording an event that hides an unfinished task.
     pub(super) fn ends_without_the_task(&self) -> bool {
         self.is_cancelled_or_rolling_back() && self.proposed().iter().any(|event| self.hides_unfinished_task(event))
     }

@@ -9,8 +9,8 @@ use crate::aggregate::{Decision, EffectReport};
 use crate::domain::ids::NodeName;
 use crate::update::action::{Again, CallOutcome};
 
-/// EC2 forces a reboot if the system has not shut down after four minutes. Until then, a second call could reboot
-/// the node after its update has ended.
+/// The time allowed for a reboot. EC2 forces one if the system has not shut down after four minutes. Until then, a
+/// second call could reboot the node after its update has ended.
 const REBOOTS_WITHIN: Duration = Duration::from_secs(600);
 
 pub(super) fn not_restarted(node: &NodeName) -> String {
@@ -41,7 +41,7 @@ impl Deciding<'_> {
         } else if self.own_entry(node).is_some() {
             RunEnd::failed(not_restarted(node))
         } else {
-            // A large database starts more slowly. If the old process answers again, the node fails then.
+            // A large database starts more slowly. If the old process responds later, the node fails at that point.
             RunEnd::succeeded()
         };
         self.end_task(task, end)

@@ -72,7 +72,7 @@ impl Deciding<'_> {
         declared.kind == RestartKind::Machine || was_down || current.marks.contains_key(&Step::Stopped)
     }
 
-    /// Whether a declared restart is still to come when its command ends.
+    /// Whether a declared restart is still pending when its command ends.
     pub(super) fn is_restart_pending(&self, current: &InHand, declared: &DeclaredRestart) -> bool {
         self.needs_later_restart(current, declared) || !self.has_restarted(current)
     }

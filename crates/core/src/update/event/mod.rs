@@ -47,8 +47,8 @@ struct Stored {
     data: Value,
 }
 
-/// Written by hand: the derived version would generate two more deserializers per type, and add a fifth to this crate's
-/// compile time.
+/// Implemented manually: the derived version would generate two more deserializers per type, and add 20% to this
+/// crate's compile time.
 impl<'de> Deserialize<'de> for Event {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Stored { type_name, data } = Stored::deserialize(deserializer)?;

@@ -168,7 +168,7 @@ impl NodeContext<'_> {
         until.since(self.current.selected_seen).saturating_add(seconds(spent)) > limit
     }
 
-    /// The closing words of a remedy that a retry completes.
+    /// The suffix for a remedy whose last step is `esdb-rollout retry`.
     pub(super) fn try_again(&self) -> String {
         format!("try again: esdb-rollout retry {}", self.observed.update)
     }

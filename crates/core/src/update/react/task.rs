@@ -1,4 +1,4 @@
-//! Waits while a task (reboot, command or scavenge) replaces the stop. `aggregate::decide` runs the task.
+//! Waits for a task (reboot, command or scavenge), which runs instead of an instance stop. `aggregate::decide` runs it.
 
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};
