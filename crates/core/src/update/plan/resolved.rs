@@ -82,8 +82,8 @@ impl ResolvedSpec {
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
         let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
         Some(reason(
-            "digest {foreign} belongs to a different operation or different arguments",
-            format!("digest {foreign} is not of this operation with these arguments"),
+            "planDigestDiffers",
+            format!("digest {foreign} belongs to a different operation or different arguments"),
         ))
     }
 }
