@@ -24,16 +24,16 @@ fn label(check: &PlannedCheck) -> &'static str {
 
 /// Groups checks that have the same finding for several nodes, and lists the nodes that the finding does not name.
 fn grouped_findings<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, Vec<&'a str>)> {
-    let quotation = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
-    let mut description: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();
+    let without_node = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
+    let mut groups: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();
     for check in checks {
         let node = check.node.iter().map(NodeName::as_str).filter(|node| !check.found.contains(node));
-        match description.iter_mut().find(|(known, _)| quotation(known) == quotation(check)) {
+        match groups.iter_mut().find(|(known, _)| without_node(known) == without_node(check)) {
             Some((_, nodes)) => nodes.extend(node),
-            None => description.push((check, node.collect())),
+            None => groups.push((check, node.collect())),
         }
     }
-    description
+    groups
 }
 
 fn finding(check: &PlannedCheck, nodes: &[&str]) -> Markup {

@@ -222,19 +222,15 @@ fn evidence(event: &Event) -> Markup {
     let stored = serde_json::to_value(event).unwrap_or_default();
     let data = &stored["data"];
     let text = |value: &Value, key: &str| value.get(key).and_then(Value::as_str).map(str::to_owned);
-    let answer = data.get("ec2").map(|quotation| {
-        let parts = [
-            text(quotation, "state"),
-            text(quotation, "reason"),
-            text(quotation, "requestId").map(|id| format!("request {id}")),
-        ];
+    let response = data.get("ec2").map(|ec2| {
+        let parts = [text(ec2, "state"), text(ec2, "reason"), text(ec2, "requestId").map(|id| format!("request {id}"))];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     });
     let seen = data.get("observed").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     html! {
-        @if answer.is_some() || !seen.is_empty() {
+        @if response.is_some() || !seen.is_empty() {
             ul {
-                @if let Some(answer) = answer { li { "EC2 response: " (answer) } }
+                @if let Some(response) = response { li { "EC2 response: " (response) } }
                 @for one in seen {
                     li {
                         (text(one, "by").unwrap_or_default()) ": " (text(one, "what").unwrap_or_default())
@@ -261,12 +257,12 @@ fn event_item(recorded: &Recorded, history: &History) -> Markup {
 
 /// The duration of each step in seconds, measured from the end of the previous step.
 fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>]) -> Vec<f64> {
-    let capitalize = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
+    let started_at = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
     let mut since = node_update.taken;
     let ends = steps.iter().enumerate().map(|(n, step)| {
         let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(StepKind::is_completed_by);
         let done = step.facts.iter().rev().find(is_done).map(|fact| fact.at);
-        let end = done.or_else(|| capitalize(n + 1)).unwrap_or(node_update.until).max(since);
+        let end = done.or_else(|| started_at(n + 1)).unwrap_or(node_update.until).max(since);
         end.duration_since(std::mem::replace(&mut since, end)).as_secs_f64()
     });
     ends.collect()

@@ -139,7 +139,7 @@ pub(super) struct ClusterUpdates {
     /// The change freeze that is in effect.
     pub frozen: Option<Freeze>,
     /// AWS scheduled events for the cluster's instances.
-    pub aws_events: Vec<AwsEvent>,
+    pub scheduled_events: Vec<AwsEvent>,
     /// The error of the last refresh, if it failed.
     pub read_error: Option<String>,
     /// Whether the last attempt to read the ended updates failed.
@@ -363,14 +363,15 @@ impl ClusterReader {
         let known: Vec<LoadedUpdate> = known.cloned().collect();
         let name = self.name.clone();
         let frozen = frozen(&*context.log, &name, context.clock.wall());
-        let aws_events = events_of_aws(&*context.log, &name, context.clock.wall());
-        let (admitted, read, frozen, aws_events) =
-            join4(read_all(&*context.log, &stream, next), self.catch_up(known, context), frozen, aws_events).await;
+        let scheduled_events = events_of_aws(&*context.log, &name, context.clock.wall());
+        let (admitted, read, frozen, scheduled_events) =
+            join4(read_all(&*context.log, &stream, next), self.catch_up(known, context), frozen, scheduled_events)
+                .await;
         self.admissions.read_on(&admitted?);
         read?;
         self.updates.frozen = frozen?;
         // A user who cannot read the AWS events can still see the updates.
-        self.updates.aws_events = aws_events.unwrap_or_default();
+        self.updates.scheduled_events = scheduled_events.unwrap_or_default();
         let Admissions { active, ever, .. } = &self.admissions;
         let heir = match active.and_then(|active| self.updates.loaded.get(&active)) {
             // A superseding update exists only if the active one was cancelled in its favour.

@@ -209,7 +209,7 @@ pub(super) struct ClusterView {
     frozen: Option<Freeze>,
     /// AWS scheduled events, each with the command that moves the node to another host beforehand.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
-    aws_events: Vec<AwsNotice>,
+    scheduled_events: Vec<AwsNotice>,
     nodes: Vec<NodeView>,
     out_of_service: Vec<OutOfService>,
     /// The active update, or else the latest.
@@ -260,8 +260,8 @@ impl ClusterView {
             name: name.clone(),
             trouble: updates.read_error.clone(),
             frozen: updates.frozen.clone(),
-            aws_events: updates
-                .aws_events
+            scheduled_events: updates
+                .scheduled_events
                 .iter()
                 .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name) })
                 .collect(),

@@ -206,8 +206,8 @@ impl Deciding<'_> {
             return Err(Box::new(self.delay(Some(node), CAPACITY_NOT_HELD, found)));
         }
         let remedy = format!(
-            "every node serves, and the update goes on by itself once there is capacity; or end it: esdb-rollout cancel {}; then ask for another type, or \
-             without held capacity",
+            "all nodes are in service, and the update continues automatically when capacity is available; to request \
+             another instance type or no reservation instead, cancel it first: esdb-rollout cancel {}",
             self.observed.update
         );
         Err(Box::new(self.park(Some(GateName::Capacity), CAPACITY_NOT_HELD, found, remedy)))
@@ -278,7 +278,7 @@ impl Deciding<'_> {
         let waits =
             |detail, delay| Some(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_RELEASED, detail, delay)));
         if self.took_over_recently() {
-            return waits("a call from the previous worker may still take effect".into(), false);
+            return waits("waiting for any call by the previous worker to take effect".into(), false);
         }
         if let Some(poll) = self.poll_reservations() {
             return Some(poll);

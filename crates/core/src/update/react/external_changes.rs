@@ -15,7 +15,7 @@ use crate::domain::instance::InstanceState;
 
 /// Describes the `ForeignChangeSeen` event that has this `what` and `found`.
 pub fn change_in_words(what: &str, found: &str) -> String {
-    let after = |code: &str| found.strip_prefix(code).map(|backoff| backoff.trim_start_matches(": "));
+    let after = |code: &str| found.strip_prefix(code).map(|rest| rest.trim_start_matches(": "));
     match what {
         // `found` includes who stopped the instance, if EC2 reports that.
         FOREIGN_STOP => format!("the instance was found {found}"),
