@@ -279,7 +279,11 @@ fn check(file: &str, source: &str) -> Vec<Violation> {
     for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
         for at in occurrences(&code, word) {
             // After `::`, the word is one of our modules or variants, not an external crate.
-            if !code[..at].ends_with("::") || code[..at].ends_with("use ::") {
+            let is_root = !code[..at].ends_with("::") || code[..at].ends_with("use ::");
+            // A crate is imported or starts a path, unlike a field or variable such as `aws_events`.
+            let after = code[at..].trim_start_matches(is_word);
+            let is_crate = after.starts_with("::") || after.starts_with(" as ") || code[..at].ends_with("use ");
+            if is_root && is_crate {
                 violation(at, format!("only `{owner}` may use `{word}`"));
             }
         }
@@ -525,6 +529,7 @@ fn the_checker_reports_violations() {
         ("views/x.rs", "use crate::codec;", 1, "`views` must not depend on `codec`"),
         ("cli/x.rs", "// a comment\nuse eventstore::Client;", 2, "only `esdb` may use `eventstore::`"),
         ("worker/x.rs", "fn f(_: aws_sdk_ec2::Client) {}", 1, "only `ec2` may use `aws_`"),
+        ("serve/x.rs", "use {aws_config as config};", 1, "only `ec2` may use `aws_`"),
         ("lease/x.rs", "use tokio::time;", 1, "`lease` is pure and must not use `tokio`"),
         ("update/x.rs", "use std::collections::{BTreeMap, HashMap};", 1, "`update` is pure and must not use `HashMap`"),
         (
@@ -558,6 +563,7 @@ fn the_checker_accepts_valid_code() {
         ("domain/x.rs", "fn f<'a>(x: &'a str, operand: u8, c: char) -> bool { c == 'a' || c == '\\'' || operand > 1 }"),
         ("esdb/x.rs", "use eventstore::Client; use crate::ports::EventLog;"),
         ("ec2/x.rs", "use aws_sdk_ec2::Client;"),
+        ("serve/x.rs", "struct S { aws_events: u8 } fn f(s: S) -> u8 { s.aws_events }"),
         (
             "cli/wire.rs",
             "use crate::{esdb::EventStoreLog, ec2::Ec2Fleet, worker::Worker}; let eventstore_log = 1; let x = my_aws_x;",
