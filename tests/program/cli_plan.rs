@@ -115,7 +115,7 @@ async fn a_plan_is_shown_and_changes_nothing() {
     for line in [
         &*format!(" start --target-type r6i.large --plan-digest {digest}"),
         "elections: 1;",
-        "out of service at a time: unknown: no past update",
+        "out of service at a time: unknown: no previous update",
         "note     restartPolicy",
     ] {
         assert!(table.contains(line), "{line} in {table}");
@@ -253,7 +253,7 @@ async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     assert_eq!(history[0]["data"]["planDigest"], plan["digest"]);
     assert_eq!((history[1]["type"].as_str(), history[1]["data"]["answers"].as_u64()), (Some("CheckWaived"), Some(0)));
     let (_, status, _) = fixture.run(&["status", id.trim()]).await;
-    assert!(status.contains("WAIVED: autoScalingGroup of esdb-4 by ada: its processes are suspended"), "{status}");
+    assert!(status.contains("WAIVED: autoScalingGroup on esdb-4 by ada: its processes are suspended"), "{status}");
     fixture.cluster.wire.shutdown().await;
 }
 
@@ -328,7 +328,8 @@ async fn worker_without_a_region(aws: &str, region: Option<&str>) -> (Option<i32
     command.arg("worker").env_clear().env("ESDB_ROLLOUT_CONFIG", file).env("AWS_EC2_METADATA_DISABLED", "true");
     command.envs(region.map(|region| ("AWS_REGION", region)));
     command.env("HOME", directory.path()).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(COMMAND_TIMEOUT, command.output()).await.expect("it ends").expect("it runs");
+    let output =
+        timeout(COMMAND_TIMEOUT, command.output()).await.expect("the process exits").expect("the command runs");
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -343,8 +344,8 @@ async fn a_worker_without_a_region_exits_with_a_retryable_code() {
 #[tokio::test]
 async fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
     for (aws, region, output) in [
-        ("aws = { region = \"eu_west_1\" }\n", None, "write eu-west-1 in the cluster's `aws` section"),
-        ("", Some("eu-west-1a"), "write eu-west-1 in AWS_REGION"),
+        ("aws = { region = \"eu_west_1\" }\n", None, "set eu-west-1 in the cluster's `aws` section"),
+        ("", Some("eu-west-1a"), "set eu-west-1 in AWS_REGION"),
     ] {
         let (code, printed) = worker_without_a_region(aws, region).await;
         assert_eq!(code, Some(2), "{printed}");

@@ -42,7 +42,7 @@ impl Fixture {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("the simulated cluster does not serve: {} {}", fixture.text("sim.log"), fixture.printed);
+        panic!("the simulated cluster did not start: {} {}", fixture.text("sim.log"), fixture.printed);
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -110,7 +110,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     let mut early = fixture.command(&fixture.path("sim.toml"));
     early.args(["worker", "--name", "w0", "--from-beginning"]).stdout(Stdio::null());
     let early = Process(early.stderr(std::fs::File::create(fixture.path("early")).unwrap()).spawn().unwrap());
-    fixture.wait_for_log("early", "waiting for the store");
+    fixture.wait_for_log("early", "waiting for the event store");
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "worker"]);
     assert!(code == 1 && stderr.contains("--credentials-file"), "{code} {stderr}");
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
@@ -124,7 +124,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     assert!(code == 0 && stdout.contains("user worker can now read $all"), "{stdout}{stderr}");
     let (code, stdout, stderr) = fixture.run(&let_read);
     assert!(code == 0 && stdout.contains("already"), "{stdout}{stderr}");
-    fixture.wait_for_log("early", "begins");
+    fixture.wait_for_log("early", "worker started");
     drop(early);
     let (code, stdout, stderr) = fixture.run(&["init"]);
     assert!(code == 0 && stdout.contains("is already initialised"), "{stdout}{stderr}");
@@ -133,8 +133,8 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     let wrong = fixture.path("tls/wrong.cred");
     std::fs::write(&wrong, "worker:Wr0ng-secret\n").unwrap();
     for (credentials, why) in [
-        (fixture.path("tls/sim-app.cred"), "user `app` has no right to it"),
-        (wrong, "user `worker` and its password do not match"),
+        (fixture.path("tls/sim-app.cred"), "user `app` lacks permission"),
+        (wrong, "wrong user name or password for `worker`"),
     ] {
         let config = fixture.config_as(&credentials);
         let name = credentials.file_stem().unwrap().to_str().unwrap().to_owned();

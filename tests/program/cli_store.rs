@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use esdb_rollout::sim::model::{ExpectedRevision, WorldConfig, Write, WriteOutcome};
+use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write, WriteOutcome};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
+use uuid::Uuid;
 
 use crate::support::{Cluster, config, free_addresses};
 
@@ -126,7 +127,7 @@ fn json(text: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_update_by_command_line() {
+async fn an_update_runs_end_to_end_from_the_command_line() {
     let fixture = Fixture::new().await;
 
     // A worker refuses to start before `init` has set the checkpoint.
@@ -207,7 +208,7 @@ async fn a_whole_update_by_command_line() {
     // Commands to an update that has ended are refused without being written.
     let (code, _, stderr) = fixture.run(&["pause", &id]).await;
     assert_eq!(code, 3, "{stderr}");
-    assert!(stderr.contains("has ended (completed)"), "{stderr}");
+    assert!(stderr.contains("has already ended (completed)"), "{stderr}");
 
     // A second update stops at an approval gate after its first node.
     let line = ["start", "--strategy", "Ec2InstanceRestart", "--gates", "afterFirst", "--wait", "--output", "json"];
@@ -234,7 +235,7 @@ async fn a_whole_update_by_command_line() {
     assert!(stderr.contains("alreadyPaused"), "{stderr}");
     let (code, _, stderr) = fixture.run(&["approve", &second]).await;
     assert_eq!(code, 2, "{stderr}");
-    let answers = stderr.rsplit_once("--answers ").expect("what to type").1.trim().to_owned();
+    let answers = stderr.rsplit_once("--answers ").expect("the suggested command").1.trim().to_owned();
     fixture.data(&["approve", &second, "--answers", &answers]).await;
     fixture.data(&["cancel", &second]).await;
     let (code, stdout, stderr) = fixture.run(&["watch", &second, "--timeout", "60"]).await;
@@ -251,7 +252,7 @@ async fn a_whole_update_by_command_line() {
     assert!(matches!(gone, WriteOutcome::Done { .. }), "{gone:?}");
     let (code, stdout, stderr) = fixture.run(&["list"]).await;
     assert_eq!((code, stdout.contains(&second)), (1, true), "{stdout}\n{stderr}");
-    assert!(stderr.contains(&format!("update {id} of prod: the store refuses the read")), "{stderr}");
+    assert!(stderr.contains(&format!("update {id} of prod: the event store rejected the read")), "{stderr}");
 
     let log = fixture.worker_log();
     assert!(!log.contains("tlsCAFile"), "a warning about a setting that was never set: {log}");
@@ -259,8 +260,62 @@ async fn a_whole_update_by_command_line() {
     // With no current node, the worker exits immediately and successfully on SIGTERM.
     let pid = worker.id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().await.expect("kill runs").success());
-    let ended = timeout(Duration::from_secs(20), worker.wait()).await.expect("it ends").expect("its status");
+    let ended = timeout(Duration::from_secs(20), worker.wait()).await.expect("the process exits").expect("its status");
     assert_eq!(ended.code(), Some(0), "{}", fixture.worker_log());
+    fixture.cluster.wire.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
+    let fixture = Fixture::new().await;
+    let commands = "[commands.tune]\ncommand = [\"true\"]\nrestarts = \"nothing\"\narguments = { s = '\\d+' }\n";
+    std::fs::write(fixture.file(), fixture.configuration() + commands).expect("the configuration");
+    fixture.data(&["init"]).await;
+    let _worker = fixture.worker();
+    let line = ["start", "--run", "tune", "--argument", "s=66", "--max-write-gap", "60s", "--nodes", "esdb-2"];
+    let id = fixture.data(&line).await;
+    let watch = fixture.data(&["watch", id.trim()]).await;
+    let (history, list) = (fixture.data(&["history", id.trim()]).await, fixture.data(&["list"]).await);
+    for (output, row) in [(&watch, "UpdateRequested"), (&history, "UpdateRequested"), (&list, id.trim())] {
+        let row = output.lines().find(|line| line.contains(row)).unwrap_or_else(|| panic!("{output}"));
+        assert!(row.contains("command `tune s=66`"), "{output}");
+        assert!(output == &list || row.contains("probe"), "{output}");
+        assert!(!output.contains("WithProbe") && !output.to_lowercase().contains("restart"), "{output}");
+    }
+    fixture.cluster.wire.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
+    let fixture = Fixture::new().await;
+    // This history has the added fields, so its text is never parsed.
+    let recorded = include_str!("../fixtures/projections/command-with-hooks.jsonl").lines().map(json);
+    let prefix: Vec<Value> = recorded.take_while(|event| event["type"] != "HealthChanged").collect();
+    for (number, detail, unresponsive, bars) in [
+        (1, "any text", &["esdb-1"][..], 1),
+        (2, "esdb-1 does not answer", &["esdb-1", "esdb-4"], 2),
+        (3, "voter esdb-1 does not answer", &[], 0),
+    ] {
+        let mut delay = prefix.last().expect("a plan").clone();
+        delay["type"] = "StepDelayed".into();
+        delay["data"] = serde_json::json!({
+            "step": "between nodes", "reason": "voterNotReady", "detail": detail, "unresponsive": unresponsive,
+        });
+        let events = prefix.iter().chain([&delay]).zip(0..).map(|(event, revision)| ProposedEvent {
+            id: Uuid::from_u64_pair(number, revision),
+            event_type: event["type"].as_str().expect("a type").to_owned(),
+            is_json: true,
+            data: event["data"].to_string().into_bytes(),
+            metadata: event["metadata"].to_string().into_bytes(),
+        });
+        let id = Uuid::from_u64_pair(number, 0).to_string();
+        let (stream, write) = (format!("clusterUpdate-{id}"), Write::Append(events.collect()));
+        let leader = fixture.cluster.leader();
+        let written = fixture.cluster.world.write(leader, true, &stream, ExpectedRevision::Any, write).await;
+        assert!(matches!(written, WriteOutcome::Done { .. }), "{written:?}");
+        let html = fixture.data(&["report", &id]).await;
+        assert_eq!(html.matches("<rect class=\"silent\"").count(), bars, "{detail}");
+    }
     fixture.cluster.wire.shutdown().await;
 }
 
@@ -268,28 +323,28 @@ async fn a_whole_update_by_command_line() {
 async fn a_missing_worker_is_reported() {
     let fixture = Fixture::new().await;
     let (_, early, stderr) = fixture.run(&["start", "--target-type", "m6i.large"]).await;
-    assert!(stderr.contains("this store is not prepared"), "{stderr}");
+    assert!(stderr.contains("the event store is not initialized"), "{stderr}");
     let early = early.trim();
     assert!(fixture.data(&["status", early]).await.contains("storeNotInitialised"));
     fixture.data(&["init"]).await;
     let output = fixture.data(&["status", early]).await;
-    assert!(output.contains("askedTooEarly") && output.contains("not begun"), "{output}");
+    assert!(output.contains("askedTooEarly") && output.contains("not started"), "{output}");
 
     let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]).await;
-    assert!(code == 0 && stderr.contains("there is no cluster prdo in this configuration, only prod"), "{stderr}");
+    assert!(code == 0 && stderr.contains("cluster prdo is not in this configuration (configured: prod)"), "{stderr}");
     let elsewhere = stdout.trim().to_owned();
 
     let (code, stdout, stderr) =
         fixture.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]).await;
     assert_eq!(code, 8, "{stdout}\n{stderr}");
-    assert!(!stderr.contains("not prepared"), "{stderr}");
+    assert!(!stderr.contains("not initialized"), "{stderr}");
     assert!(stderr.contains("no worker has picked up the update after 10 s"), "{stderr}");
     let id = stdout.lines().next().expect("the id").to_owned();
     let (code, stdout, _) = fixture.run(&["status", &id, "--exit-code"]).await;
     assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
     let list = fixture.data(&["list"]).await;
-    assert!(list.contains(&id) && list.contains("not begun"), "{list}");
+    assert!(list.contains(&id) && list.contains("not started"), "{list}");
     assert!(
         !list.contains(early) && !list.contains(&elsewhere),
         "one precedes `init`, and the other is for another cluster: {list}"
@@ -298,7 +353,7 @@ async fn a_missing_worker_is_reported() {
     assert!(of_cluster.contains(&id), "{of_cluster}");
     let (code, stdout, stderr) = fixture.run(&["pause", &id]).await;
     assert_eq!((code, stdout.trim()), (0, "1"), "{stderr}");
-    assert!(stderr.contains("no worker has answered"), "{stderr}");
+    assert!(stderr.contains("no worker responded"), "{stderr}");
     fixture.cluster.wire.shutdown().await;
 }
 
@@ -311,14 +366,15 @@ async fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     let mut worker = fixture.worker();
     let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await.trim().to_owned();
     let status = fixture.until(&id, "a node is down", |s| s["notRunning"] != Value::Array(vec![])).await;
-    worker.kill().await.expect("it is killed");
+    worker.kill().await.expect("the worker is killed");
     let down = status["notRunning"][0].as_str().expect("a node").to_owned();
     assert!(status.get("workerSilentSeconds").is_none(), "{status}");
 
     let watch = fixture.command(&["watch", &id]).spawn().expect("a watch");
-    let status = fixture.until(&id, "it is silent", |s| s["workerSilentSeconds"].as_f64() > Some(19.0)).await;
+    let status =
+        fixture.until(&id, "the worker is unresponsive", |s| s["workerSilentSeconds"].as_f64() > Some(19.0)).await;
     assert_eq!((status["verdict"].as_str(), status["worker"].as_str()), (Some("running"), Some("w1")));
-    let expected = "has not been heard for";
+    let expected = "has sent no heartbeat for";
     let (table, list) = (fixture.data(&["status", &id]).await, fixture.data(&["list"]).await);
     for output in [&table, &list] {
         assert!(output.contains(expected) && output.contains(&format!("{down} is DOWN")), "{output}");
@@ -326,15 +382,16 @@ async fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     let (code, _, stderr) = fixture.run(&["cancel", &id]).await;
     assert!(code == 0 && stderr.contains(expected), "{stderr}");
     let table = fixture.data(&["status", &id]).await;
-    assert!(table.contains("to be cancelled"), "{table}");
+    assert!(table.contains(", cancelling"), "{table}");
     let (code, _, stderr) = fixture.run(&["retry", &id]).await;
     assert!(code == 3 && stderr.contains("is being cancelled"), "{code}: {stderr}");
 
     // By now `watch` has detected the missing heartbeats itself. Ctrl-C stops only the watching.
     let pid = watch.id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().await.expect("kill runs").success());
-    let (code, stdout, stderr) =
-        decode(timeout(COMMAND_TIMEOUT, watch.wait_with_output()).await.expect("it ends").expect("told"));
+    let (code, stdout, stderr) = decode(
+        timeout(COMMAND_TIMEOUT, watch.wait_with_output()).await.expect("the process exits").expect("its output"),
+    );
     assert_eq!(code, 130, "{stdout}\n{stderr}");
     assert!(stderr.contains(expected) && stderr.contains("the update continues"), "{stderr}");
 
@@ -353,8 +410,8 @@ async fn errors_have_an_exit_code_and_a_remedy() {
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
     let table: [(&[&str], i32, &str); 9] = [
         (&["history"], 2, "have no updates"),
-        (&["status", unknown], 1, "there is no update"),
-        (&["history", unknown], 1, "there is no update"),
+        (&["status", unknown], 1, "not found in this event store"),
+        (&["history", unknown], 1, "not found in this event store"),
         (&["status", "prod"], 2, "esdb-rollout list"),
         (&["status", "--cluster", "test"], 1, "has no updates"),
         (&["start"], 3, "targetTypeMissing"),
@@ -377,11 +434,11 @@ async fn errors_have_an_exit_code_and_a_remedy() {
     assert!(stderr.lines().count() == 1 && stderr.contains(host), "{stderr}");
     // In the systemd journal it has error priority, so `journalctl -p err` finds it.
     let journal = std::fs::File::create(fixture.dir.path().join("journal")).expect("a file");
-    let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("where it is");
+    let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("the file's metadata");
     let mut command = fixture.command(&["status", unknown]);
-    command.env("JOURNAL_STREAM", place).stderr(journal).status().await.expect("it runs");
-    let line = std::fs::read_to_string(fixture.dir.path().join("journal")).expect("what it said");
-    assert!(line.starts_with("<3>error: there is no update"), "{line}");
+    command.env("JOURNAL_STREAM", place).stderr(journal).status().await.expect("the command runs");
+    let line = std::fs::read_to_string(fixture.dir.path().join("journal")).expect("the journal");
+    assert!(line.starts_with(&format!("<3>error: update {unknown} not found")), "{line}");
     std::fs::write(fixture.file(), "[stoer]\n").expect("a configuration");
     let (code, _, stderr) = fixture.run(&["list"]).await;
     assert_eq!(code, 2);
@@ -399,7 +456,7 @@ async fn a_closed_pipe_is_not_an_error() {
     assert!(first.contains("UpdateRequested"), "{first}");
     drop(lines);
     fixture.data(&["cancel", id.trim()]).await;
-    let ended = timeout(Duration::from_secs(20), watch.wait()).await.expect("it ends").expect("its status");
+    let ended = timeout(Duration::from_secs(20), watch.wait()).await.expect("the process exits").expect("its status");
     assert_eq!(ended.code(), Some(0));
     fixture.cluster.wire.shutdown().await;
 }

@@ -102,7 +102,7 @@ async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
     rig.log.append(&freeze_stream(&prod), Expected::NoStream, vec![typed]).await.unwrap();
     let now = rig.clock.wall();
     let held = frozen(&*rig.log, &prod, now).await.unwrap().unwrap();
-    assert!(held.told(&prod, now).contains("cannot be read"), "{}", held.told(&prod, now));
+    assert!(held.told(&prod, now).contains("cannot decode the last event"), "{}", held.told(&prod, now));
     let args = ThawArgs { cluster: Some("PROD".into()), asked: ann("typed by hand") };
     thaw(args, &config(), &*rig.log, &*rig.clock).await.unwrap();
     assert_eq!(frozen(&*rig.log, &prod, now).await.unwrap(), None);

@@ -10,17 +10,19 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout::codec::Writer;
 use esdb_rollout::config::notify::Occasion;
-use esdb_rollout::domain::ids::WorkerName;
+use esdb_rollout::domain::ids::{ClusterName, WorkerName};
 use esdb_rollout::domain::inspection::ScheduledEvent;
 use esdb_rollout::lease::LEASE;
 use esdb_rollout::notify::{
     Addressee, Incident, Message, NotTaken, Notifier, Receiver, TrialOutcome, ask_workers, look_out_for_aws,
 };
+use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
-use esdb_rollout::update::event::{UpdateRequested, Window};
+use esdb_rollout::update::event::{Reason, UpdateRequested, Window};
 use esdb_rollout::update::state::{Body, End, Recorded};
-use esdb_rollout::worker::{StartPoint, Stop, events_of_aws};
+use esdb_rollout::update::task::Run;
+use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws};
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use serde_json::json;
@@ -282,6 +284,53 @@ async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
     }
     assert_eq!(alert.text.lines().last(), Some(alert.command.as_str()));
     assert_eq!(alert.command, format!("esdb-rollout status {}", rig.update));
+}
+
+/// Every command succeeds, except the `after_node` hook.
+struct UndrainFails;
+
+#[async_trait]
+impl Commands for UndrainFails {
+    fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+        Ok(Terms::new(Duration::from_secs(60), false))
+    }
+
+    fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
+        match when {
+            AroundNode::BeforeNode => Some(Run::of("drain")),
+            AroundNode::AfterNode => Some(Run::of("undrain")),
+            _ => None,
+        }
+    }
+
+    async fn run(&self, job: Job) -> RunResult {
+        RunResult::new((job.run.command == "undrain").then(|| "exit code 3".into()), vec![])
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_suggests_retry() {
+    let rig = Rig::new(quick_world(45));
+    let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
+    let data = json!({ "cluster": "prod", "strategy": "Command", "run": run });
+    let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    let (worker, mailbox) = (rig.worker(0), Mailbox::default());
+    let accepts =
+        Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
+    let ((_stop, stopped), (_end, ending)) = (watch::channel(Stop::No), watch::channel(false));
+    tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
+    tokio::spawn(worker.run_with(Arc::new(UndrainFails), StartPoint::CheckpointOrBeginning, stopped));
+    tokio::time::sleep(AT_ONCE).await;
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
+
+    let alert = mailbox.until("needsPerson").await;
+    let shown = mailbox.shown();
+    assert!(alert.command.starts_with(&format!("esdb-rollout retry {}", rig.update)), "{shown}");
+    assert!(alert.subject.contains("command `upgrade") && !alert.subject.contains("restart"), "{shown}");
+    assert!(["undrain", "esdb-4", "exit code 3"].iter().all(|part| alert.text.contains(part)), "{shown}");
+    // Retries of the hook send no further alerts.
+    tokio::time::sleep(2 * QUIET).await;
+    assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{}", mailbox.shown());
 }
 
 #[tokio::test(start_paused = true)]

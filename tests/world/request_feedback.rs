@@ -72,7 +72,7 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
         let message = find(named).await.unwrap_err();
         assert!([&rig, &other].iter().all(|rig| message.contains(&rig.update.to_string())), "{message}");
     }
-    assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("begins with none"));
+    assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("starts with none"));
 }
 
 #[tokio::test(start_paused = true)]
