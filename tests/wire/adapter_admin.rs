@@ -268,11 +268,11 @@ async fn tls_mismatch_error_names_the_setting_to_change() {
         (serve_nodes(SimWorld::new(World::new(world)), options).await.unwrap(), addresses[0].clone())
     };
     for (node, tls, says) in [
-        (&plain, true, "it speaks no TLS; set `clusters.NAME.tls` to false in the configuration"),
+        (&plain, true, "the node does not use TLS; set `clusters.NAME.tls` to false in the configuration"),
         (
             &secure.1,
             false,
-            "it speaks TLS alone, and is called without; set `clusters.NAME.tls` to true in the configuration",
+            "the node requires TLS, but was called without it; set `clusters.NAME.tls` to true in the configuration",
         ),
     ] {
         let admin = HttpAdmin::new(AdminConfig { tls, ca_file: None, credentials: None }).unwrap();
@@ -282,7 +282,7 @@ async fn tls_mismatch_error_names_the_setting_to_change() {
         let connection = format!("esdb://{node}?tls={tls}");
         let log = EventStoreLog::new(StoreConfig { connection, ..StoreConfig::default() }).unwrap();
         let error = log.read_last(&"x".into()).await.unwrap_err().to_string();
-        assert!(error.contains(&format!("write ?tls={} into the store's connection string", !tls)), "{error}");
+        assert!(error.contains(&format!("set ?tls={} in the event store's connection string", !tls)), "{error}");
     }
 }
 
@@ -294,7 +294,9 @@ async fn endless_response_is_cut_off_at_the_size_limit() {
     })
     .await;
     match admin().gossip(&node).await {
-        Err(NodeError::Other { found, .. }) => assert!(found.starts_with("an answer of more than"), "{found}"),
+        Err(NodeError::Other { found, .. }) => {
+            assert!(found.starts_with("the response exceeds the limit of"), "{found}")
+        }
         other => panic!("{other:?}"),
     }
 }

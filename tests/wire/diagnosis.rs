@@ -308,7 +308,8 @@ async fn run_with_fault(name: &str) -> bool {
 
 /// Asserts that the report shows the write gap that the application experienced.
 fn assert_reports_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
-    let (_, told) = report.split_once("the store took no writes in time from ").unwrap_or_else(|| panic!("{report}"));
+    let (_, told) =
+        report.split_once("the event store was unavailable for writes from ").unwrap_or_else(|| panic!("{report}"));
     let (told, _) = told.split_once(" utc").unwrap();
     let day = from.strftime("%Y-%m-%d");
     let told = told.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());
@@ -352,7 +353,7 @@ async fn crash_looping_worker_is_reported_and_alerted() {
         assert!(told[10..].iter().all(|told| *told == code), "lives {lives} s: {told:?}");
         assert!(told.iter().all(|told| told.is_none() || *told == code), "lives {lives} s: {told:?}");
         let (_, account) = status(&rig).await;
-        assert!(account.to_string().contains("worker w1 was started "), "{account}");
+        assert!(account.to_string().contains("worker w1 restarted "), "{account}");
         let alerts = alerts.lock().unwrap();
         let called = alerts.iter().filter(|message| message.moment == "needsPerson");
         assert_eq!(
