@@ -147,10 +147,11 @@ async fn appends_and_reads() {
     assert_eq!(log.read_last(&s).await.unwrap().unwrap().revision, Revision(2));
 
     let end = log.end_of_log().await.unwrap().unwrap();
-    assert_eq!(Some(end), all[2].position.or(Some(end)));
     let (found, looked) = log.read_back(&["clusterUpdate-"], 2, 1000).await.unwrap();
     assert_eq!(found.iter().map(|e| e.revision.0).collect::<Vec<_>>(), [2, 1]);
     assert_eq!(looked, 2);
+    // A stream read may omit positions, but a read of the global log always has them.
+    assert_eq!(found[0].position, Some(end), "the log ends with the last append");
     let (found, looked) = log.read_back(&["nothing-"], 2, 3).await.unwrap();
     assert_eq!((found.len(), looked), (0, 3));
 }

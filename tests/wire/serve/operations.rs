@@ -53,7 +53,10 @@ impl Commands for Scripts {
         let output = ["unpacking", "stopping the server", "the disk is full"].map(String::from).to_vec();
         match job.run.command.as_str() {
             "crash" => {
-                self.world.with(|w| w.restart_from_inside(FIRST.1, 10 * HOUR));
+                self.world.with(|w| {
+                    let node = (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance).unwrap();
+                    w.restart_from_inside(node, 10 * HOUR);
+                });
                 sleep(Duration::from_secs(120)).await;
                 RunResult::new(Some("exit code 3".into()), output)
             }
@@ -243,6 +246,25 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
     }
 }
 
+/// `EsdbRolloutNodeDownTooLong` depends on these metrics.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_down_during_a_command_is_out_of_service() {
+    let mut request = command("crash");
+    request["nodes"] = json!(["esdb-2"]);
+    let mut running = Running::start(Rig::new(quick_world(510)), request, None).await;
+    running.status_at("nodeSilent").await;
+    let cluster = running.open_page().await;
+    assert_eq!(cluster["update"]["notRunning"], json!(["esdb-2"]), "{cluster}");
+    assert_eq!(cluster["outOfService"][0]["node"], "esdb-2", "{cluster}");
+    assert_contains(
+        &running.text("/metrics").await,
+        &[
+            "esdb_rollout_nodes_out_of_service{cluster=\"prod\"} 1\n",
+            "start_timestamp_seconds{cluster=\"prod\",node=\"esdb-2\"}",
+        ],
+    );
+}
+
 /// Otherwise the alert for a node that is down too long would fire at the end of every long task.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_served_throughout_its_command_is_never_out_of_service() {
@@ -417,6 +439,13 @@ async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_do
     }
     let cluster = running.open_page().await;
     assert_contains(cluster["nodes"][FIRST.1]["tlsError"].as_str().unwrap_or_default(), &["UnknownIssuer"]);
+    // The page derives "down" from `notRunning`. The node still counts as out of service, because it was stopped and
+    // nothing has confirmed that it caught up.
+    let (update, out) = (&cluster["update"], &cluster["outOfService"][0]);
+    assert_eq!(update["notRunning"], json!([]), "{cluster}");
+    assert_eq!(update["trouble"]["code"], "nodeNotReached", "the other nodes report it in service");
+    assert_eq!((&out["node"], &out["comesBack"]), (&json!(FIRST.0), &json!(false)), "{cluster}");
+    assert_lacks(&update.to_string(), &["DOWN", "booting"]);
 }
 
 #[tokio::test(start_paused = true)]
