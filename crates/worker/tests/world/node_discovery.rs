@@ -295,7 +295,7 @@ async fn an_inconsistent_configuration_rejects_the_update() {
 async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
     // Each row gives the nodes' network, whether addresses are translated, and the findings for two swapped instances.
     let table: [(&str, bool, &[&str]); 3] = [
-        ("10.0.1.", false, &["10.0.1.1:2113 is at 10.0.1.1", "10.0.1.2:2113 is at 10.0.1.2"]),
+        ("10.0.1.", false, &["10.0.1.1:2113 resolves to 10.0.1.1", "10.0.1.2:2113 resolves to 10.0.1.2"]),
         ("10.0.1.", true, &[]),
         ("127.0.0.", false, &[]),
     ];
@@ -342,7 +342,7 @@ async fn member_names_that_do_not_resolve_are_reported_as_such() {
     let found = preview(&handle, &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await.assessment;
     let reported = format!("{:?} {:?}", found.reasons, found.missing);
     assert!(
-        reported.contains("es2.example.test, es3.example.test, es4.example.test cannot be looked up from here"),
+        reported.contains("cannot resolve es2.example.test, es3.example.test, es4.example.test on this machine"),
         "{reported}"
     );
     assert!(!reported.contains("noInstance") && !reported.contains("has not responded"), "{reported}");

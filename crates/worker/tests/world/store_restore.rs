@@ -133,7 +133,7 @@ async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_ne
         let next = Rig { update: other.update, ..both.share() };
         next.append(request("m6i.2xlarge").into(), 3).await;
         let why = ends(worker, 60).await;
-        assert!(why.contains("restore from a backup"), "{why}");
+        assert!(why.contains("restored from a backup"), "{why}");
 
         let (_successor, _stop) = next.spawn(1);
         let (history, state) = next.ended(Duration::from_secs(3600)).await;

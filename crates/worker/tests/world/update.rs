@@ -147,7 +147,7 @@ async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
     let logged = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
     let errors: Vec<&str> = logged.lines().filter(|l| l.contains("ERROR") && l.contains(stream.as_str())).collect();
     assert_eq!(errors.len(), 1, "{logged}");
-    assert!(errors[0].contains("UUID in lower case"), "{errors:?}");
+    assert!(errors[0].contains("lowercase, hyphenated UUID"), "{errors:?}");
 }
 
 #[tokio::test(start_paused = true)]
