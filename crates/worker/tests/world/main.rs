@@ -26,6 +26,7 @@ mod tasks;
 mod update;
 mod upgrade;
 mod volume;
+mod voter_restart;
 mod workers;
 mod write_probe;
 

@@ -522,6 +522,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),
     ("capacityNotHeld", "crates/worker/tests/world/operation_plans.rs"),
     ("recoveryStopUnsafe", "crates/worker/tests/world/operation_plans.rs"),
+    ("voterRestarted", "crates/worker/tests/world/voter_restart.rs"),
     ("gossipOff", "tests/secure/main.rs"),
     ("nodeNotTrusted", "tests/secure/main.rs"),
     ("nodeUserDenied", "tests/secure/main.rs"),

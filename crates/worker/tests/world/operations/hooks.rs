@@ -5,10 +5,12 @@ use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested, RollbackRequested};
 use esdb_rollout_rig::{Rig, quick_world, world};
+use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_worker::{RunResult, Terms};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Shell, Stream, TIMEOUT, append, seconds, start};
+use super::{Shell, Stream, TIMEOUT, append, patch, seconds, start};
 use crate::write_probe::retry;
 
 const PROXY: &[&str] = &["drain", "refill"];
@@ -147,8 +149,10 @@ async fn the_hooks_of_a_rollback_have_ids_of_their_own() {
     rig.append(RollbackRequested::default().into(), 2).await;
     let stream = Stream::ended(&rig).await;
     for hook in PROXY {
-        let [forward, back] = &shell.runs(hook)[..] else { panic!("{stream}") };
-        assert!(forward.node == back.node && forward.id != back.id, "{stream}");
+        let runs = shell.runs(hook);
+        let ids: Vec<_> = runs.iter().filter(|job| job.node.as_str() == "esdb-4").map(|job| job.id).collect();
+        assert!(matches!(ids[..], [forward, back] if forward != back), "{hook}: {ids:?}\n{stream}");
+        assert_eq!(runs.len(), 2, "{hook} runs for no other node\n{stream}");
     }
 }
 
@@ -186,16 +190,23 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_health_check_is_polled_during_a_scavenge() {
-    let rig = Rig::new(world(520));
-    let shell = Shell::new(&rig);
+async fn the_health_check_is_polled_during_every_task() {
     let mut throttled = Scavenge::default();
     throttled.throttle_percent = Some(5);
-    start(&rig, &Spec::new(Operation::Scavenge(throttled))).await;
-    let _worker = shell.worker(&rig, 0, &["alarm"]);
-    rig.until("TaskStarted", 1).await;
-    shell.fail(&["alarm"]);
-    rig.until("UpdateParked", 1).await;
-    let stream = Stream::read(&rig).await;
-    assert_eq!((stream.count("TaskStarted"), stream.count("HealthChanged")), (1, 2), "{stream}");
+    for spec in [Spec::new(Operation::Scavenge(throttled)), Spec::new(Operation::Reboot), patch()] {
+        // Each task keeps its node out of service for long enough to fail three polls.
+        let rig = Rig::new(WorldConfig { boot: seconds(90), ..world(520) });
+        let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
+            world.with(|w| w.restart_from_inside(n, seconds(90)));
+            RunResult::default()
+        });
+        start(&rig, &spec).await;
+        let _worker = shell.worker(&rig, 0, &["alarm"]);
+        rig.until("TaskStarted", 1).await;
+        shell.fail(&["alarm"]);
+        rig.until("UpdateParked", 1).await;
+        let stream = Stream::read(&rig).await;
+        let counts = (stream.count("TaskStarted"), stream.count("HealthChanged"));
+        assert_eq!((counts, stream.0.update().parked_gate()), ((1, 2), Some(GateName::WhileOut)), "{spec:?}\n{stream}");
+    }
 }

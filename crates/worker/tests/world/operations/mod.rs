@@ -188,6 +188,18 @@ impl Stream {
         Self::read(rig).await
     }
 
+    /// Waits for an event of this type. Unlike `Rig::until`, it also sees the types that `Event` cannot represent.
+    async fn until(rig: &Rig, event_type: &str) -> Self {
+        for _ in 0..3600 {
+            let stream = Self::read(rig).await;
+            if stream.count(event_type) > 0 {
+                return stream;
+            }
+            sleep(seconds(1)).await;
+        }
+        panic!("timed out waiting for {event_type}\n{}", Self::read(rig).await);
+    }
+
     fn extensions(&self) -> impl Iterator<Item = &Extension> {
         self.0.recorded().iter().filter_map(|recorded| self.0.extension(recorded.revision))
     }
@@ -203,10 +215,14 @@ impl Stream {
         esdb_rollout_core::update::react::verdict_word(self.0.state())
     }
 
+    /// Returns the JSON status, derived from the stream alone.
+    fn status(&self, rig: &Rig) -> Value {
+        json!(Account::in_history(rig.update, &self.0, &Heard::default(), rig.clock.wall()))
+    }
+
     /// Returns the phase that `status` shows for the first node.
     fn phase(&self, rig: &Rig) -> String {
-        let status = json!(Account::in_history(rig.update, &self.0, &Heard::default(), rig.clock.wall()));
-        status["nodes"][0]["phase"].as_str().unwrap().to_owned()
+        self.status(rig)["nodes"][0]["phase"].as_str().unwrap().to_owned()
     }
 
     fn warnings(&self) -> Vec<&'static str> {

@@ -71,8 +71,13 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
         rig.fleet.stop(&instance).await.unwrap();
         if crashes {
             _worker = shell.worker(&rig, 1, &[]);
+            sleep(seconds(60)).await;
+        } else {
+            sleep(seconds(5)).await;
+            let stream = Stream::read(&rig).await;
+            assert_eq!(stream.status(&rig)["notRunning"], json!(["esdb-4"]), "{stream}");
+            sleep(seconds(55)).await;
         }
-        sleep(seconds(60)).await;
         let stream = Stream::read(&rig).await;
         assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
         assert_eq!((stream.count("ForeignChangeSeen"), outcome(&stream)), (1, Some(Outcome::Unknown)), "{stream}");
@@ -87,21 +92,53 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_instance_that_is_stopped_during_a_command_is_started_after_a_crash_and_a_cancel() {
+    let rig = Rig::new(quick_world(533));
+    let shell = Shell::with(&rig, Terms::new(seconds(900), false), |_, _| RunResult::default());
+    start(&rig, &patch()).await;
+    let first = shell.worker(&rig, 0, &[]);
+    rig.until("TaskStarted", 1).await;
+    sleep(seconds(2)).await;
+    let instance = rig.world.with(|w| w.instance_of(3).clone());
+    rig.fleet.stop(&instance).await.unwrap();
+    drop(first);
+    let _second = shell.worker(&rig, 1, &[]);
+    rig.append(CancelRequested::default().into(), 2).await;
+    sleep(seconds(60)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(rig.world.with(|w| w.instance_state(3)), InstanceState::Running, "{stream}");
+    assert_eq!(stream.count("ForeignChangeSeen"), 1, "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_does_not_override_a_write_gap() {
+    resume_after_a_write_gap(false).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_reported() {
+    let stream = resume_after_a_write_gap(true).await;
+    let result = stream.0.update().probe_result().unwrap();
+    assert!(result.writes.longest_gap_seconds >= 2.8 && (5.0..40.0).contains(&result.unmeasured_seconds), "{result:?}");
+}
+
+/// Causes a write gap during the first node update, pauses and resumes, and asserts that the next node stays blocked.
+async fn resume_after_a_write_gap(crashes: bool) -> Stream {
     let rig = Rig::new(world(534));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
     let mut spec = Spec::default();
     spec.probe = Some(ProbeSpec::new(Some(seconds(2))));
     start(&rig, &spec).await;
-    let first = shell.worker(&rig, 0, &[]);
+    let mut _worker = shell.worker(&rig, 0, &[]);
     rig.until("InstanceStopRequested", 1).await;
     sleep(seconds(5)).await;
     rig.world.with(|w| (0..3).for_each(|n| w.hang_volume(n)));
     sleep(seconds(3)).await;
     rig.world.with(|w| (0..3).for_each(|n| w.free_volume(n)));
     sleep(seconds(5)).await;
-    drop(first);
-    let _second = shell.worker(&rig, 1, &[]);
+    if crashes {
+        _worker = shell.worker(&rig, 1, &[]);
+    }
     rig.until("UpdateParked", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
     rig.until("UpdatePaused", 1).await;
@@ -113,8 +150,7 @@ async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_report
         (vec![0, 0, 0, 1], Some(GateName::WriteGap)),
         "{stream}"
     );
-    let result = stream.0.update().probe_result().unwrap();
-    assert!(result.writes.longest_gap_seconds >= 2.8 && (5.0..40.0).contains(&result.unmeasured_seconds), "{result:?}");
+    stream
 }
 
 #[tokio::test(start_paused = true)]

@@ -190,8 +190,7 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     drop(worker);
     rig.append(PauseRequested::default().into(), 2).await;
     let _worker = shell.worker(&rig, 1, &[]);
-    rig.until("RestartAwaited", 1).await;
-    let stream = Stream::read(&rig).await;
+    let stream = Stream::until(&rig, "RestartAwaited").await;
     assert_eq!(stream.phase(&rig), "awaiting restart", "{stream}");
     assert!(stream.0.update().node_is_out_of_service());
 
@@ -202,8 +201,7 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     let stream = Stream::read(&rig).await;
     assert_eq!(stream.phase(&rig), "down", "{stream}");
 
-    rig.until("RestartSeen", 1).await;
-    let stream = Stream::read(&rig).await;
+    let stream = Stream::until(&rig, "RestartSeen").await;
     assert_eq!((stream.phase(&rig).as_str(), shell.runs("patch").len()), ("selected", 1), "{stream}");
     assert!(!stream.0.update().node_is_out_of_service());
 }

@@ -1,0 +1,46 @@
+//! The wait after a voter has started outside an update, and its waiver.
+
+use std::time::Duration;
+
+use esdb_rollout_core::update::event::{CheckWaived, UpdateRequested};
+use esdb_rollout_core::update::state::End;
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use serde_json::json;
+
+/// Resizes one follower and the leader of a cluster that has just started. Returns the number of voters that the plan
+/// warns about, and whether the update waited.
+async fn resize_new_cluster(waive: bool, restart_after_plan: bool) -> (usize, bool) {
+    let rig = Rig::new(quick_world(551));
+    let truth = rig.watch_truth();
+    rig.world.with(|w| w.has_run_for(Duration::from_secs(20)));
+    let leader = rig.world.with(|w| w.leader()).unwrap();
+    // One follower is excluded, because a pending voter that restarts is updated first and causes no wait.
+    let (follower, excluded) = ((leader + 1) % 3, (leader + 2) % 3);
+    let nodes = Some([follower, leader].map(|n| format!("esdb-{}", n + 1).as_str().into()).to_vec());
+    rig.append(UpdateRequested { nodes, dwell_seconds: Some(30.0), ..request("m6i.xlarge") }.into(), 1).await;
+    if waive {
+        let waiver = json!({ "answers": 0, "check": "voterRestarted", "why": "new cluster" });
+        rig.append(serde_json::from_value::<CheckWaived>(waiver).unwrap().into(), 2).await;
+    }
+    let _worker = rig.spawn(0);
+    if restart_after_plan {
+        rig.until("NodeUpdated", 1).await;
+        rig.world.with(|w| w.kill(excluded));
+    }
+    let (history, state) = rig.ended(Duration::from_secs(3600)).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    truth.check();
+    let warned = state.plan.unwrap().checks.iter().filter(|check| check.code == "voterRestarted").count();
+    (warned, lines(&history).lines().any(|line| line.contains("StepDelayed") && line.contains("voterRestarted")))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_reports_the_wait_on_a_new_cluster_and_a_waiver_skips_it() {
+    assert_eq!(resize_new_cluster(false, false).await, (3, true));
+    assert_eq!(resize_new_cluster(true, false).await, (3, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_waiver_does_not_cover_a_restart_after_the_plan() {
+    assert_eq!(resize_new_cluster(true, true).await, (3, true));
+}
