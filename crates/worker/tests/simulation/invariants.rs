@@ -39,9 +39,8 @@ const LAG_NOTICED_WITHIN_RELIABLY: Duration = Duration::from_secs(8);
 const HANG_NOTICED_WITHIN: Duration = Duration::from_secs(4);
 /// A voter that restarted unexpectedly within this time may restart again while the next voter is down.
 const STABLE_AFTER: Duration = Duration::from_secs(300);
-/// A process that started within this time of the others counts as started with the cluster. It is two minutes plus a
-/// margin, because a node's reported clock can be two seconds old.
-const STARTED_TOGETHER: Duration = Duration::from_secs(125);
+/// A worker can misjudge a process's start time by this much, because a node's reported clock can be two seconds old.
+const START_TIME_ERROR: Duration = Duration::from_secs(3);
 /// The longest time from first sending an intent to making its call.
 const ACT_WINDOW: Duration = Duration::from_secs(5);
 /// For this long after a takeover, the only calls allowed are those that bring the current node back.
@@ -1324,11 +1323,11 @@ impl Checker {
         };
         let is_young = |m: usize| {
             let age = w.process_age(m);
-            let older = |k: usize| k != m && answers(k) && w.process_age(k) > age + STARTED_TOGETHER;
-            self.nodes[m].restarted == Some(w.process_id(m))
-                && age < STABLE_AFTER
+            let is_first_process = self.restarts[m].process_began.is_none();
+            (is_first_process || self.nodes[m].restarted == Some(w.process_id(m)))
+                && age + START_TIME_ERROR < STABLE_AFTER
                 && answers(m)
-                && (0..self.voters).any(older)
+                && !self.is_restart_waived(now.saturating_sub(age))
         };
         if let Some(m) = (0..self.voters).find(|m| *m != n && answers(n) && is_young(*m)) {
             let age = w.process_age(m).as_secs_f64();
@@ -1338,6 +1337,17 @@ impl Checker {
                 format!("{call}, while {} has run for {age:.1} s since it restarted", self.names[m]),
             );
         }
+    }
+
+    /// Whether a `voterRestarted` waiver covers a process that started at `started`. The waiver must precede the plan,
+    /// and covers only processes from before `UpdateAccepted`.
+    fn is_restart_waived(&self, started: Duration) -> bool {
+        let mut before_plan = self.history().iter().take_while(|e| e.kind != "UpdatePlanned");
+        let has_waiver = before_plan.any(|e| e.kind == "CheckWaived" && e.text("check") == "voterRestarted");
+        let accepted = self.history().iter().find(|e| e.kind == "UpdateAccepted");
+        // The product compares wall-clock times, so the order is unreliable after a clock step.
+        let was_stepped = self.clock_offset.iter().any(|(_, offset)| *offset != 0);
+        has_waiver && (was_stepped || accepted.is_some_and(|e| started <= e.at + START_TIME_ERROR))
     }
 
     /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags

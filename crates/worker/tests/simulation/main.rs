@@ -212,6 +212,26 @@ fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
     assert!(played.trace.contains("reason=windowClosed") && drains == 4, "{}", played.trace);
 }
 
+#[test]
+fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
+    let new_cluster = Scenario { ran_before: Duration::from_secs(30), steered: true, ..Scenario::calm(5) };
+    let waived = Scenario { waivers: vec!["voterRestarted"], heal_at: Duration::from_secs(600), ..new_cluster.clone() };
+    let mut restarted_later = waived.clone();
+    restarted_later.acts.push((Duration::from_secs(10), Act::Kill(1)));
+    for (s, must_wait) in [(new_cluster, true), (waived, false), (restarted_later, true)] {
+        let played = play(&s, None);
+        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+        assert_eq!(played.trace.contains("reason=voterRestarted"), must_wait, "{}", played.trace);
+    }
+}
+
+#[test]
+fn the_restart_rule_applies_to_a_new_cluster_without_a_waiver() {
+    let s = Scenario { ran_before: Duration::from_secs(30), ..Scenario::calm(5) };
+    let played = play(&s, Some(Bug::OverlooksARestart));
+    assert!(played.violations.iter().any(|violation| violation.rule == "restart"), "{}", played.trace);
+}
+
 /// A worker that has seen a lease expire does not restart its wait when the event store fails to respond.
 #[test]
 fn a_lost_takeover_is_retried_immediately() {

@@ -48,7 +48,7 @@ pub fn draw(s: &mut Scenario) {
     if few {
         s.request["acceptDowntime"] = json!(r.percent(90));
         if s.world.voters == 2 && r.percent(90) {
-            s.acts.push((Duration::ZERO, Act::Command(Command::Waive("evenVoters"))));
+            s.waivers.push("evenVoters");
         }
         // With so few voters, a node may have the only copy of the data.
         s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));

@@ -172,7 +172,9 @@ impl Play {
     async fn run(mut self) -> Played {
         self.shared.note(format_args!("{:?}", self.scenario));
         let request = self.scenario.request.clone();
-        self.command("UpdateRequested", request, self.update).await;
+        let waivers = self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check)));
+        let events = [("UpdateRequested", request)].into_iter().chain(waivers).collect();
+        self.append_all(UpdateId(self.update).stream(), events);
         let acts = std::mem::take(&mut self.scenario.acts);
         let calm = acts.is_empty()
             && !self.scenario.steered
@@ -401,20 +403,24 @@ impl Play {
     }
 
     fn append(&mut self, stream: StreamName, kind: &str, data: serde_json::Value) {
-        self.commands += 1;
-        let event = NewEvent {
-            id: Uuid::from_u128(0xc0_0000 + u128::from(self.commands)),
-            event_type: kind.to_owned(),
-            data,
-            metadata: serde_json::Value::Null,
+        self.append_all(stream, vec![(kind, data)]);
+    }
+
+    /// Appends events, given as type and data, in one batch.
+    fn append_all(&mut self, stream: StreamName, events: Vec<(&str, serde_json::Value)>) {
+        let new_event = |(kind, data): (&str, serde_json::Value)| {
+            self.commands += 1;
+            let id = Uuid::from_u128(0xc0_0000 + u128::from(self.commands));
+            NewEvent { id, event_type: kind.to_owned(), data, metadata: serde_json::Value::Null }
         };
+        let events: Vec<NewEvent> = events.into_iter().map(new_event).collect();
         let log = self.store.event_log();
         let under_way = self.under_way.clone();
         tokio::spawn(async move {
             for _ in 0..2000 {
                 if let Ok(last) = log.read_last(&stream).await {
                     let expected = Expected::after(last.map(|e| e.revision));
-                    if log.append(&stream, expected, vec![event.clone()]).await.is_ok() {
+                    if log.append(&stream, expected, events.clone()).await.is_ok() {
                         break;
                     }
                 }
@@ -537,11 +543,7 @@ impl Play {
                     Command::RetryOf(answers) => {
                         ("RetryRequested", json!({ "answers": answers, "by": operator::APPROVER }), update)
                     }
-                    Command::Waive(check) => (
-                        "CheckWaived",
-                        json!({ "answers": 0, "check": check, "why": "it is known", "by": "ann" }),
-                        update,
-                    ),
+                    Command::Waive(check) => ("CheckWaived", waiver(check), update),
                 };
                 self.command(kind, data, to).await;
             }
@@ -625,6 +627,11 @@ impl Play {
             self.command(kind, data, update).await;
         }
     }
+}
+
+/// The data of a `CheckWaived` command.
+fn waiver(check: &str) -> serde_json::Value {
+    json!({ "answers": 0, "check": check, "why": "it is known", "by": "ann" })
 }
 
 /// Repairs a node, so that its instance runs and its process responds.

@@ -95,6 +95,9 @@ fn draw_restarts(s: &mut Scenario) {
     if r.percent(15) {
         // The cluster was started as a whole a moment ago.
         s.ran_before = r.millis(0, 60_000);
+        if Random::named(s.seed, "restart waiver").percent(50) {
+            s.waivers.push("voterRestarted");
+        }
     }
     let voter = r.below(s.world.voters as u64) as usize;
     if r.percent(8) {

@@ -229,6 +229,8 @@ pub struct Scenario {
     /// Whether the worker asks the nodes how many voters there are.
     pub ask_voters: bool,
     pub request: serde_json::Value,
+    /// The checks that are waived in the same append as the request.
+    pub waivers: Vec<&'static str>,
     /// The operator who responds when the update needs attention. If `None`, there is no response before the repair.
     pub operator: Option<Operator>,
     /// Whether options or operator commands may change the course of the update.
@@ -296,6 +298,7 @@ impl Scenario {
             on_a_node: None,
             ask_voters: false,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
+            waivers: vec![],
             operator: None,
             steered: false,
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
