@@ -395,9 +395,17 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     served.token = Some(ALARMS);
     assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 403);
     served.token = Some(ADA);
-    assert_eq!(served.send(Method::POST, at, &freeze(until)).await.0, 200);
-    let found = served.until("/api/clusters", |found| !frozen(found).is_null()).await;
-    assert_eq!(frozen(&found), json!({ "until": until, "by": "ada", "why": "sales" }));
+    let longer = "2041-01-01T00:00:00Z";
+    let stored = |until: &str| json!({ "until": until, "by": "ada", "why": "sales" });
+    for (until, expected) in [
+        (until, json!({ "frozen": stored(until) })),
+        (longer, json!({ "frozen": stored(longer) })),
+        (until, json!({ "frozen": stored(until), "shortened": stored(longer) })),
+    ] {
+        assert_eq!(served.send(Method::POST, at, &freeze(until)).await, (200, expected));
+    }
+    let found = served.until("/api/clusters", |found| frozen(found)["until"] == until).await;
+    assert_eq!(frozen(&found), stored(until));
     let metrics = served.get("/metrics").await.text().await.unwrap();
     for series in ["frozen{cluster=\"prod\"} 1\n", "frozen_until_timestamp_seconds{cluster=\"prod\"} 2208988800"] {
         assert!(metrics.contains(&format!("esdb_rollout_{series}")), "{metrics}");
