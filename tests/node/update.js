@@ -27,7 +27,7 @@ async function main(uri, what, ...line) {
     await append(update, NO_STREAM, "UpdateRequested", { cluster, targetInstanceType, by: "node" });
     console.log(update);
   } else if (what === "pause") {
-    await append(line[0], STREAM_EXISTS, "PauseRequested", { by: "node", why: "a look first" });
+    await append(line[0], STREAM_EXISTS, "PauseRequested", { by: "node", why: "check metrics first" });
   } else if (what === "history") {
     for await (const { event } of client.readStream(`clusterUpdate-${line[0]}`)) {
       console.log(JSON.stringify({ revision: Number(event.revision), type: event.type, data: event.data }));

@@ -28,7 +28,7 @@ with Client(uri=uri) as client:
         client.append_to_stream(f"clusterUpdate-{update}", current_version=StreamState.NO_STREAM, events=[request])
         print(update)
     elif what == "pause":
-        pause = event("PauseRequested", {"by": "python", "why": "a look first"})
+        pause = event("PauseRequested", {"by": "python", "why": "check metrics first"})
         client.append_to_stream(f"clusterUpdate-{sys.argv[3]}", current_version=StreamState.EXISTS, events=[pause])
     elif what == "history":
         for recorded in client.get_stream(f"clusterUpdate-{sys.argv[3]}"):

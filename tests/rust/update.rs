@@ -21,7 +21,7 @@ pub async fn start(client: &Client, cluster: &str, instance_type: &str) -> Resul
 
 /// Appends `PauseRequested`.
 pub async fn pause(client: &Client, update: Uuid) -> Result<()> {
-    let why = json!({ "by": "rust", "why": "a look first" });
+    let why = json!({ "by": "rust", "why": "check metrics first" });
     append(client, update, ExpectedRevision::StreamExists, "PauseRequested", why).await
 }
 
