@@ -19,6 +19,7 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
+use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard, Trouble};
 use crate::views::{columns, plain, short_seconds};
 use crate::worker::{heir, read_all};
@@ -196,6 +197,13 @@ fn insert(update: Account, found: &mut Vec<Account>) {
     found.insert(place, update);
 }
 
+/// The verdict column, with a pause and the number of warnings.
+fn verdict(update: &Overview) -> String {
+    let paused = (update.paused && update.verdict == "running").then(|| "paused".to_owned());
+    let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));
+    [update.standing().to_owned()].into_iter().chain(paused).chain(warnings).collect::<Vec<_>>().join(", ")
+}
+
 fn rows(found: &[Account]) -> Vec<Vec<String>> {
     let titles =
         ["ID", "CLUSTER", "VERDICT", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"].map(String::from).to_vec();
@@ -203,10 +211,7 @@ fn rows(found: &[Account]) -> Vec<Vec<String>> {
         vec![
             p.update.to_string(),
             p.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
-            match p.warnings.len() {
-                0 => p.standing().to_owned(),
-                warnings => format!("{}, {}", p.standing(), count(warnings, "warning")),
-            },
+            verdict(p),
             p.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
             short_seconds(p.seconds),
             p.by.clone().unwrap_or_default(),

@@ -120,7 +120,7 @@ pub(super) async fn execute(
         note(&when);
     }
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await {
-        note(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall())));
+        note(&plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
     }
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;

@@ -149,8 +149,8 @@ impl StepKind {
                     " The node is not left down."
                 }
                 StepKind::Rejoin => {
-                    @if silent == Some(OnSilentNode::Reboot) { "If the node stays unresponsive, it is rebooted once. After that, an alert is sent." }
-                    @else { "If the node stays unresponsive, an alert is sent." }
+                    @if silent == Some(OnSilentNode::Reboot) { "An unresponsive node is rebooted once. After that, an alert is sent." }
+                    @else { "An alert is sent." }
                 }
                 StepKind::CatchUp => {
                     "After " (lasting(CATCH_UP_STALL)) " without progress, an alert is sent. If the node has lost its data, " (then)

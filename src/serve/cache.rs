@@ -373,17 +373,17 @@ impl ClusterReader {
         // A user who cannot read the AWS events can still see the updates.
         self.updates.scheduled_events = scheduled_events.unwrap_or_default();
         let Admissions { active, ever, .. } = &self.admissions;
-        let heir = match active.and_then(|active| self.updates.loaded.get(&active)) {
+        let superseding = match active.and_then(|active| self.updates.loaded.get(&active)) {
             // A superseding update exists only if the active one was cancelled in its favour.
             Some(loaded) if loaded.tracked.state().cancelled.as_ref().is_some_and(|c| c.superseded_by.is_some()) => {
-                let heir = heir(&*context.log, &*context.clock, loaded.tracked.update, &self.name).await?;
-                heir.filter(|heir| !ever.contains(heir))
+                let superseding = heir(&*context.log, &*context.clock, loaded.tracked.update, &self.name).await?;
+                superseding.filter(|update| !ever.contains(update))
             }
             Some(_) | None => None,
         };
-        self.updates.order = ever.iter().copied().chain(heir).collect();
+        self.updates.order = ever.iter().copied().chain(superseding).collect();
         self.updates.active = *active;
-        let kept: BTreeSet<UpdateId> = active.iter().chain(ever.last()).chain(&heir).copied().collect();
+        let kept: BTreeSet<UpdateId> = active.iter().chain(ever.last()).chain(&superseding).copied().collect();
         let loaded = std::mem::take(&mut self.updates.loaded);
         let (loaded, evicted): (BTreeMap<_, _>, BTreeMap<_, _>) =
             loaded.into_iter().partition(|(id, _)| kept.contains(id));

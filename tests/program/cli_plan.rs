@@ -115,7 +115,7 @@ async fn a_plan_is_shown_and_changes_nothing() {
     for line in [
         &*format!(" start --target-type r6i.large --plan-digest {digest}"),
         "elections: 1;",
-        "out of service at a time: unknown: no previous update",
+        "with a node out of service: unknown: no previous update",
         "note     restartPolicy",
     ] {
         assert!(table.contains(line), "{line} in {table}");

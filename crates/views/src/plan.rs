@@ -378,7 +378,7 @@ impl PlanView {
         let why = unknown.map(|c| format!(": {}", plain(&c.found))).unwrap_or_default();
         let short =
             self.exposure_seconds.map_or_else(|| format!("unknown{why}"), |s| format!("{} in total", about(Some(s))));
-        [format!("elections: {elections}"), format!("one node out of service at a time: {short}")]
+        [format!("elections: {elections}"), format!("estimated time with a node out of service: {short}")]
     }
 }
 

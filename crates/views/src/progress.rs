@@ -300,7 +300,7 @@ impl Progress {
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
-        if self.paused {
+        if self.paused && matches!(self.verdict, "running" | "parked") {
             text.push_str(", paused");
         }
         if self.cancelling {

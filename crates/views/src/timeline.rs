@@ -7,6 +7,7 @@ use std::fmt;
 use super::operation::{options, preposition, with_arguments};
 use super::why::Why;
 use super::{names, plain, short_seconds, with_ec2_message};
+use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{Extension, History, Operation, Spec};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
@@ -120,7 +121,7 @@ fn task_outcome(e: &TaskEnded) -> String {
         None => String::new(),
         Some(NOT_BEGUN) => "not started".to_owned(),
         Some(PUT_OFF) => "suspended".to_owned(),
-        Some(OUTCOME_UNKNOWN) => "outcome unknown".to_owned(),
+        Some(OUTCOME_UNKNOWN | INTERRUPTED) => "outcome unknown".to_owned(),
         Some(code) => format!("FAILED: {code}"),
     };
     join([how, optional(&e.observed.last().cloned(), |line| line.what.clone())])

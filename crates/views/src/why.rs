@@ -6,7 +6,7 @@ use super::current_node::{Condition, down_since, is_in_task};
 use super::old_streams::{lacks_added_fields, without_rollback_advice};
 use super::operation::noun;
 use super::{is_reversible, seconds_between, short_seconds};
-use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
+use crate::aggregate::codes::{HOOK_RUNS, INTERRUPTED, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::UpdateId;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
@@ -116,7 +116,7 @@ pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: ji
     let why = broken
         .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).after_rollback_request(state, history)))
         .or_else(|| running_hook(state, history, now))
-        .or_else(|| blocking_pause_or_approval(update, state))
+        .or_else(|| blocking_pause_or_approval(update, state).map(|why| with_unfinished_work(why, state, history)))
         .or_else(|| in_task(state, history, now))
         .or_else(|| delayed(state, now))
         .or_else(|| not_started(state, now))
@@ -285,6 +285,19 @@ fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
     };
     let is_blocked = state.plan.is_some() && state.in_hand.as_ref().is_none_or(is_before_stop);
     held_by_a_person(update, state).filter(|_| is_blocked)
+}
+
+/// Adds what remains open on the current node while the update waits for an operator.
+fn with_unfinished_work(mut why: Why, state: &State, history: &History) -> Why {
+    let (Some(InHand { node, .. }), update) = (&state.in_hand, history.update()) else { return why };
+    if update.last_run(node).is_some_and(|run| run.reason.as_deref() == Some(INTERRUPTED)) {
+        let task = noun(&update.spec().operation);
+        why.detail.push_str(&format!("; the outcome of {task} on {node} is unknown, so it will be run again"));
+    }
+    if update.before_node_ran(node) {
+        why.detail.push_str(&format!("; before_node has run for {node}, so it may be drained"));
+    }
+    why
 }
 
 /// The pause, or else the pending approval, that blocks the update regardless of other requests. Returns `None` if the

@@ -101,24 +101,24 @@ pub(super) async fn decide_admission(
     if let Some(old) = request.supersedes {
         // Reject an invalid request before it cancels anything.
         let mut reasons = invalid.to_vec();
-        let theirs = read(log, clock, old).await?;
-        reasons.extend(invalid_target(update, cluster, old, theirs.state.request.as_ref()));
+        let previous = read(log, clock, old).await?;
+        reasons.extend(invalid_target(update, cluster, old, previous.state.request.as_ref()));
         if !reasons.is_empty() {
             return Ok(AdmissionDecision::Reject(reasons));
         }
-        named = Some((old, theirs));
+        named = Some((old, previous));
     }
     // The superseding update keeps its claim between the previous update's release and its own admission.
     let Some(newest) = admissions.active.or(admissions.ever.last().copied()) else {
         return Ok(AdmissionDecision::Admit);
     };
     let WithClaims { state, claims } = match named {
-        Some((old, theirs)) if old == newest => theirs,
+        Some((old, previous)) if old == newest => previous,
         Some(_) | None => read(log, clock, newest).await?,
     };
-    let heir = superseding_among(log, clock, newest, &claims, cluster).await?;
-    if heir.is_some_and(|heir| heir != update) {
-        return Ok(AdmissionDecision::Reject(vec![busy(cluster, newest, heir)]));
+    let superseding = superseding_among(log, clock, newest, &claims, cluster).await?;
+    if superseding.is_some_and(|superseding| superseding != update) {
+        return Ok(AdmissionDecision::Reject(vec![busy(cluster, newest, superseding)]));
     }
     if admissions.active.is_none() {
         return Ok(AdmissionDecision::Admit);
@@ -126,7 +126,7 @@ pub(super) async fn decide_admission(
     if state.end.is_some() {
         return Ok(AdmissionDecision::AfterRelease(newest));
     }
-    if heir.is_some() {
+    if superseding.is_some() {
         return Ok(AdmissionDecision::Wait(newest));
     }
     if request.supersedes != Some(newest) || claims.len() >= CLAIMS_MAX {
@@ -165,13 +165,13 @@ fn invalid_target(
 
 /// The rejection reason for a request that would interrupt a rollback and leave some nodes changed: the operator wants
 /// them restored, and the request does not include them.
-pub fn rollback_dropped(old: UpdateId, theirs: &State, request: &UpdateRequested) -> Option<Reason> {
-    if theirs.rollback.is_none() || theirs.cancelled.is_some() || theirs.end.is_some() {
+pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequested) -> Option<Reason> {
+    if previous.rollback.is_none() || previous.cancelled.is_some() || previous.end.is_some() {
         return None;
     }
-    let hand = theirs.in_hand.iter().filter(|hand| !hand.rolling_back && hand.step.out_of_service()).map(|h| &h.node);
+    let hand = previous.in_hand.iter().filter(|hand| !hand.rolling_back && hand.step.out_of_service()).map(|h| &h.node);
     let named = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
-    let left: Vec<&str> = theirs.to_roll_back().chain(hand).filter(|n| !named(n)).map(NodeName::as_str).collect();
+    let left: Vec<&str> = previous.to_roll_back().chain(hand).filter(|n| !named(n)).map(NodeName::as_str).collect();
     (!left.is_empty()).then(|| Reason {
         code: "supersedesRollback".into(),
         found: format!("update {old} is being rolled back, and has not yet restored {}", left.join(", ")),
@@ -182,16 +182,17 @@ pub fn rollback_dropped(old: UpdateId, theirs: &State, request: &UpdateRequested
     })
 }
 
-fn busy(cluster: &ClusterName, active: UpdateId, heir: Option<UpdateId>) -> Reason {
-    let (found, remedy) = match heir {
-        Some(heir) => (
-            format!("update {heir} of cluster {cluster} is waiting to supersede update {active}"),
-            format!("wait for it, or cancel it and resubmit: `esdb-rollout cancel {heir}`"),
+fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) -> Reason {
+    let (found, remedy) = match superseding {
+        Some(superseding) => (
+            format!("update {superseding} of cluster {cluster} is waiting to supersede update {active}"),
+            format!("wait for it, or cancel it and resubmit: `esdb-rollout cancel {superseding}`"),
         ),
         None => (
             format!("update {active} of cluster {cluster} has not finished"),
             format!(
-                "wait for it, cancel it, or name it in `supersedes` (`start --supersede {active}`): `esdb-rollout status {active}`"
+                "wait for it, cancel it, or replace it with `start --supersede {active}` (the request field \
+                 `supersedes`); to check it: `esdb-rollout status {active}`"
             ),
         ),
     };

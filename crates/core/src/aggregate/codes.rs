@@ -22,3 +22,5 @@ pub const COMMAND_UNKNOWN: &str = "commandUnknown";
 pub const NODE_SILENT: &str = crate::update::react::NODE_SILENT;
 /// The event store is unavailable. The node lifecycle and the views use the same code.
 pub const STORE_AWAY: &str = "storeAway";
+/// A task's outcome is unknown, and it is run again. The node lifecycle uses the same code.
+pub const INTERRUPTED: &str = crate::update::state::INTERRUPTED;

@@ -121,6 +121,10 @@ fn expected(error: &str) -> String {
     let wanted = match wanted {
         "f64" => "a number",
         "u32" | "u64" | "i32" => "a whole number",
+        // The released type knows only these two. The other strategies are converted before it is decoded.
+        "`Ec2InstanceTypeUpdate` or `Ec2InstanceRestart`" => {
+            "`Ec2InstanceTypeUpdate`, `Ec2InstanceRestart`, `Ec2InstanceReboot`, `Command` or `Scavenge`"
+        }
         "a boolean" => "true or false",
         "a sequence" => "a list",
         "struct Window" => "an object with cron, minutes and timeZone",
@@ -138,6 +142,12 @@ mod tests {
         let mut document = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
         document.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         read_meant::<UpdateRequested>(document).map(|request| serde_json::to_value(request).unwrap())
+    }
+
+    #[test]
+    fn an_unknown_strategy_is_refused_with_all_valid_ones() {
+        let error = request(json!({ "strategy": "reboot" })).unwrap_err();
+        assert!(error.contains("`Ec2InstanceRestart`, `Ec2InstanceReboot`, `Command` or `Scavenge`"), "{error}");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! History rows for the event types and fields that were added after `Event` was released.
 
 use super::{join, optional, with_attempt};
+use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
@@ -98,7 +99,12 @@ fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
     };
     let last = optional(&e.observed.last(), |line| line.what.clone());
     let restart = optional(&result.restart_pending, |restart| {
-        format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restart.kind.name())
+        let what = restart.kind.name();
+        match e.code.as_deref() {
+            // The command is run again without waiting for the restart.
+            Some(INTERRUPTED) => format!("the {what} may still restart"),
+            _ => format!("waiting up to {} for the {what} to restart", short_seconds(restart.wait_seconds)),
+        }
     });
     join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
 }

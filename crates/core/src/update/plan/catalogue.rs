@@ -118,7 +118,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, VOTER_RESTARTED, Warn, W, Member(cluster::voter_restarted), [
         "no recent restarts",
         "five minutes of uptime on a voter before another voter is stopped",
-        "let the update wait; or, if the restart was intended, as on a new cluster, waive this check"]),
+        "let the update wait; or, if the restart was intended, as on a new cluster, add \
+         `--waive voterRestarted --why REASON`"]),
     check(Theme::Cluster, "leaderNotAgreed", Refuse, 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",

@@ -81,7 +81,7 @@ pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> C
     let track = input.observed.watch.node(node.name).filter(|track| applies && !track.is_begun_by_the_update());
     match track.and_then(|track| track.runs_for(input.now)).filter(|uptime| *uptime < RESTART_REST) {
         Some(uptime) => CheckVerdict::Failed(format!(
-            "{} started {} s ago, so the update may wait up to {} s before it continues with another voter",
+            "{} started {} s ago; unless waived, the update waits up to {} s in case it is crash-looping",
             node.name,
             uptime.as_secs(),
             RESTART_REST.as_secs() - uptime.as_secs()

@@ -292,7 +292,9 @@ impl NodeContext<'_> {
     pub(super) fn rollback_hint(&self, seen: &InstanceSeen) -> Option<String> {
         let (has, old) = (&seen.instance.instance_type, &self.current.old_type);
         let is_ours = self.current.foreign_type.as_ref() != Some(has) && !self.current.rolling_back;
-        (is_ours && !self.is_abandoned() && has != old)
-            .then(|| format!("restore its original type {old}: esdb-rollout rollback {}", self.observed.update))
+        (is_ours && !self.is_abandoned() && has != old).then(|| {
+            let id = self.observed.update;
+            format!("roll back the whole update, starting with this node (to {old}): esdb-rollout rollback {id}")
+        })
     }
 }

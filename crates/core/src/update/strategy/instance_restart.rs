@@ -17,8 +17,8 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
         ("fallbackTypes", types.join(", "))
     });
     let reason = |(field, found): (&str, String)| {
-        let remedy = format!("omit {field}, or use Ec2InstanceTypeUpdate");
-        let wanted = "none: Ec2InstanceRestart keeps each node's type";
+        let remedy = format!("omit {field}, or request a resize (Ec2InstanceTypeUpdate)");
+        let wanted = "no instance type, because only a resize changes it";
         Reason::new("targetTypeNotWanted", format!("{field} {found}"), wanted, remedy)
     };
     target.into_iter().chain(fallbacks).map(reason).collect()

@@ -8,6 +8,7 @@ use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRe
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::SimWorld;
+use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{RunResult, Terms};
 use tokio::time::sleep;
 
@@ -204,4 +205,11 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     let stream = Stream::until(&rig, "RestartSeen").await;
     assert_eq!((stream.phase(&rig).as_str(), shell.runs("patch").len()), ("selected", 1), "{stream}");
     assert!(!stream.0.update().node_is_out_of_service());
+    let status = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string();
+    assert!(status.contains("on esdb-4 is unknown, so it will be run again"), "{status}");
+
+    rig.append(CancelRequested::default().into(), 3).await;
+    let stream = Stream::ended(&rig).await;
+    let status = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string();
+    assert!(status.contains("cancelled after") && !status.contains(", paused"), "{status}");
 }
