@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::update::event::{CheckWaived, UpdateRequested};
+use esdb_rollout_core::update::event::{CheckWaived, PlannedCheck, Severity, UpdateRequested};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_rig::{Rig, lines, quick_world, request};
 use serde_json::json;
 
 /// Resizes one follower and the leader of a cluster that has just started. Returns the number of voters that the plan
-/// warns about, and whether the update waited.
+/// reports, and whether the update waited.
 async fn resize_new_cluster(waive: bool, restart_after_plan: bool) -> (usize, bool) {
     let rig = Rig::new(quick_world(551));
     let truth = rig.watch_truth();
@@ -30,8 +30,10 @@ async fn resize_new_cluster(waive: bool, restart_after_plan: bool) -> (usize, bo
     let (history, state) = rig.ended(Duration::from_secs(3600)).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     truth.check();
-    let warned = state.plan.unwrap().checks.iter().filter(|check| check.code == "voterRestarted").count();
-    (warned, lines(&history).lines().any(|line| line.contains("StepDelayed") && line.contains("voterRestarted")))
+    // A warning would make `plan --strict` fail on a cluster that it accepted before.
+    let is_note = |check: &&PlannedCheck| check.code == "voterRestarted" && check.severity == Some(Severity::Info);
+    let noted = state.plan.unwrap().checks.iter().filter(is_note).count();
+    (noted, lines(&history).lines().any(|line| line.contains("StepDelayed") && line.contains("voterRestarted")))
 }
 
 #[tokio::test(start_paused = true)]

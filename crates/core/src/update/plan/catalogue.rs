@@ -115,7 +115,7 @@ pub const CATALOGUE: &[Check] = &[
         "members have caught up",
         "every member caught up with the leader",
         "wait for the node to catch up; otherwise a voter that lags is updated first"]),
-    check(Theme::Cluster, VOTER_RESTARTED, Warn, W, Member(cluster::voter_restarted), [
+    check(Theme::Cluster, VOTER_RESTARTED, Info, W, Member(cluster::voter_restarted), [
         "no recent restarts",
         "five minutes of uptime on a voter before another voter is stopped",
         "let the update wait; or, if the restart was intended, as on a new cluster, add \
