@@ -322,8 +322,13 @@ impl Progress {
     fn node_counts(&self, reversible: bool) -> String {
         let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
         let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
+        // A node whose type was changed outside the update also has the result `rolledBack`, but keeps that type.
+        let is_external =
+            |node: &&NodeProgress| node.result == NodeResult::RolledBack && node.instance_type != node.from_type;
+        let external = self.nodes.iter().filter(is_external).count();
         let others = [
-            (with(NodeResult::RolledBack), if reversible { "rolled back" } else { NOT_COMPLETED }),
+            (with(NodeResult::RolledBack) - external, if reversible { "rolled back" } else { NOT_COMPLETED }),
+            (external, "changed externally"),
             (with(NodeResult::Failed), "failed"),
             (with(NodeResult::Skipped), "skipped"),
         ];
@@ -596,6 +601,16 @@ esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
 esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
 "
         );
+    }
+
+    #[test]
+    fn a_node_with_an_externally_changed_type_is_not_counted_as_rolled_back() {
+        for (instance_type, expected) in [("m6i.large", ", 1 rolled back"), ("m6i.2xlarge", ", 1 changed externally")] {
+            let mut progress = of(&HistoryBuilder::completed());
+            (progress.nodes[3].result, progress.nodes[3].instance_type) =
+                (NodeResult::RolledBack, instance_type.into());
+            assert_eq!(progress.node_counts(true), format!("1 of 4 nodes updated{expected}, 2 skipped"));
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::operation::{options, preposition, with_arguments};
 use super::why::Why;
 use super::{names, plain, short_seconds, with_ec2_message};
 use crate::aggregate::codes::INTERRUPTED;
-use crate::aggregate::{Extension, History, Operation, Spec};
+use crate::aggregate::{Extension, History, Spec};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::words::count;
@@ -136,7 +136,7 @@ fn reasons(reasons: &[Reason]) -> String {
 }
 
 fn or(types: &[InstanceType]) -> String {
-    types.iter().map(InstanceType::as_str).collect::<Vec<_>>().join(", else ")
+    types.iter().map(InstanceType::as_str).collect::<Vec<_>>().join(" or ")
 }
 
 /// Appends the attempt number, except for the first attempt.
@@ -150,12 +150,8 @@ fn recovery_start(used: bool) -> String {
 
 fn request(e: &UpdateRequested, spec: &Spec) -> String {
     let operation = &spec.operation;
-    let what = match operation {
-        Operation::Run(_) | Operation::Scavenge(_) => with_arguments(operation),
-        _ => operation.strategy_name().to_owned(),
-    };
     join([
-        format!("{what} {} {}", preposition(operation), e.cluster),
+        format!("{} {} {}", with_arguments(operation), preposition(operation), e.cluster),
         optional(&e.target_instance_type, |t| format!("to {t}")),
         optional(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
         join(options(spec)),
@@ -225,7 +221,7 @@ pub fn essence(event: &Event) -> String {
         Event::ResignationRequested(e) => with_attempt(e.attempt, String::new()),
         Event::LeadershipTransferred(e) => format!("new leader {}, epoch {}", e.new_leader, e.epoch),
         Event::InstanceStopRequested(e) => {
-            with_attempt(e.attempt, format!("{}, to be started as {}", e.instance, or(&e.return_types)))
+            with_attempt(e.attempt, format!("{}, may be started as {}", e.instance, or(&e.return_types)))
         }
         Event::InstanceStopped(e) => format!("{}, {}", e.instance, e.instance_type),
         Event::TypeModificationRequested(e) => with_attempt(e.attempt, format!("{} → {}", e.instance, e.instance_type)),
@@ -313,7 +309,7 @@ mod tests {
         assert_eq!(
             text(&builder.history),
             "\
-00:00:00Z     0  UpdateRequested                           Ec2InstanceTypeUpdate of prod, to m6i.xlarge, by ada: more memory
+00:00:00Z     0  UpdateRequested                           resize of prod, to m6i.xlarge, by ada: more memory
 00:00:01Z     1  WorkerAssigned                            w1, first lease holder
 00:00:02Z     2  UpdateAccepted                            cluster 10.0.1.11:2113
 00:00:02Z     3  UpdatePlanned                             4 nodes (3 voters), order: esdb-4, esdb-2, esdb-3, esdb-1
@@ -322,7 +318,7 @@ mod tests {
 00:00:05Z     6  PriorityLowered               esdb-1      3 → -1
 00:00:05Z     7  ResignationRequested          esdb-1
 00:00:07Z     8  LeadershipTransferred         esdb-1      new leader esdb-2, epoch 7
-00:00:08Z     9  InstanceStopRequested         esdb-1      i-01, to be started as m6i.xlarge, else m6i.large
+00:00:08Z     9  InstanceStopRequested         esdb-1      i-01, may be started as m6i.xlarge or m6i.large
 00:00:53Z    10  InstanceStopped               esdb-1      i-01, m6i.large
 00:00:53Z    11  TypeModificationRequested     esdb-1      i-01 → m6i.xlarge
 00:00:54Z    12  TypeModified                  esdb-1      i-01 is m6i.xlarge

@@ -282,10 +282,7 @@ async fn a_node_is_down_while_it_reboots() {
     let cluster = running.open_page().await;
     assert_eq!(cluster["update"]["notRunning"], json!([FIRST.0]), "{cluster}");
     assert!(cluster["outOfService"][0]["since"].is_string(), "{cluster}");
-    assert_contains(
-        &running.events().await,
-        &["UpdateRequested - Ec2InstanceReboot of prod", "UpdateAccepted - reboot, "],
-    );
+    assert_contains(&running.events().await, &["UpdateRequested - reboot of prod", "UpdateAccepted - reboot, "]);
 }
 
 #[tokio::test(start_paused = true)]

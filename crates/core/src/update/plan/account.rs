@@ -76,7 +76,7 @@ pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> CheckVerdict {
     if additional == 0 {
         CheckVerdict::Passed("no additional vCPUs are needed".into())
     } else {
-        let vcpus = count(usize::try_from(additional).unwrap_or(usize::MAX), "vCPU");
-        CheckVerdict::Unknown(format!("the update needs up to {vcpus} more, and the EC2 API does not report quotas"))
+        let vcpus = count(usize::try_from(additional).unwrap_or(usize::MAX), "more vCPU");
+        CheckVerdict::Unknown(format!("the update needs up to {vcpus}, and the EC2 API does not report quotas"))
     }
 }
