@@ -123,8 +123,9 @@ impl Scene {
     }
 
     /// Starts an update and waits until it is stopping an instance. Returns the update and the instance.
-    fn stops_a_voter(&self) -> (String, String) {
-        let update = self.stage.try_run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]).unwrap();
+    fn stops_a_voter(&self, options: &[&str]) -> (String, String) {
+        let start = ["start", "--cluster", "sim", "--target-type", "m6i.xlarge"];
+        let update = self.stage.try_run(&[&start, options].concat()).unwrap();
         let ours = self.until("a stop", 90, || self.instances("instance-state-name", "stopping").pop());
         (update.trim().to_owned(), ours)
     }
@@ -161,7 +162,7 @@ fn members(history: &[Value]) -> Vec<(String, String)> {
 fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() {
     let scene = Scene::new("10");
     let doomed = scene.stage.worker(1);
-    let (update, ours) = scene.stops_a_voter();
+    let (update, ours) = scene.stops_a_voter(&[]);
     let (_, leads) = scene.leader().expect("a leader");
     let other =
         scene.instances("instance-state-name", "running").into_iter().find(|i| *i != leads).expect("a follower");
@@ -199,8 +200,8 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
 fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_down() {
     let scene = Scene::new("10");
     let mut worker = scene.stage.worker(1);
-    let (update, ours) = scene.stops_a_voter();
-    let mut led = Vec::new();
+    let (update, ours) = scene.stops_a_voter(&["--dwell-seconds", "15"]);
+    let (mut led, mut rebooted) = (Vec::new(), Vec::new());
     let next = |led: &[String]| scene.until("a new leader", 60, || scene.leader().filter(|(by, _)| !led.contains(by)));
     // The first leader is rebooted while the instance is stopping, and the second only after the worker has written to
     // it. Otherwise the two outages would merge into one that is long enough to trigger a recovery start.
@@ -211,9 +212,16 @@ fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_do
         scene.do_to(&instance, "RebootInstances");
         assert!(!scene.is(&ours, "running"), "our node is down meanwhile");
         led.push(process);
+        rebooted.push(instance);
     }
     next(&led);
     scene.stage.until(&mut worker, 1, &update, "NodeUpdated", 1);
+    // A rebooted leader can win the next election, so the other voter may not have restarted yet.
+    for instance in scene.instances("instance-state-name", "running") {
+        if instance != ours && !rebooted.contains(&instance) {
+            scene.do_to(&instance, "RebootInstances");
+        }
+    }
     // Two voters have just restarted, so no other voter is stopped until they have been up for several minutes.
     scene.until("the voterRestarted delay", 60, || {
         let history = scene.stage.history(&update);
