@@ -35,7 +35,7 @@ document has UpdateStrategy, TargetInstanceType and MaxNumberOfIterationsPerNode
 document is what `status --output article` prints; an update started from it continues where the previous one stopped.";
 
 /// Size limit of a request document, in MiB. A real one, even a status document, has a few KiB.
-const MAX_DOCUMENT_MIB: u64 = 1;
+const MAX_DOCUMENT_MIB: usize = 1;
 
 /// Headings of option groups in the help.
 const SCHEDULING: &str = "Scheduling";
@@ -158,13 +158,8 @@ impl RequestArgs {
 
 /// Reads to the end of `source`, up to the size limit. It counts the bytes, because pipes and devices report no size.
 fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
-    let limit = MAX_DOCUMENT_MIB << 20;
-    let mut bytes = Vec::new();
-    if source.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
-        let message = format!("the request exceeds the limit of {MAX_DOCUMENT_MIB} MiB; check the input of --from");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
-    }
-    Ok(bytes)
+    let too_large = || format!("the request exceeds the limit of {MAX_DOCUMENT_MIB} MiB; check the input of --from");
+    text::read_limited(source, MAX_DOCUMENT_MIB, too_large)
 }
 
 fn read_document(path: &PathBuf) -> Result<Value, Failure> {

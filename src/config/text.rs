@@ -17,12 +17,22 @@ pub(crate) const REMEDY: &str = "save it as UTF-8";
 ///
 /// The limit applies to the bytes read, because pipes and devices such as `/dev/zero` report no size.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let limit = MAX_FILE_MIB << 20;
+    read_limited(File::open(path)?, MAX_FILE_MIB, || format!("a file larger than the limit of {MAX_FILE_MIB} MiB"))
+}
+
+/// Reads `source` to its end, and stops as soon as it exceeds `limit_mib`.
+///
+/// # Errors
+/// Fails if reading does, or with the message `too_large` if the limit is exceeded.
+pub(crate) fn read_limited(
+    source: impl Read,
+    limit_mib: usize,
+    too_large: impl FnOnce() -> String,
+) -> io::Result<Vec<u8>> {
+    let limit = limit_mib << 20;
     let mut bytes = Vec::new();
-    File::open(path)?.take(limit as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > limit {
-        let message = format!("a file larger than the limit of {MAX_FILE_MIB} MiB");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    if source.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, too_large()));
     }
     Ok(bytes)
 }
