@@ -3,8 +3,8 @@
 use crate::app::append::append_event;
 use crate::app::failure::Failure;
 use crate::domain::ids::ClusterName;
-use crate::ports::{Clock, EventLog};
-use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream};
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 
 /// Records a change freeze. It replaces any freeze that is in effect.
 pub(crate) async fn set_freeze(
@@ -14,6 +14,21 @@ pub(crate) async fn set_freeze(
     freeze: &Freeze,
 ) -> Result<(), Failure> {
     append_event(log, clock, &freeze_stream(cluster), CLUSTER_FROZEN, freeze).await
+}
+
+/// Like [`set_freeze`], and returns the previous freeze if the new one shortens it.
+///
+/// A freeze is urgent, so a failure to read the previous one is only passed to `warn`.
+pub(crate) async fn replace_freeze(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+    freeze: &Freeze,
+    warn: impl FnOnce(&ReadError),
+) -> Result<Option<Freeze>, Failure> {
+    let previous = frozen(log, cluster, clock.wall()).await.inspect_err(warn).ok().flatten();
+    set_freeze(log, clock, cluster, freeze).await?;
+    Ok(previous.filter(|previous| previous.until > freeze.until))
 }
 
 /// Ends a change freeze early.

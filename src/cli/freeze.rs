@@ -6,7 +6,7 @@ use clap::Args;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use serde::Serialize;
 
-use crate::app::freeze::{lift_freeze, set_freeze};
+use crate::app::freeze::{lift_freeze, replace_freeze};
 use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::request::moment;
@@ -14,7 +14,7 @@ use crate::cli::{cluster_or_only, note};
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog, SystemClock};
+use crate::ports::{Clock, EventLog, ReadError, SystemClock};
 use crate::views::plain;
 use crate::views::trouble::Account;
 use crate::worker::{Freeze, Thaw, frozen};
@@ -74,9 +74,8 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
         return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
     }
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
-    let previous = ActiveFreezes::read([&cluster], log, clock).await;
-    set_freeze(log, clock, &cluster, &freeze).await?;
-    if let Some(Freeze { until, by, why, .. }) = previous.0.get(&cluster).filter(|old| old.until > freeze.until) {
+    let shortened = replace_freeze(log, clock, &cluster, &freeze, |error| warn_unreadable(&cluster, error)).await?;
+    if let Some(Freeze { until, by, why, .. }) = &shortened {
         let by = by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
         let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         note(&plain(&format!(
@@ -86,6 +85,10 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
     }
     note(&plain(&freeze.told(&cluster, clock.wall())));
     Ok(Exit::Completed)
+}
+
+fn warn_unreadable(cluster: &ClusterName, error: &ReadError) {
+    note(&plain(&format!("warning: cannot check whether {cluster} is frozen: {error}")));
 }
 
 /// Ends a cluster's change freeze early.
@@ -121,7 +124,7 @@ impl ActiveFreezes {
         for cluster in clusters {
             match frozen(log, cluster, clock.wall()).await {
                 Ok(freeze) => freezes.extend(freeze.map(|freeze| (cluster.clone(), freeze))),
-                Err(error) => note(&plain(&format!("warning: cannot check whether {cluster} is frozen: {error}"))),
+                Err(error) => warn_unreadable(cluster, &error),
             }
         }
         Self(freezes)

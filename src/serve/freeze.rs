@@ -11,9 +11,10 @@ use super::ServerState;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::cluster_list;
-use crate::app::freeze::{lift_freeze, set_freeze};
+use crate::app::freeze::{lift_freeze, replace_freeze};
 use crate::domain::ids::ClusterName;
-use crate::worker::{Freeze, Thaw, frozen};
+use crate::ports::ReadError;
+use crate::worker::{Freeze, Thaw};
 
 /// The body of a freeze or thaw request.
 #[derive(Clone, Debug, Deserialize)]
@@ -58,14 +59,11 @@ pub(super) async fn set_or_lift(
         return Err(invalid(format!("{until} is in the past"), "use a time in the future"));
     }
     let freeze = Freeze::until(until, by, why);
-    // A freeze is urgent, so a failed read of the previous one must not prevent it.
-    let previous = frozen(log, &cluster, clock.wall()).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, %cluster, "cannot read the change freeze that is being replaced");
-        None
-    });
-    set_freeze(log, clock, &cluster, &freeze).await?;
+    let warn =
+        |error: &ReadError| tracing::warn!(%error, %cluster, "cannot read the change freeze that is being replaced");
+    let shortened = replace_freeze(log, clock, &cluster, &freeze, warn).await?;
     let mut response = json!({ "frozen": freeze });
-    if let Some(shortened) = previous.filter(|previous| previous.until > until) {
+    if let Some(shortened) = shortened {
         response["shortened"] = json!(shortened);
     }
     Ok(Json(response))
