@@ -502,7 +502,7 @@ impl Hook {
 }
 
 impl HookNames {
-    /// The name to record for a hook. For a URL it is only the host, because the rest may contain secrets.
+    /// The name to record for a hook. For a URL this is the host, because other parts may contain secrets.
     pub fn display_name(command: &str) -> String {
         let Some((_, rest)) = command.split_once("://") else { return command.to_owned() };
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -524,7 +524,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_released_fold_passes_over_exactly_the_added_types() {
+    fn the_released_fold_ignores_exactly_the_added_types() {
         assert_eq!(Extension::TYPES, crate::update::state::ADDED_TYPES);
     }
 
