@@ -33,7 +33,7 @@ pub enum Decision {
     Call(Action),
     /// Execute the effect of an intent, once, after the audit.
     Execute(Execution),
-    /// Read this, and decide again.
+    /// Perform this read, then decide again.
     Observe(Query),
     Wait(Waiting),
     Done(Verdict),
@@ -140,7 +140,7 @@ pub enum Query {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Polls {
-    /// Repeat the survey if it is older than this.
+    /// Repeat the survey of the cluster if the latest survey was made before this moment.
     pub survey_older_than: Option<Moment>,
     /// Poll `while_out`.
     pub health: Option<CommandJob>,

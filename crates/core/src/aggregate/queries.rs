@@ -54,7 +54,7 @@ impl Update {
         self.seconds_per_node
     }
 
-    /// The gate at which the update is parked. `RetryRequested` overrides this gate only.
+    /// The gate at which the update is parked. `RetryRequested` overrides only this gate.
     pub fn parked_gate(&self) -> Option<GateName> {
         self.overrides.parked_for.filter(|_| self.state.parked.is_some())
     }
@@ -64,7 +64,8 @@ impl Update {
         self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
     }
 
-    /// Whether the current node may be down because of the update. An outstanding restart counts at every step.
+    /// Whether the current node may be down because of the update. This is always true while a declared restart is
+    /// outstanding.
     pub fn node_is_out_of_service(&self) -> bool {
         let in_hand = self.state.in_hand.as_ref().filter(|current| current.step.out_of_service());
         self.awaited_restart().is_some()
@@ -76,7 +77,7 @@ impl Update {
         self.task.run.as_ref().is_some_and(|run| run.ended.is_none()) && self.state.in_hand.is_some()
     }
 
-    /// How the last run of a node's task ended. A run that did not start does not replace an earlier one.
+    /// How the last run of a node's task ended. Runs that never started are ignored.
     pub fn last_run(&self, node: &NodeName) -> Option<&LastRun> {
         self.task.last_runs.get(node)
     }
@@ -92,7 +93,8 @@ impl Update {
         self.hooks.cycle.as_ref().filter(|_| is_hook).map(|cycle| &cycle.node)
     }
 
-    /// The nodes that the operation has changed, in order. A task that failed or still runs may have changed its node, so that counts too.
+    /// The nodes that the operation has changed, in order. This includes nodes whose task failed or is still running,
+    /// because such a task may have changed its node.
     pub fn changed_nodes(&self) -> impl Iterator<Item = &NodeName> {
         let state = &self.state;
         let current = state.in_hand.as_ref().filter(|_| self.task_is_running()).map(|current| &current.node);

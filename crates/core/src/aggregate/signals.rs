@@ -19,7 +19,8 @@ use crate::update::task::Run;
 /// A `while_out` result is stale after this time, which is three poll intervals.
 const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// Consecutive `while_out` failures that block the next node. One node's restart may cause fewer.
+/// The number of consecutive `while_out` failures that blocks the next node. A few failures are expected while a node
+/// restarts.
 pub(super) const HEALTH_FAILURES_MAX: u32 = 3;
 
 /// Two polls of a scavenge count as consecutive only if they are at most this far apart.
@@ -56,8 +57,8 @@ pub struct Signals {
     pub probe: ProbeWatch,
     pub reservations: ReservationWatch,
     pub scavenge: Option<ScavengePoll>,
-    /// The last time the next node passed every gate before capacity. A short wait at an earlier gate does not undo a
-    /// reservation or a drain.
+    /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node
+    /// only briefly, its reservation and drain are kept.
     pub next_node_ready_at: Option<Moment>,
 }
 
@@ -89,7 +90,7 @@ pub struct WorkerSetup {
     pub max_reservations: u32,
 }
 
-/// The intents that this process appended, by revision. Whether any other intent was executed is unknown.
+/// The intents that this process appended, by revision. The process cannot know whether other intents were executed.
 #[derive(Debug, Default)]
 pub struct Attempts(pub(super) BTreeMap<Revision, Attempt>);
 
@@ -176,7 +177,7 @@ impl HealthWatch {
     /// Records the result of one health check for this node.
     pub fn observe(&mut self, at: Moment, node: NodeName, report: &CommandReport) {
         let reason = report.failure.as_ref().map(|failure| with_last_line(failure, &report.output));
-        // The check may have been failing for the whole time in which it was not polled.
+        // Without a recent result, assume that the check has been failing while it was not polled.
         let failures = self.fresh(at).map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
         self.0 = Some(HealthAnswer { at, node, failures: if reason.is_some() { failures } else { 0 }, reason });
     }
@@ -222,7 +223,7 @@ pub struct ReservationWatch {
     /// When the latest poll returned, and its error.
     pub(super) polled: Option<(Moment, Option<String>)>,
     pub(super) free_since: BTreeMap<InstanceType, Moment>,
-    /// Reservations by tag.
+    /// When each reservation was last listed, by tag.
     pub(super) last_listed: BTreeMap<String, Moment>,
     /// Tags of the reservations whose cancellation EC2 accepted.
     pub(super) cancelled: BTreeSet<String>,

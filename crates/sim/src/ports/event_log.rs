@@ -241,7 +241,7 @@ impl SimPorts {
         Ok(page.map_or_else(Vec::new, |p| p.records))
     }
 
-    /// Updates a stream's metadata. `change` returns whether a write is needed, and this function returns the same.
+    /// Updates a stream's metadata if `change` returns true. Returns whether the metadata was written.
     async fn change_metadata(
         &self,
         stream: &StreamName,

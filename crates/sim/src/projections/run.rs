@@ -188,7 +188,8 @@ impl Run {
         Some(Tag { source, number: Some(number) })
     }
 
-    /// Runs the handler. Returns the events to write, each with a flag that marks results, and the new partition state.
+    /// Runs the handler. Returns the events to write and the new partition state. Each event has a flag that is true
+    /// for a result event.
     fn fold(&self, record: &Record, tag: &Tag) -> Result<Folded, Fault> {
         let d = self.script.definition();
         let mut event = envelope(record);

@@ -20,15 +20,15 @@ const FROZEN: Duration = Duration::from_secs(2 * 60);
 /// How long a volume stalls: long enough for writers to notice, but not for the event store to be considered lost.
 const STALLED: Duration = Duration::from_secs(20);
 
-/// The interval between flushes of a slow volume. An append is then acknowledged after the deadline for the call that
-/// it announces.
+/// The interval between flushes of a slow volume. It is long enough that an intent is acknowledged only after the
+/// deadline for executing it.
 const SLOW_FLUSH_INTERVAL: Duration = Duration::from_secs(12);
 
-/// How long a volume stays slow. This outlasts a stop plus the minute of late appends after which the event store is
-/// considered lost.
+/// How long a volume stays slow. This covers an instance's stop plus one minute of late appends, after which the worker
+/// considers the event store lost.
 const SLOW_VOLUME: Duration = Duration::from_secs(4 * 60);
 
-/// The time from `running` until the worker selects the next node. The worker's own checks determine it.
+/// The time from an instance's `running` state until the worker selects the next node, as set by the worker's checks.
 const NEXT_NODE_DELAY: Duration = Duration::from_secs(8);
 
 /// The length of a hanging stop, as a multiple of a normal stop (45 s at speed 1): 20 minutes.

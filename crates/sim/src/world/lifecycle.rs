@@ -71,7 +71,8 @@ impl World {
         }
     }
 
-    /// Makes a starting process listen, after truncating its log if necessary. From 24.6, it exits after a truncation.
+    /// Makes a starting process listen, after truncating its log if necessary. From version 24.6, a process exits after
+    /// a truncation instead.
     pub(super) fn process_listens(&mut self, n: NodeIx, generation: u64) {
         let node = &mut self.nodes[n];
         if node.generation != generation || node.phase != Phase::Starting {

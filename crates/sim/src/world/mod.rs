@@ -548,9 +548,9 @@ impl World {
         self.nodes[n].log.end()
     }
 
-    /// Returns whether every other voter is a leader or follower, and so has or will soon have all acknowledged data.
-    /// Losing a volume while another voter lags or is down also loses acknowledged data on a real cluster. No
-    /// orchestrator can prevent that, so it is not simulated.
+    /// Returns whether the simulator may destroy this node's data. For a voter, all other voters must be serving, so
+    /// that they have or will soon have all acknowledged data. A real cluster that loses a volume while another voter
+    /// lags or is down loses acknowledged data too. No orchestrator can prevent that, so it is not simulated.
     pub(super) fn may_lose_data(&self, n: NodeIx) -> bool {
         n >= self.config.voters
             || (0..self.config.voters).filter(|m| *m != n).all(|m| {
@@ -561,7 +561,7 @@ impl World {
 
     // Reads.
 
-    /// Whether a node serves a read now.
+    /// Returns the node if it can serve a read now, and otherwise the reason why it cannot.
     fn reads(&self, n: NodeIx, requires_leader: bool) -> Result<&Node, NotHandled> {
         let node = &self.nodes[n];
         let p = node.up().ok_or(NotHandled::NotReady)?;

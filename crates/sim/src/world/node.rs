@@ -92,8 +92,8 @@ pub(super) struct Process {
     pub terminating: Option<bool>,
 }
 
-/// The index rebuild of a starting process. Its reported commit position climbs from the last index table, whereas its
-/// writer position is correct from the first response.
+/// The index rebuild of a starting process. During the rebuild, the reported commit position climbs from the end of the
+/// last index table. The reported writer position is correct from the first response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Indexing {
     /// The number of records covered by the last index table.

@@ -40,10 +40,10 @@ const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
 /// Backoff after throttling. No other type is tried meanwhile.
 const TRANSIENT_BACKOFF: Duration = Duration::from_secs(5);
 
-/// A reservation expires this long after its node's time limit.
+/// A reservation expires this long after the time limit of its node's update.
 const EXPIRES_AFTER: Duration = Duration::from_secs(2 * 3600);
 
-/// The longest time limit that a reservation is made for.
+/// The upper bound on the node's time limit when a reservation's expiry is calculated.
 const TIME_LIMIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Backoff between two releases. It grows with the attempts.
@@ -106,7 +106,8 @@ impl Deciding<'_> {
         self.if_due(capacity.release?.0, capacity.node.as_ref()?, || Some(SideEffect::Release(self.uncancelled())))
     }
 
-    /// The outcome of a request, once EC2 has refused it, listed it, or not listed it for long enough.
+    /// The outcome of a request. It is known once EC2 has refused the request, has listed the reservation, or has had
+    /// enough time to list it.
     pub(super) fn reservation_outcome(&self) -> Option<NewEntry> {
         self.update.capacity.requests.iter().filter(|request| request.result.is_none()).find_map(|request| {
             let mut result = CapacityReserved {
@@ -150,7 +151,8 @@ impl Deciding<'_> {
         self.hold_capacity(node, &types).err().map(|blocked| *blocked)
     }
 
-    /// Puts the reserved type first in the stop of a serving node. `Err`: the step to take until a type is reserved.
+    /// Moves the reserved type to the front of the types to start the node with after this stop. Until a type is
+    /// reserved, returns `Err` with the step to take.
     pub(super) fn with_capacity(
         &self,
         mut stop: InstanceStopRequested,
@@ -162,7 +164,7 @@ impl Deciding<'_> {
         Ok(stop)
     }
 
-    /// The type to start the node with. The last of `types` is its current type.
+    /// Returns the reserved type to start the node with. The last entry of `types` is the node's current type.
     fn hold_capacity(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
         if let Some(poll) = self.poll_reservations() {
             return Err(Box::new(poll));
@@ -255,7 +257,8 @@ impl Deciding<'_> {
         }))
     }
 
-    /// Whether every reservation is gone, and none will appear. EC2 may omit one that it has listed a moment ago.
+    /// Whether all reservations are gone and no more can appear. One empty list is not proof, because EC2 may omit a
+    /// reservation that it listed a moment ago.
     fn is_released(&self) -> bool {
         let watch = &self.signals.reservations;
         let is_gone = |request: &ReservationRequest| {

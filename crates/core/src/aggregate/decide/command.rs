@@ -1,5 +1,5 @@
-//! A configured command as the task of a node. It runs at least once: after a crash it runs again with the same id,
-//! once the first run must have exited.
+//! A configured command as the task of a node. The command runs at least once. After a worker crash it runs again with
+//! the same id, but only when the first run is certain to have exited.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::domain::time::Moment;
 use crate::update::observed::InstanceSeen;
 use crate::update::state::TASK_RUNS;
 
-/// A command that restarts the machine may stop and start the instance itself, and leave it stopped for this long.
+/// A command that restarts the machine may itself stop and start the instance. It may leave it stopped for this long.
 const OWN_STOP_MAX: Duration = Duration::from_secs(60);
 
 impl Deciding<'_> {
@@ -34,7 +34,7 @@ impl Deciding<'_> {
         run.terms.or_else(|| self.configured_terms())
     }
 
-    /// The moment by which the run's command has exited. `Err`: the wait until then.
+    /// Returns the moment by which the run's command had exited, or `Err` with a wait if it may still be running.
     pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
         let waits = match (self.status(run.announced), self.terms(run)) {
             (EffectStatus::Finished(at, _), _) => return Ok(at),

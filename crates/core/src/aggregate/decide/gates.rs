@@ -31,7 +31,7 @@ const GATES: [(GateName, GateCheck); 7] = [
 /// A survey is stale after this time.
 const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// The survey is repeated at half its maximum age, so that no node has to wait for it.
+/// The survey is repeated at half its maximum age, so that selecting a node never has to wait for a new survey.
 const SURVEY_EVERY: Duration = Duration::from_secs(30);
 
 /// A node's reservation and drain are undone when the node has not been ready for this long.
@@ -142,7 +142,7 @@ impl Deciding<'_> {
             let level = level(track, watch.samples(), self.observed.policy.max_replication_delay, self.now);
             matches!(level, Ok(()) | Err(NotCaughtUp::Confirming { .. }))
         });
-        // Survey once when the node rejoins, and again when it has caught up if that took long.
+        // Survey when the node rejoins. Survey again when it has caught up, if the first survey is old by then.
         let rejoined = (current.step == Step::Rejoined).then_some(current.step_seen);
         rejoined.max(is_level.then_some(aged))
     }

@@ -1,4 +1,5 @@
-//! The hooks around a node: `before_node` is a gate, and `after_node` is the cleanup that it creates. Both run at least once, with a stable id.
+//! The hooks around a node: `before_node` is a gate, and `after_node` is the cleanup that undoes it. Both run at least
+//! once, with a stable id.
 
 use std::time::Duration;
 
@@ -20,13 +21,14 @@ use crate::update::event::Event;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::react::Next;
 
-/// `after_node` is retried this soon at first, and parks the update when these attempts have failed.
+/// The first attempts of `after_node` use a short backoff. The update parks when they have all failed.
 const QUICK_ATTEMPTS: u32 = 3;
 const QUICK_BACKOFF: Duration = Duration::from_secs(10);
 
 const BACKOFF: Duration = Duration::from_secs(60);
 
-/// Each attempt is two events, and an update may be parked for days: after this many failures the backoff is long.
+/// The backoff becomes long after this many failures, because each attempt writes two events and an update may be
+/// parked for days.
 const FREQUENT_ATTEMPTS: u32 = 60;
 const LONG_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
@@ -108,7 +110,7 @@ impl Deciding<'_> {
             EffectStatus::Finished(..) => {
                 (Outcome::Failed, None, Some("the worker could not wait for its exit".to_owned()), vec![])
             }
-            // A drain that outlives its worker could otherwise finish after the hook that undoes it.
+            // Wait for the orphaned run to exit. Otherwise a drain could finish after the hook that undoes it.
             EffectStatus::OtherProcess => {
                 self.orphaned_command_exited(*announced, duration(*timeout_seconds)).ok()?;
                 unknown("the worker that started it has exited")
@@ -193,7 +195,8 @@ impl Deciding<'_> {
                 0,
             );
         };
-        // A drain lasts until `after_node`. Without that hook, `before_node` is a check, and its result becomes stale.
+        // A drain stays valid until `after_node` undoes it. If there is no `after_node`, then `before_node` is only a
+        // check, whose result becomes stale.
         let is_valid = |at| self.has_hook(Hook::AfterNode) || self.now.since(at) <= PREPARED_FOR;
         if before.succeeded_at().is_some_and(is_valid) {
             return None;
@@ -235,7 +238,7 @@ impl Deciding<'_> {
         is_stale && !gates.are_open() || self.is_abandoned(&cycle.node, gates)
     }
 
-    /// The cleanup that runs `after_node`. `None`: it is not due, or done.
+    /// The cleanup that runs `after_node`. Returns `None` if the hook is not due or has already run.
     pub(super) fn after_node(&self, gates: &Gates<'_>) -> Option<Decision> {
         let HookCycle { node, number, after, .. } =
             self.update.hooks.cycle.as_ref().filter(|c| self.is_over(c, gates))?;

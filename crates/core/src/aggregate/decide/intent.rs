@@ -53,13 +53,14 @@ impl Update {
         task.flatten().chain(hook).chain(requests).chain(release).map(|announced| announced.revision)
     }
 
-    /// Whether this process has yet to record the outcome of a hook. Another worker would have to wait for its timeout.
+    /// Whether this process has started a hook and not yet recorded its outcome. A worker that took over now would
+    /// have to wait for the hook's timeout.
     pub fn awaits_own_hook(&self, signals: &Signals, now: Moment) -> bool {
         let status = self.hooks.open_attempt().map(|(announced, _)| signals.attempts.status(announced.revision, now));
         status.is_some_and(|status| !matches!(status, EffectStatus::OtherProcess))
     }
 
-    /// The last check before a call or effect, with the latest observations. It shares no rule with `decide`.
+    /// The last check before a call or effect, using the latest observations. It is independent of `decide`.
     ///
     /// # Errors
     /// Returns every rule that the decision would violate.
@@ -107,8 +108,8 @@ impl Deciding<'_> {
         Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect: effect()? })
     }
 
-    /// The moment by which a command that another process started must have exited. `Err`: the time until which it may
-    /// still be running.
+    /// Returns the moment by which a command that another process started must have exited. While the command may
+    /// still be running, returns `Err` with the wall-clock time at which it will have exited.
     pub(super) fn orphaned_command_exited(
         &self,
         intent: IntentRecord,
@@ -116,7 +117,7 @@ impl Deciding<'_> {
     ) -> Result<Moment, jiff::Timestamp> {
         let lifetime = ACT_WINDOW + limit + KILLED_WITHIN;
         let until = intent.at.checked_add(lifetime).unwrap_or(jiff::Timestamp::MAX);
-        // A wall clock may be set back by hours, so this process's own clock ends the wait as well.
+        // The wall clock may be set back by hours, so the wait also ends by this process's monotonic clock.
         let by_own_clock = Some(intent.seen.after(lifetime)).filter(|at| *at <= self.now);
         let overdue = Duration::try_from(self.observed.wall.duration_since(until)).ok();
         let by_wall_clock = overdue.map(|overdue| Moment(self.now.0.saturating_sub(overdue)));

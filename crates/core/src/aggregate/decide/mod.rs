@@ -1,7 +1,7 @@
 //! The one decision function of an update.
 //!
-//! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] sets the precedence between that proposal,
-//! pending effects, their outcomes, the cleanups, and the gates before a node.
+//! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] ranks that proposal against pending effects,
+//! their outcomes, the cleanups, and the gates before a node.
 
 mod capacity;
 mod command;
@@ -31,7 +31,8 @@ use crate::update::react::{Next, Waiting, answer, react_for, waiting};
 use crate::update::state::State;
 
 impl Update {
-    /// Decides the next step. It depends only on the stream and on `inputs`, so a crash needs no code of its own.
+    /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
+    /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
         let proposal = react_for(&self.state, &inputs.signals.setup.spec, &inputs.observed, now);
         let Inputs { observed, signals, .. } = inputs;
@@ -96,7 +97,7 @@ impl Deciding<'_> {
         if let Some(query) = gates.query() {
             return Decision::Observe(query);
         }
-        // A cleanup advances while the lifecycle waits, and blocks only the next node and the end.
+        // Cleanups run while the lifecycle waits. They block only the next node and the end of the update.
         let mut blocker = None;
         for cleanup in [Self::release_capacity, Self::after_node] {
             match cleanup(self, &gates) {
@@ -109,8 +110,8 @@ impl Deciding<'_> {
         blocker.or_else(|| self.task_step()).unwrap_or_else(|| self.lifecycle_step())
     }
 
-    /// An outcome or observation that is not in the stream yet. `None` while the store is unavailable, because a failing
-    /// append takes seconds and would delay the start of a stopped node.
+    /// An outcome or observation that is not in the stream yet. Returns `None` while the store is unavailable, because
+    /// a failing append takes seconds and would delay the start of a stopped node.
     fn unrecorded_outcome(&self) -> Option<NewEntry> {
         if self.observed.store.away_since.is_some() {
             return None;
@@ -188,7 +189,7 @@ impl Deciding<'_> {
         self.state.parked.as_ref().is_some_and(|parked| parked.code == code) && self.update.parked_gate() == gate
     }
 
-    /// Parks the update, which sends an alert, unless it is parked for this already.
+    /// Parks the update, which sends an alert. Waits instead if it is already parked with this gate and code.
     fn park(&self, gate: Option<GateName>, code: &'static str, found: String, remedy: String) -> Decision {
         if self.is_parked(gate, code) {
             return self.wait(None, code, found);

@@ -1,4 +1,4 @@
-//! The write probe: when it runs, when its measurements are recorded, and the gate that a write gap closes.
+//! The write probe: when it runs, when its measurements are recorded, and the gate that blocks after a write gap.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::update::state::WRITE_GAP;
 /// The probe counts as failing if its first write is not acknowledged within this time.
 const FIRST_WRITE_WITHIN: Duration = Duration::from_secs(30);
 
-/// The probe stops when no node is selected for this long: a pause may last for days.
+/// The probe stops when no node has been selected for this long, because a pause may last for days.
 const IDLE_AFTER: Duration = Duration::from_secs(60);
 
-/// A violation that grows is recorded again after this, or after a quarter of its length.
+/// A growing write gap is recorded again after this interval or after a quarter of the gap, whichever is longer.
 const RECORD_EVERY: Duration = Duration::from_secs(1);
 
 impl Deciding<'_> {

@@ -1,4 +1,4 @@
-//! A reboot as the task of a node. As with every call to EC2, its effect is judged by what is observed: a new process.
+//! A reboot as the task of a node. As with every EC2 call, success is observed: the node must run a new process.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::aggregate::{Decision, EffectReport};
 use crate::domain::ids::NodeName;
 use crate::update::action::{Again, CallOutcome};
 
-/// The time allowed for a reboot. EC2 forces one if the system has not shut down after four minutes. Until then, a
-/// second call could reboot the node after its update has ended.
+/// The time allowed for a reboot. EC2 forces the reboot if the system has not shut down after four minutes. The call is
+/// not repeated earlier, because the second reboot could then happen after the node's update has ended.
 const REBOOTS_WITHIN: Duration = Duration::from_secs(600);
 
 pub(super) fn not_restarted(node: &NodeName) -> String {
@@ -41,7 +41,8 @@ impl Deciding<'_> {
         } else if self.own_entry(node).is_some() {
             RunEnd::failed(not_restarted(node))
         } else {
-            // A large database starts more slowly. If the old process responds later, the node fails at that point.
+            // The node is down, and a large database may be slow to start. If the old process responds later after all,
+            // the node's update fails then.
             RunEnd::succeeded()
         };
         self.end_task(task, end)

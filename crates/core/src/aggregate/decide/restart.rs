@@ -1,8 +1,8 @@
-//! The wait for a declared restart. After a command that declares one, the node is out of service until the restart is
-//! seen, whatever the command's outcome.
+//! The wait for a declared restart. After a command that declares a restart, the node counts as out of service until
+//! the restart is seen, whatever the command's outcome.
 //!
-//! The node may serve meanwhile, because `shutdown -r +1` returns at once. If its update ended then, the next voter
-//! could be down at the same time.
+//! The node may still be serving during the wait, because `shutdown -r +1` returns at once. If the update moved on to
+//! the next voter at that point, both nodes could be down at the same time.
 
 use super::Deciding;
 use crate::aggregate::codes::{RESTART_AWAITED, RESTART_NOT_SEEN};
@@ -46,7 +46,8 @@ impl Deciding<'_> {
         Some(self.await_restart(&command.command, current, pending, exited.max(pending.since)))
     }
 
-    /// Tracks the restart that an interrupted command may have scheduled, while its rerun is blocked, for example by a pause.
+    /// Tracks the restart that an interrupted command may have scheduled. This applies while the command cannot be run
+    /// again, for example during a pause.
     fn restart_before_rerun(&self, task: &str) -> Option<Decision> {
         let current = self.state.in_hand.as_ref().filter(|current| !current.step.out_of_service())?;
         let pending = self.update.task.restart.as_ref()?;
@@ -59,7 +60,7 @@ impl Deciding<'_> {
             return Some(self.delay(None, RESTART_AWAITED, detail));
         }
         let decision = self.await_restart(task, current, pending, pending.since);
-        // Two reasons to park would replace each other without end.
+        // Do not park an update that is already parked: the two reasons would keep replacing each other.
         let parks =
             matches!(&decision, Decision::Record(entries) if entries.iter().any(|entry| entry.event().is_some()));
         (!parks || self.state.parked.is_none()).then_some(decision)
@@ -77,8 +78,8 @@ impl Deciding<'_> {
         self.needs_later_restart(current, declared) || !self.has_restarted(current)
     }
 
-    /// The process that serves after `moment`. A process that is still starting does not count: it may exit by itself to
-    /// truncate its log, which is not the declared restart.
+    /// The process that serves after `moment`. A process that is still starting does not count: it may exit by itself
+    /// to truncate its log, which is not the declared restart.
     pub(super) fn serving_since(&self, node: &NodeName, moment: Moment) -> Option<RestartAwaited> {
         let own = self.own_entry_since(node, moment)?;
         let serves = matches!(own.state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
@@ -105,7 +106,7 @@ impl Deciding<'_> {
                 format!("{task} has ended; waiting up to {} for the {what} of {node} to restart", lasting(limit));
             return self.delay(None, RESTART_AWAITED, detail);
         }
-        // A cancelled update refuses `retry`, and touches no further node.
+        // A cancelled update continues without an override: it refuses `retry`, and will not touch another node.
         let is_overridden = self.is_overridden(GateName::Restart) || self.state.cancelled.is_some();
         if pending.declared.on_timeout == OnRestartTimeout::Continue || is_overridden {
             let waited_seconds = round_ms(waited.as_secs_f64());

@@ -114,13 +114,14 @@ impl Deciding<'_> {
         })
     }
 
-    /// The node's instance, if EC2 has reported it as stopping or stopped twice. The lifecycle starts it after the task.
+    /// The node's instance, if EC2 has twice reported it as stopping or stopped. The lifecycle starts the instance
+    /// again after the task has ended.
     fn stopped_instance(&self, current: &InHand) -> Option<&InstanceSeen> {
         let seen = self.observed.instances.get(&current.instance).filter(|seen| seen.times >= 2)?;
         matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped).then_some(seen)
     }
 
-    /// A wait for the task. It is recorded only if it replaces a delay that is over.
+    /// A wait for the task. The wait is recorded only to replace an earlier delay that no longer applies.
     pub(super) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
         let detail = format!("{} {how} on {}", task.name, task.current.node);
         let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != STORE_AWAY);
@@ -141,7 +142,8 @@ impl Deciding<'_> {
         RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
     }
 
-    /// Whether the node responds with another process than before the task. Not responding does not count as a restart.
+    /// Whether the node's process differs from the one before the task. An unresponsive node does not count as
+    /// restarted.
     pub(super) fn has_restarted(&self, current: &InHand) -> bool {
         self.own_entry(&current.node).is_some_and(|own| Some(own.process) != current.process_before)
     }

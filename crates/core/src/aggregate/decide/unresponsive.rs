@@ -1,4 +1,4 @@
-//! Records unresponsive nodes in the stream, so that readers need neither their own polls nor the text of a delay.
+//! Records unresponsive nodes in the stream, so that readers do not have to poll the nodes or parse a delay's message.
 
 use super::Deciding;
 use crate::aggregate::codes::{NODE_SILENT, RESTART_AWAITED};
@@ -10,8 +10,8 @@ use crate::update::limits::SILENT_FOR;
 use crate::update::state::{Step, TASK_RUNS};
 
 impl Deciding<'_> {
-    /// Turns a wait into a recorded delay if the node is down. A node may serve during and after its command, so readers
-    /// cannot infer this from the step.
+    /// Turns a wait into a recorded delay if the current node is down. Readers cannot infer from the step that the node
+    /// is down, because a node may keep serving during and after its command.
     pub(super) fn with_unresponsive_current_node(&self, decision: Decision) -> Decision {
         let (Decision::Wait(waiting), Some(current), Operation::Run(run)) =
             (&decision, &self.state.in_hand, &self.update.spec.operation)
@@ -34,7 +34,7 @@ impl Deciding<'_> {
 }
 
 impl Update {
-    /// Adds the other nodes whose last poll failed to a delay, or to a park without a gate.
+    /// Adds the unresponsive nodes, except the current node, to a `StepDelayed` or to an `UpdateParked` without a gate.
     pub fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
         let NewEntry::Released(event, None) = entry else { return entry };
         let extension = match *event {

@@ -1,4 +1,4 @@
-//! The capacity reservations that were requested, and not yet released. They are for one node at a time.
+//! The capacity reservations that were requested and not yet released. Only one node has reservations at a time.
 
 use super::{Folded, IntentRecord};
 use crate::aggregate::{CapacityReserved, Extension};
@@ -8,7 +8,7 @@ use crate::update::event::{CapacityRequested, Event};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct CapacityState {
-    /// `None`: nothing is reserved.
+    /// The node that the reservations are for, or `None` if nothing is reserved.
     pub node: Option<NodeName>,
     /// Whether the update of that node has ended.
     pub node_finished: bool,

@@ -12,7 +12,7 @@ use crate::update::event::Event;
 pub(in crate::aggregate) struct HookState {
     /// The hooks that the plan requires.
     pub required: HookNames,
-    /// The cycle that `after_node` has not closed yet. If that hook is not configured, the next cycle replaces it.
+    /// The cycle that `after_node` has not closed yet. Without an `after_node` hook, the next cycle replaces this one.
     pub cycle: Option<HookCycle>,
     /// How many cycles each node has had.
     pub cycles: BTreeMap<NodeName, u32>,
@@ -22,7 +22,8 @@ pub(in crate::aggregate) struct HookState {
     pub healthy: Option<bool>,
 }
 
-/// The hook runs for one update of a node. A cycle opens with `before_node`, or else when the node is selected.
+/// The hook runs that belong to one update of a node. A cycle opens when `before_node` starts or, without that hook,
+/// when the node is selected.
 #[derive(Clone, Debug)]
 pub(in crate::aggregate) struct HookCycle {
     pub node: NodeName,

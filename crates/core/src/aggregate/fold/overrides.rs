@@ -48,7 +48,8 @@ impl Overrides {
     }
 }
 
-/// Older workers did not record the gate, and used one code for two hooks. Only the message distinguishes them.
+/// Infers the gate from an event of an older worker, which did not record it. Those workers used one code for both
+/// `before_node` and `while_out`, so only the message distinguishes the two.
 fn gate_of_older_worker(parked: &UpdateParked) -> Option<GateName> {
     match parked.code.as_str() {
         WRITE_GAP => Some(GateName::WriteGap),

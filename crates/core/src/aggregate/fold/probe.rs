@@ -1,4 +1,4 @@
-//! The recorded measurements of the write probes, and the time of node updates that no measurement covers.
+//! The recorded measurements of the write probes, and how long nodes were being updated without a measurement.
 
 use jiff::Timestamp;
 
@@ -8,7 +8,7 @@ use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::state::round_ms;
 
-/// A shorter gap between two measured intervals is only the time of an append, and is ignored.
+/// Gaps between measured intervals are ignored if they are shorter than this, because appending a result takes time.
 const GAP_MIN_SECONDS: f64 = 1.0;
 
 #[derive(Clone, Debug, Default)]
