@@ -156,7 +156,7 @@ fn is_the_newest_intent(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(mine.acknowledged.is_some(), "the event store has not acknowledged the intent")?;
     let age = input.now.since(mine.first_sent);
     ensure(age <= ACT_WINDOW, format!("the intent is {:.1} s old", age.as_secs_f64()))?;
-    // A call by the previous worker may still be in flight. Only the recovery of the current node does not wait for it.
+    // A call by the previous worker may still be in flight. Calls that recover the current node do not wait for it.
     let returns = matches!(input.call, Some(Call::ModifyType { .. } | Call::StartInstance { .. }));
     let is_quiet = input.observed.took_over_at.is_none_or(|at| input.now.since(at) >= TAKE_OVER_QUIET);
     ensure(returns || is_quiet, "the update was taken over too recently")
@@ -295,8 +295,8 @@ fn no_other_update_is_running(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(another.is_none(), on)
 }
 
-/// The node can be restored with its original type, which is known to start. A second stop is allowed only to restore
-/// it.
+/// The node can be restored with its original type, which is known to start. A second stop is allowed only as part of
+/// such a restoration.
 fn can_be_restored(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(input.state.broken.is_none(), "the update's history is invalid")?;
     if input.current.has_a_task() {
@@ -340,7 +340,7 @@ fn tag_matches_intent(input: &AuditInput<'_>) -> Result<(), String> {
         let asked = input.current.fence.as_ref().and_then(|fence| fence.remove.as_ref());
         asked == Some(value) && is_fence_of(value, input.observed.update) && !input.current.step.out_of_service()
     } else if let (Some(Call::Tag { value, .. }), Warrant::Intent(revision)) = (input.call, input.warrant) {
-        // The cluster name may follow this prefix.
+        // The tag may continue with the cluster name after this prefix.
         let by_this_intent = format!("{}@{revision}", input.observed.update);
         let matches_intent = value.split(' ').next() == Some(&by_this_intent);
         input.current.step == Step::Tagging && input.observed.policy.fence && matches_intent
@@ -355,8 +355,8 @@ fn a_reboot_is_allowed(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(asked && input.current.step == Step::Rebooting, "the request does not allow a reboot")
 }
 
-/// The node has been unresponsive for the whole timeout while others responded, and none of them reports it alive. This
-/// rules out a connection problem of this worker.
+/// The node has been unresponsive for the whole timeout while other nodes responded, and none of those reports it as
+/// alive. This rules out a problem with this worker's own connection.
 fn node_is_unresponsive(input: &AuditInput<'_>) -> Result<(), String> {
     let (watch, node) = (input.observed.watch, &input.member.node);
     ensure(input.own(node).is_none(), "the node is responding")?;
@@ -385,8 +385,8 @@ fn recovery_start_is_allowed(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(leaderless || appends_fail, "the event store may have a leader, or has not been unavailable for long enough")
 }
 
-/// Audits a stop against the capacity reservations that EC2 reported, and the time of that report. A node that failed
-/// to rejoin with its new type may be stopped again to restore it, even if no reservation is free.
+/// Audits a stop against `reserved`: the capacity reservations that EC2 reported, with the time of that report. A node
+/// that failed to rejoin with its new type may be stopped again to restore it, even if no reservation is free.
 pub fn audit_capacity(
     action: &Action,
     state: &State,
@@ -424,7 +424,7 @@ pub struct Stranded {
 /// minute, that worker may start the instance of the latest stop intent, unchanged. If the store has a leader, the
 /// lease holder may still be active, so the instance must also have been stopped for a minute.
 ///
-/// The built-in workers do not use the history for this: they find the instance by its tag.
+/// The built-in workers do not call this function: they find the instance by its tag, without reading the history.
 pub fn audit_rescue(action: &Action, state: &State, stranded: &Stranded) -> Result<(), Vec<Violation>> {
     let is_open = state.end.is_none() && state.broken.is_none();
     let current = state.in_hand.as_ref().filter(|current| is_open && current.step.out_of_service());

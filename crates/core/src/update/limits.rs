@@ -36,8 +36,8 @@ pub const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// database takes minutes.
 pub const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
-/// The maximum time that the hold tag keeps an instance stopped. It is enough for a command or two, and short because a
-/// voter is down meanwhile.
+/// The maximum time that the hold tag keeps an instance stopped. It lets an operator run a command or two, and is short
+/// because a voter is down meanwhile.
 pub const HELD_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// How often a supervisor may restart a node after it has rejoined. A truncation takes one restart, or two from version
@@ -79,7 +79,7 @@ pub const START_REFUSALS_MAX: usize = 3;
 pub const CAPACITY_TRIES_MAX: usize = 3;
 
 /// The backoff before another start with the same type. Three of these make a minute, in which capacity can return. For
-/// the last type it grows with each attempt, because no alternative is left.
+/// the last fallback type, the backoff grows with each attempt, because no alternative is left.
 pub const CAPACITY_RETRY_AFTER: Duration = Duration::from_secs(20);
 
 /// The maximum backoff between starts with the last type. A voter is down, and capacity or a permission can return at
@@ -91,7 +91,7 @@ pub const START_RETRY_MAX: Duration = Duration::from_secs(5 * 60);
 pub const LASTING: Duration = Duration::from_secs(60);
 
 /// How long a delay may last while the current node is out of service before the update parks and alerts. This is far
-/// longer than any measured delay that cleared by itself, yet early in an overnight update.
+/// longer than any measured delay that cleared by itself, but does not leave a node down all night without an alert.
 pub const DELAY_CALLS_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// How long a node must be unresponsive to count as down rather than slow: three consecutive call timeouts.
@@ -126,8 +126,9 @@ pub const PERSON_AFTER: Duration = Duration::from_secs(2 * 60);
 /// duration for a capacity shortage.
 pub const CAPACITY_COOLS: Duration = Duration::from_secs(3 * 60);
 
-/// How long a type that lacked capacity in a zone is tried after the request's fallback types there. A failed attempt
-/// costs almost a minute with a voter down. The value exceeds the time to update all nodes of a cluster.
+/// How long a capacity shortage of a type in a zone is remembered. During that time, the request's fallback types are
+/// tried first in that zone, because a failed start keeps a voter down for almost a minute. The value exceeds the time
+/// to update all nodes of a cluster.
 pub const CAPACITY_REMEMBERED: Duration = Duration::from_secs(60 * 60);
 
 /// How long EC2 may fail to describe the instances before that is recorded as a delay. Two consecutive describe calls
@@ -142,8 +143,8 @@ pub const CALL_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// 8 s after a frozen leader.
 pub const TICKET_AFTER: Duration = Duration::from_secs(10);
 
-/// Like [`TICKET_AFTER`], for a worker that does not hold the lease. It leaves the lease holder time for several
-/// attempts.
+/// Like [`TICKET_AFTER`], for a worker that does not hold the lease. The longer wait gives the lease holder time for
+/// several attempts of its own.
 pub const TICKET_AFTER_REPLACEMENT: Duration = Duration::from_secs(60);
 
 /// How long appends must have failed before a recovery start, even though the event store has a leader. This covers a

@@ -101,7 +101,8 @@ impl Survey {
         !self.missing.is_empty() || self.inspection.unanswered().chain(types).any(Unanswered::may_pass)
     }
 
-    /// Returns this survey, or `before` if that one found every member and this repeat did not.
+    /// Returns this survey, unless it is incomplete and the previous survey (`before`) was complete. A survey that
+    /// found a reason to reject the request is always returned.
     pub fn or_before(self, before: Option<Survey>) -> Survey {
         match before {
             Some(before) if before.missing.is_empty() && !self.missing.is_empty() && self.reasons.is_empty() => before,
@@ -168,8 +169,9 @@ pub struct Observed<'a> {
     /// other type.
     pub ticket_type: Option<&'a InstanceType>,
     pub store: &'a StoreSeen,
-    /// Since when the event store has acknowledged nothing from this worker within the act window: neither two
-    /// consecutive heartbeats nor an event of this update that could authorize a call. `None` while appends succeed.
+    /// Since when the event store has been failing to acknowledge this worker's appends within the act window. The time
+    /// is reset by two consecutive timely heartbeats, or by a timely event of this update. `None` while appends
+    /// succeed.
     pub appends_fail_since: Option<Moment>,
     /// The survey for the preflight checks, when they are due.
     pub survey: Option<&'a Survey>,

@@ -81,9 +81,9 @@ fn next(openings: &[Cron], now: &Zoned) -> Option<Zoned> {
     openings.iter().filter_map(|cron| cron.find_next_occurrence(now, false).ok()).min()
 }
 
-/// Splits the pattern into one pattern per time of day. Only for such patterns does croner postpone an opening in a
-/// skipped hour, and open once in a repeated hour. A pattern with `*` as its hour or minute needs neither, and is kept
-/// whole.
+/// Splits the pattern into one pattern per time of day. The `croner` crate handles daylight saving time only for such
+/// patterns: it postpones an opening in a skipped hour, and opens once in a repeated hour. A pattern with `*` as its
+/// hour or minute needs no such handling, and is kept whole.
 fn openings(window: &Window) -> Result<Vec<Cron>, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).build();
     let parse = |text: &str| parser.parse(text).map_err(|e| e.to_string());

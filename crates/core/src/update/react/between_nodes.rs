@@ -39,8 +39,8 @@ impl UpdateContext<'_> {
         waits.or_else(|| self.delay_between_nodes()).unwrap_or_else(|| self.select())
     }
 
-    /// Waits for the requested delay between nodes. The delay follows every node update, including one whose result was
-    /// cleared so that the node is selected again.
+    /// Waits for the requested delay between nodes. The delay follows every node update, even if that node's result has
+    /// since been cleared for a retry.
     fn delay_between_nodes(&self) -> Option<Next> {
         let dwell = self.state.request.as_ref().filter(|_| !self.state.goes_back())?.dwell_seconds?;
         // Measured on the monotonic clock, because the wall clock can be set back by hours.

@@ -17,8 +17,9 @@ use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
 use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 
-/// How long to wait for a node to report its disk, if it did so before the stop. A node that kept its data reports it
-/// at once. A node that lost a small database can catch up within seconds, but at first cannot authenticate any user.
+/// How long to wait for a node to report its disk, if it did so before the stop. A node that kept its data reports the
+/// disk at once. A node that lost a small database can catch up within seconds, but at first rejects the request for
+/// its disk, because it cannot authenticate any user yet.
 const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl NodeContext<'_> {

@@ -99,7 +99,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             )
         }
         Event::CheckWaived(c) => answer_waiver(c, command(), state.plan.is_some()),
-        // The final event of the update acknowledges a cancellation, and the rollback that is in progress.
+        // A cancellation, or the request for the rollback in progress, is acknowledged by the update's final event.
         _ => None,
     }
 }

@@ -1,5 +1,5 @@
-//! External changes to an instance. They are never reverted, whoever made them: the current node is finished in its
-//! present state, the update pauses, and an alert is sent.
+//! External changes to an instance. They are never reverted: the current node is finished in its present state, the
+//! update pauses, and an alert is sent.
 
 use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
@@ -43,9 +43,9 @@ pub(super) fn is_off(state: InstanceState) -> bool {
     )
 }
 
-/// Whether an external stop of this instance has not been recorded yet. Only an instance that was running at planning
-/// time, or after its update, counts. A terminated instance does not count, because it fails the update instead of
-/// pausing it.
+/// Whether this instance was stopped externally, and that stop has not been recorded yet. This applies only to an
+/// instance that is known to have run: at planning time, or after its update. A terminated instance is excluded,
+/// because a termination fails the update instead of pausing it.
 pub(super) fn is_unrecorded_external_stop(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
     let ran = state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running);
     ran && is_off(seen.instance.state) && !seen.is_gone() && !state.foreign_nodes.contains(&member.node)

@@ -89,8 +89,8 @@ impl NodeContext<'_> {
         if age < self.backoff(tries) && !self.is_aborted() {
             return self.outcome_awaited();
         }
-        // A call that was never made does not predict that the next one fails, so attempts are unlimited while the node
-        // is down.
+        // An intent that expired without a call says nothing about whether the next call will fail. While the node is
+        // down, such attempts are therefore unlimited.
         let is_down = self.current.step > Step::Stopping && self.current.step.out_of_service();
         if tries < step.max_attempts || never_called && is_down {
             return self.with_slow_store_delay((step.retry)(self));
@@ -155,8 +155,8 @@ impl NodeContext<'_> {
         matches!(self.current.step, Step::LoweringPriority | Step::Resigning | Step::RestoringPriority)
     }
 
-    /// Whether the call is no longer wanted, for now or for good, while the node is still in service. No backoff
-    /// applies in that case.
+    /// Whether the node is still in service and the update is paused, cancelled or otherwise barred from stopping it.
+    /// The call is then dropped without a backoff.
     fn is_aborted(&self) -> bool {
         self.current.step <= Step::Stopping && !self.has_run() && self.must_not_stop()
     }
@@ -237,7 +237,7 @@ impl NodeContext<'_> {
                     IntentStatus::Unresolved { settled: self.now.since(*at) >= EC2_CALL_TIMEOUT + SETTLE_AFTER }
                 }
             },
-            // The intent was read from the stream: another process wrote it, or this one did and no longer tracks it.
+            // The intent was read from the stream: another process wrote it, or this process no longer tracks it.
             None => IntentStatus::Unresolved {
                 settled: self.now.since(open.seen) >= ACT_WINDOW + EC2_CALL_TIMEOUT + SETTLE_AFTER,
             },

@@ -84,7 +84,8 @@ pub(crate) fn held_by_checks_for(
         );
         return Some(parked(state, check.code, found, &remedy));
     }
-    // As in a plan, a check without a response counts as unknown. That is recorded before the node is selected.
+    // As in a plan, a check that gets no response counts as unknown. The delay is recorded first, so that the history
+    // shows which checks were unknown when the node was selected.
     let timed_out = asked_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded("surveying"));
     let detail = || format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
     (!unanswered.is_empty() && !timed_out).then(|| delayed(state, "surveying", detail(), vec![]))

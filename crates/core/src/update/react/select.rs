@@ -121,7 +121,7 @@ impl UpdateContext<'_> {
     fn request_approval(&self, next: &Candidate<'_>, request: &UpdateRequested) -> Option<Next> {
         let (state, node) = (self.state, &next.member.node);
         let approved = |gate: Gate| state.approved.contains(&(gate, Some(node.clone())));
-        // A rollback needs no approval at the request's gates.
+        // During a rollback, the request's gates need no approval.
         let asked =
             |gate: Gate| !state.goes_back() && request.gates.iter().flatten().any(|g| *g == gate) && !approved(gate);
         let begun = state.results.values().any(|r| matches!(r.result, NodeResult::Updated | NodeResult::RolledBack));

@@ -64,7 +64,7 @@ impl NodeContext<'_> {
         match seen.instance.state {
             InstanceState::Stopped if self.own_entry().is_some() && seen.at.since(seen.state_since) < SETTLE_AFTER => {
                 // The description may be stale, because a node on a stopped instance cannot respond. If EC2 keeps
-                // reporting `stopped`, this update did stop that instance, whichever machine is responding.
+                // reporting `stopped`, the instance did stop, and the responses come from another machine.
                 let detail = "EC2 reports the instance as stopped, but the node is still responding";
                 return Some(self.wait("instanceStopping", detail, vec![]));
             }
@@ -104,9 +104,9 @@ impl NodeContext<'_> {
         }
     }
 
-    /// Waits for a stop that had no response, or was accepted but never became visible. Either it had no effect, or the
-    /// instance was started again between two polls. Once no call can be in flight, a node that responds stays in
-    /// service.
+    /// Waits for a stop request that got no response, or that EC2 accepted but never showed. Either the request had no
+    /// effect, or the instance was stopped and started between two polls. Once no call can be in flight, a node that
+    /// responds stays in service.
     pub(super) fn may_have_stopped(&self) -> Option<Next> {
         let seen = self.description()?;
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
@@ -133,7 +133,8 @@ impl NodeContext<'_> {
         Some(self.wait("stopUnresolved", "it is not known yet whether EC2 received the stop request", numbers))
     }
 
-    /// Waits for an instance that is stopping, whoever stopped it. That takes a minute or two. A stop is never forced.
+    /// Waits for an instance that is stopping, even if the stop is external. It takes a minute or two, and is never
+    /// forced.
     pub(super) fn await_stop(&self, seen: &InstanceSeen) -> Next {
         let since = self.now.since(self.current.step_seen);
         if since > STOP_TIMEOUT {
@@ -192,8 +193,8 @@ impl NodeContext<'_> {
         last.is_some_and(|r| r.at > since && Some(r.own.process) == self.current.process_before)
     }
 
-    /// Whether the node has refreshed its own gossip entry since the intent was recorded. The only node of a cluster
-    /// refreshes its entry only when its state changes, so any response counts there.
+    /// Whether the node has refreshed its own gossip entry since the intent was recorded. In a single-node cluster any
+    /// response counts, because that node refreshes its entry only when its state changes.
     pub(super) fn refreshed_since_intent(&self) -> bool {
         let Some(open) = &self.current.intent else { return true };
         let Some(track) = self.observed.watch.node(&self.current.node) else { return false };

@@ -1,6 +1,9 @@
-//! Handles a node whose instance is running but whose process is not responding. The update waits for it. After a
-//! timeout it reboots the instance if the request allows that, or restarts it with its original type if the change is
-//! no longer wanted. Otherwise it parks.
+//! Handles a node whose instance is running but whose process is not responding. The update waits until a timeout, and
+//! then takes the first of these steps that applies:
+//!
+//! 1. Reboot the instance, if the request allows that.
+//! 2. Restart the instance with its original type, if the change is no longer wanted.
+//! 3. Park.
 
 use std::time::Duration;
 
@@ -76,7 +79,7 @@ impl NodeContext<'_> {
                 observed,
             });
         }
-        // The stopped instance was not the node's machine. It is running again, and nothing more is done to it.
+        // The node does not run on the instance that was stopped. That instance is running again, and is left alone.
         if self.runs_on_other_machine() && !self.current.ran_on() && seen.instance.state == InstanceState::Running {
             return self.not_stopped(INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.current.instance));
         }

@@ -138,8 +138,8 @@ impl State {
     }
 }
 
-/// A copy of a command for the pending list. A duplicate request is only refused, so its lists are dropped: they take
-/// more memory than their JSON.
+/// A copy of a command for the pending list. A second `UpdateRequested` will only be refused, so its lists are dropped
+/// to save memory: parsed, they are much larger than their JSON.
 fn without_lists(command: &Event) -> Event {
     let Event::UpdateRequested(request) = command else { return command.clone() };
     UpdateRequested { nodes: None, fallback_types: None, resumes: None, ..request.clone() }.into()

@@ -76,9 +76,11 @@ impl State {
         }
     }
 
-    /// Whether an event is applied even though the history is invalid. Lease changes, acknowledgements and waits are,
-    /// or they would be recorded forever. So are events about the node that is down, or it would stay down, and a
-    /// cancellation, or the cluster would never be free for another update.
+    /// Whether an event is applied even though the history is invalid. These events are:
+    ///
+    /// - Lease changes, acknowledgements and waits, because the worker would otherwise record them again and again.
+    /// - Events about the node that is down, because that node would otherwise stay down.
+    /// - A cancellation and its final event, because the cluster would otherwise never be free for another update.
     fn applies_to_invalid_history(&self, event: &Event) -> bool {
         let returns = self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service() && node_of(event) == Some(&h.node));
         let asks_to_end = matches!(event, Event::CancelRequested(_)) && self.cancelled.is_none() && self.end.is_none();

@@ -32,8 +32,8 @@ pub use self::FirstFailure as Failure;
 #[doc(hidden)]
 pub use self::UnansweredCommand as Unanswered;
 
-/// With more pending commands than this, a node that is down is recovered before they are acknowledged. So many
-/// indicate a client that appends in a loop.
+/// If more commands than this are pending, a node that is down is recovered before they are acknowledged. Such a
+/// number indicates a client that appends in a loop.
 pub const UNANSWERED_MAX: usize = 100;
 
 /// The maximum number of pending commands. Beyond it the history is treated as invalid. The largest command takes about

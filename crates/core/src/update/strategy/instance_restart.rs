@@ -25,7 +25,7 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
 }
 
 pub(super) fn change(request: &UpdateRequested, node: &NodeName, old_type: &InstanceType) -> NodeChange {
-    // The requested restart cannot be distinguished from any other by observation, so the previous run is trusted.
+    // Observation cannot tell the requested restart from any other restart, so the request's `resumes` is trusted.
     let done = request.resumed(node).is_some_and(|r| r.done);
     let already = done.then(|| "the previous run already restarted it".to_owned());
     NodeChange { new_type: old_type.clone(), return_types: vec![old_type.clone()], already }

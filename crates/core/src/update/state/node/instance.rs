@@ -12,7 +12,7 @@ use crate::domain::time::Moment;
 /// The number of most recent failed starts that are kept: three days' worth at one start every five minutes.
 const FAILED_STARTS_MAX: usize = 1_000;
 
-/// Truncates a name that may be forged. EC2's names have about twenty characters.
+/// Truncates a name from an event, which a client could have forged. EC2's own names have about twenty characters.
 fn excerpt(text: &str) -> String {
     text.chars().take(200).collect()
 }

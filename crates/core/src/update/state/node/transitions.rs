@@ -20,8 +20,8 @@ impl InHand {
             Event::TagRequested(_) => at < Step::Stopping,
             Event::Tagged(_) => is_tagged && at == Step::Tagging,
             Event::Untagged(_) => is_tagged && !at.out_of_service(),
-            // A node that starts but does not rejoin is stopped again to restore it. One that fails to start may need a
-            // new stop intent that lists another type.
+            // A node that starts but does not rejoin is stopped again to restore it. A node that fails to start may
+            // need a new stop intent that lists another type.
             Event::InstanceStopRequested(_) => {
                 at <= Step::Stopping || matches!(at, Step::StartFailed | Step::Started | Step::Rejoined)
             }
