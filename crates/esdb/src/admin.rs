@@ -44,7 +44,7 @@ pub(super) enum NodeOwner {
 }
 
 impl NodeOwner {
-    /// The remedy for a rejected certificate. Empty for a managed cluster, because the caller adds its own.
+    /// The remedy for a rejected certificate. It is empty for a managed cluster, where the caller supplies the remedy.
     fn trust(self) -> &'static str {
         match self {
             NodeOwner::Cluster => "",
@@ -107,8 +107,8 @@ impl HttpAdmin {
         format!("{}://{node}", if self.tls { "https" } else { "http" })
     }
 
-    /// Makes a call. If the node's certificate is rejected, reloads the CA file and retries once. That is safe because
-    /// the request was not sent.
+    /// Makes a call. If the node's certificate is rejected, reloads the CA file and retries once. The retry is safe
+    /// because the TLS handshake failed before the request was sent.
     async fn call_with_renewal<T, F>(
         &self,
         node: &Address,
@@ -358,7 +358,8 @@ fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     io.is_some_and(|e| e.kind() == std::io::ErrorKind::ConnectionRefused) || error.source().is_some_and(is_refused)
 }
 
-/// Finds the rustls error in an error chain. `io::Error::source` skips the wrapped error, so that needs `get_ref`.
+/// Finds the rustls error in an error chain. `io::Error::source` skips the error that an `io::Error` wraps, so the
+/// wrapped error is read with `get_ref`.
 fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
     if let Some(found) = error.downcast_ref::<rustls::Error>() {
         return Some(found);

@@ -66,8 +66,8 @@ impl StoreClients {
         self.current().pair.clone()
     }
 
-    /// Returns newer clients than `refused`, which rejected a certificate. Returns `None` if renewal is not yet due or
-    /// fails.
+    /// Returns replacements for the clients `refused`, which have rejected a certificate. Returns `None` if the last
+    /// renewal was too recent or if this renewal fails.
     pub(super) fn after(&self, refused: &ClientPair) -> Option<ClientPair> {
         let mut current = self.current();
         if current.pair.number == refused.number {

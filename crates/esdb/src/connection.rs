@@ -141,7 +141,7 @@ impl Target {
             ));
         }
         let mut target = Target {
-            // `+discover` uses only the first host, and several hosts are treated as seeds without it.
+            // `+discover` applies only to a single host. Several hosts are always treated as seeds.
             discover: discover && hosts.len() == 1,
             hosts,
             tls: true,
@@ -219,9 +219,10 @@ impl Target {
 
     /// Builds the settings for the `eventstore` crate.
     ///
-    /// `maxDiscoverAttempts` is small because the adapter retries, but the client cannot connect with a value of 1. The
-    /// client sleeps for `discoveryInterval` before every connect, including the first. `defaultDeadline` is only a
-    /// hint to the server. Credentials are passed per call, because the client does not percent-decode them here.
+    /// - `maxDiscoverAttempts` is small because this adapter retries. With a value of 1, the client cannot connect.
+    /// - `discoveryInterval` is short because the client sleeps for it before every connect, including the first.
+    /// - `defaultDeadline` is only a hint to the server.
+    /// - Credentials are passed per call, because the client does not percent-decode those in a connection string.
     pub(super) fn settings(&self, ask: ConnectTo<'_>) -> Result<ClientSettings, ClientConfigError> {
         let (scheme, hosts, preference) = match ask {
             ConnectTo::Leader(seeds) => {
@@ -259,8 +260,8 @@ impl Target {
         })
     }
 
-    /// The CA file to pass to the `eventstore` crate. Without one, it loads the system's certificates even when it
-    /// needs none, and panics on an unreadable one. An empty file prevents that.
+    /// The CA file to pass to the `eventstore` crate. Without a CA file, that crate loads the system's certificates
+    /// even if it verifies nothing, and panics if any is unreadable. Passing an empty file prevents the panic.
     fn crate_ca_file(&self) -> Option<&Path> {
         if self.tls && (self.verify || self.ca_file.is_some()) {
             self.ca_file.as_deref()

@@ -78,7 +78,8 @@ fn classify(error: &Error) -> (Effect, bool) {
         Error::DeadlineExceeded => (Effect::Unknown, false),
         Error::WrongExpectedVersion { .. } => (Effect::Conflict, false),
         Error::AccessDenied => (Effect::Denied, false),
-        // This is a not-leader response that names no leader. Missing streams are handled before this point.
+        // The client reports a not-leader response that names no leader as "not found". A missing stream never gets
+        // here, because `read_stream` treats it as empty.
         Error::ResourceNotFound => (Effect::NotDone, false),
         Error::ResourceDeleted | Error::ResourceAlreadyExists | Error::UnsupportedFeature => (Effect::Refused, false),
         Error::InternalParsingError(_) | Error::InternalClientError | Error::IllegalStateError(_) => {

@@ -14,7 +14,7 @@ pub(super) fn to_crate(credentials: &Credentials) -> eventstore::Credentials {
     eventstore::Credentials::new(credentials.user.clone(), credentials.password.clone())
 }
 
-/// Builds read options. The direction is set last, because setting a position at either end overrides it.
+/// Builds read options. The direction is set after the position, because the positions `Start` and `End` overwrite it.
 pub(super) fn stream_options(
     from: StreamPosition<u64>,
     max: usize,
@@ -37,7 +37,8 @@ pub(super) async fn read_stream(
     stream: &str,
     options: &ReadStreamOptions,
 ) -> eventstore::Result<Vec<StoredEvent>> {
-    // "Not found" from the call itself is a not-leader response that names no leader, so it stays an error.
+    // Here "not found" means a not-leader response that names no leader, so it is returned as an error. A missing
+    // stream is reported later, in place of the first event.
     let reading = client.read_stream(stream, options).await?;
     match drain(reading, usize::MAX, Duration::MAX).await {
         Err(eventstore::Error::ResourceNotFound) => Ok(Vec::new()),

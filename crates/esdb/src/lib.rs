@@ -2,7 +2,7 @@
 //!
 //! [`EventStoreLog`] implements the event store with that library, and [`HttpAdmin`] queries and controls individual
 //! nodes. The library keeps dead connections, enforces no deadlines, and can spin or panic. [`renewable_client`] and
-//! [`subscription`] contain those faults, so that callers never see them.
+//! [`subscription`] work around those faults, so that callers never see them.
 //!
 //! This crate never installs a process-wide rustls provider. The library installs one itself, and fails permanently if
 //! one is already installed.

@@ -17,7 +17,8 @@ use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::{Address, StreamName};
 use esdb_rollout_core::ports::{ClusterAdmin, LocalRead, StoreProbe, StoredEvent};
 
-/// The timeout for connecting to a node and reading a whole stream. With node discovery, it adds up to about one call.
+/// The timeout for connecting to a node and reading a whole stream. Together with the discovery of the nodes, a read
+/// takes about as long as the timeout of an ordinary event store call.
 const READ_TIME: Duration = Duration::from_millis(2500);
 
 /// The limits on events and data bytes read from each node. An update has a few hundred events of about a kilobyte, so
@@ -43,7 +44,8 @@ pub(super) struct Probed {
     reached: Vec<Address>,
 }
 
-/// Reads from individual nodes. It caches the membership, which matters most when the nodes that know it are down.
+/// Reads from individual nodes. It caches the membership, which is still needed when the nodes that reported it are
+/// down.
 pub(super) struct NodeReader {
     seeds: Arc<Seeds>,
     known: Mutex<Known>,
@@ -57,7 +59,8 @@ impl NodeReader {
     /// Queries every node in the connection string and in gossip. Read-only replicas are not counted.
     ///
     /// If no node reports `ClusterSize`, the number of voters is the larger of two estimates: the voters in the largest
-    /// view, and the configured hosts not known to be replicas. Overestimating is safe, as it raises the majority.
+    /// view, and the configured hosts that are not known to be replicas. An overestimate is safe, because it only
+    /// raises the number of nodes needed for a majority.
     pub(super) async fn probe(&self) -> Probed {
         let (nodes, hosts) = (self.seeds.nodes(), &self.seeds.target().hosts);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -208,7 +208,8 @@ impl ProbeWriter {
                         self.clients.note_success();
                         return Ok(Some(revision));
                     }
-                    // An acknowledged write may have been lost. Counting the events at the end reveals that.
+                    // An acknowledged write may have been lost. The caller detects a loss by counting the stream's
+                    // events after the probe has stopped.
                     Ok(AppendAttempt::Diverged(last)) => {
                         tracing::error!(number, ?last, "the probe's stream does not end with its last event");
                         expected = last.map_or(ExpectedRevision::NoStream, ExpectedRevision::Exact);
@@ -260,7 +261,7 @@ impl ProbeWriter {
             Err(fault) if fault.verdict().effect == Effect::Conflict => {}
             Err(fault) => return Err(fault),
         }
-        // An earlier attempt may have been stored without a response, in which case this is the last event.
+        // An earlier attempt may have been stored although its response was lost. If so, this is the last event.
         let (stream, options) = (self.stream.0.clone(), stream_options(StreamPosition::End, 1, credentials));
         let last = generation
             .run(Instant::now() + ATTEMPT_TIMEOUT, move |client: Client| async move {

@@ -207,8 +207,8 @@ impl ProjectionsLeader {
         self.command("Reset", name, &Request { options: Some(checkpointed(name)) }).await
     }
 
-    /// Returns a projection's status, or `None` if it does not exist. A projection whose source cannot be loaded is
-    /// reported as faulted, although the server reports only an exception in its handler.
+    /// Returns a projection's status, or `None` if it does not exist. If a projection's source cannot be loaded, the
+    /// server returns only a generic exception. This method reports such a projection as faulted.
     ///
     /// # Errors
     /// Fails if the leader does not respond or refuses the call.

@@ -1,8 +1,8 @@
 //! Replaces failed `eventstore` clients, with exponential backoff.
 //!
 //! Such a client never leaves a dead node, is permanently broken after one failed connect, and leaves tasks running
-//! when dropped. Each client therefore gets its own runtime, on which its calls run too. The pair is a *generation*.
-//! Replacing a generation also discards every task that leaked, spun or panicked.
+//! when dropped. Each client therefore gets its own runtime, which also runs the client's calls. A client and its
+//! runtime form a *generation*. Replacing a generation discards every task that leaked, spun or panicked.
 
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher};
@@ -166,8 +166,8 @@ mod tests {
         }
     }
 
-    /// The `eventstore` crate installs the process's rustls provider, and is poisoned if one is already installed.
-    /// Every call then fails with `ConnectionClosed`, unlike a refused connection.
+    /// The `eventstore` crate installs the process-wide rustls provider, and breaks permanently if a provider is
+    /// already installed. Every call then fails with `ConnectionClosed` instead of a connection error.
     #[tokio::test]
     async fn a_client_against_a_closed_port_is_not_poisoned() {
         let target = Target::parse(&format!("esdb://127.0.0.1:{}?tls=false", closed_port())).unwrap();
@@ -188,7 +188,8 @@ mod tests {
         assert_eq!(*clients.retirements().borrow(), 2);
     }
 
-    /// The `eventstore` crate panics in the background on invalid roots, so it must accept any that pass validation.
+    /// The `eventstore` crate panics in the background on invalid root certificates. This test checks that the crate
+    /// accepts the roots that pass this adapter's validation.
     #[tokio::test]
     async fn a_client_takes_the_roots_that_were_checked() {
         let config = crate::StoreConfig {

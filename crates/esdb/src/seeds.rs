@@ -1,8 +1,8 @@
 //! Chooses the seed nodes through which a new client discovers the leader.
 //!
 //! With `esdb+discover://name`, the `eventstore` crate dials the name's addresses in sequence and gives up after a
-//! second. One stopped machine that drops packets can therefore cut it off from the whole event store. This module
-//! queries the members concurrently instead, and gives each client the live ones.
+//! second. One stopped machine that drops packets can therefore cut the client off from the whole event store. This
+//! module queries the members concurrently instead, and gives each client the live members.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -22,7 +22,8 @@ use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::ClusterAdmin;
 
-/// The timeout for one node's response. A probe of the event store takes two rounds, which must fit in one call.
+/// The timeout for one node's response. A probe of the event store takes two rounds of requests, and both must fit
+/// within the timeout of one event store call.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// After a response that names no leader, how long to wait for one that does. A healthy node takes milliseconds.
 const LEADER_GRACE: Duration = Duration::from_millis(200);
@@ -118,7 +119,8 @@ impl Seeds {
         let of_names = async {
             let mut asked = Vec::new();
             for host in &self.target.hosts {
-                // Known members reveal the others, so a name's addresses are queried individually only at first.
+                // Each address of a name is queried only while no member is known. Once members are known, their gossip
+                // lists the other nodes.
                 let each = if known.is_empty() { self.clients_per_address(host).await } else { Vec::new() };
                 let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
                 asked.extend(each.into_iter().map(|nodes| ask(nodes, host.clone())));

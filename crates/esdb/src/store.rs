@@ -40,8 +40,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// The number of "no leader" or "not ready" responses after which the client is replaced. The `eventstore` crate
 /// otherwise stays on an isolated node, or loops between stale redirects.
 const ATTEMPTS_PER_CLIENT: u32 = 5;
-/// The number of attempts for a denied call. A starting node denies users that it cannot look up yet. That clears
-/// within half a second, or takes so long that the caller must handle the wait.
+/// The number of attempts for a denied call. A starting node denies users that it cannot look up yet. Such denials
+/// either stop within half a second, or last so long that the caller must handle the wait.
 const DENIED_TRIES: u32 = 4;
 /// The number of events per page of [`EventLog::read_back`]: typically 0.5 MB, which fits well within one attempt.
 const PAGE: usize = 500;
@@ -267,8 +267,8 @@ impl LeaderCalls {
         }
     }
 
-    /// Edits a stream's metadata, preserving the other keys. `change` returns whether a write is needed. Returns
-    /// whether one was made.
+    /// Edits a stream's metadata, preserving the other keys. `change` makes the edit and returns whether it changed
+    /// anything. This method returns whether the metadata was written.
     async fn change_metadata(
         &self,
         stream: &StreamName,
@@ -301,7 +301,7 @@ impl LeaderCalls {
     }
 
     /// Returns the last revision if exactly these event ids follow `expected`. Matching ids prove that this process
-    /// wrote them, because ids are derived from its incarnation.
+    /// wrote the events, because event ids are derived from the process's incarnation.
     async fn is_ours(
         &self,
         stream: &StreamName,

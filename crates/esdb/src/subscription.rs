@@ -33,7 +33,8 @@ const CONFIRMATION: Duration = Duration::from_secs(10);
 const REDIRECT_DELAY: Duration = Duration::from_millis(100);
 /// An attempt that lasts this long resets the backoff.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
-/// The channel capacity: enough to avoid stalls, and at most 64 MiB of maximum-size events. The server holds the rest.
+/// The channel capacity. It is large enough to avoid stalls, and limits the buffered events to 64 MiB. Further events
+/// wait on the server.
 const QUEUE: usize = 64;
 /// The number of events that the server scans between checkpoints. A reconnect scans up to this many again, which
 /// takes milliseconds.
@@ -257,9 +258,9 @@ fn why_unwound(payload: &(dyn Any + Send)) -> String {
 
 /// A tracing subscriber that breaks the `eventstore` crate's endless loop, installed only on an attempt's thread.
 ///
-/// When the server ends a subscription with OK, that crate loops without yielding, so no timeout fires, and a thread
-/// cannot be killed. It does log a warning on each iteration, so this subscriber runs inside the loop and can unwind
-/// it. All other events are forwarded to the previous subscriber.
+/// When the server ends a subscription with OK, that crate loops without yielding. No timeout can fire, and the thread
+/// cannot be killed. However, the loop logs a warning on each iteration, so this subscriber runs inside the loop and
+/// can unwind the thread. All other events are forwarded to the previous subscriber.
 struct SpinGuard {
     inner: Dispatch,
 }
@@ -312,7 +313,7 @@ impl tracing::Subscriber for SpinGuard {
         }
     }
 
-    // Spans are not forwarded, because this thread has none of the application's.
+    // Spans are not forwarded, because no application code runs on this thread.
     fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
         tracing::span::Id::from_u64(1)
     }

@@ -1,10 +1,11 @@
 //! Single-request gRPC calls to one specific node, for calls that the `eventstore` crate routes or encodes wrongly.
 //!
-//! That crate cannot set a negative priority, and the server reads its "track emitted streams" field as permission to
-//! emit. The gRPC calls also keep working when `DisableAdminUi` removes the HTTP routes.
+//! That crate cannot set a negative priority. When it creates a projection, the server misreads its "track emitted
+//! streams" field as permission to emit. gRPC calls also keep working when `DisableAdminUi` removes the HTTP routes.
 //!
-//! tonic's channel is not used: with two rustls providers in the build it panics without a process-wide provider, which
-//! only the `eventstore` crate may install. Such a call is one POST with a five-byte prefix, so `reqwest` suffices.
+//! tonic's channel is not used. With two rustls providers in the build, it panics unless a process-wide provider is
+//! installed, and only the `eventstore` crate may install one. A single-request gRPC call is just a POST with a
+//! five-byte prefix, so `reqwest` suffices.
 
 use http_body_util::BodyExt;
 use prost::Message;

@@ -12,7 +12,8 @@ pub(super) async fn has(nodes: &HttpAdmin, hosts: &[Address], asks: Option<&Cred
     for host in hosts {
         match is_known(nodes, host, name).await {
             Ok(true) => return Some(true),
-            // With external authentication a node knows no users, so trust a 404 only if it knows the caller.
+            // With external authentication, a node responds with 404 for every user. A 404 is therefore trusted only if
+            // the node finds the calling user.
             Ok(false) => return is_known(nodes, host, &asks?.user).await.ok().filter(|known| *known).map(|_| false),
             Err(error) => tracing::debug!(%error, "cannot check whether the user exists"),
         }

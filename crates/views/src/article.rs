@@ -166,8 +166,8 @@ pub struct NodeUpdate {
     pub original_node_priority: i32,
     /// The most recently recorded priority.
     pub current_node_priority: i32,
-    /// The time spent on the node in whole five-second iterations, including that of the update that this one
-    /// continues.
+    /// The time spent on the node, in whole five-second iterations. It includes the time spent by an earlier update
+    /// that this update continues.
     pub update_iterations: u64,
 }
 
@@ -320,7 +320,8 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
     }
 }
 
-/// The last of the article's steps that the current node has reached, ignoring steps that it has to repeat.
+/// The furthest of the article's steps that the current node has reached. If the node has gone back to an earlier step,
+/// the later steps do not count.
 fn reached(current: &InHand) -> StatusDetail {
     let milestones = [
         (Step::CaughtUp, StatusDetail::CaughtUp),

@@ -57,7 +57,7 @@ impl Condition {
     }
 }
 
-/// Whether a task has replaced the node's stop, and the node has not rejoined since.
+/// Whether the node runs a task (a reboot, command or scavenge) instead of being stopped, and has not rejoined since.
 pub(crate) fn is_in_task(hand: &InHand) -> bool {
     let was_stopped = hand.marks.range(Step::Stopping..Step::Started).next().is_some();
     hand.has_a_task() || hand.step == Step::Started && !was_stopped
@@ -68,7 +68,7 @@ pub(crate) fn means_down(code: &str) -> bool {
     [NODE_SILENT, INSTANCE_STOPPED].contains(&code)
 }
 
-/// When the worker recorded that the current node is down, unless it has since recorded a response from the node.
+/// The time at which the worker recorded that the current node is down. `None` if the node has responded since.
 pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestamp> {
     let delayed = state.delayed.as_ref().is_some_and(|delay| means_down(&delay.reason));
     if !delayed && !state.parked.as_ref().is_some_and(|parked| means_down(&parked.code)) {
@@ -92,7 +92,8 @@ pub(crate) fn recorded_down(state: &State, history: &History) -> Option<Timestam
     since.or(state.last_at.filter(|_| history.recorded().is_empty()))
 }
 
-/// When a node's last update took it out of service: its first stop, or else the last start of its task.
+/// The time at which a node was taken out of service after its last selection: its first stop request or, if it was not
+/// stopped, the last start of its task.
 pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
     let is_selected = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
     let node_events = || events(history).rev().take_while(|(_, event)| !is_selected(event));
@@ -102,8 +103,10 @@ pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timesta
     stop.or_else(task).map(|(recorded, _)| recorded.at)
 }
 
-/// Since when this update has had a node out of service. A node may stay in service during a command or scavenge, so
-/// for those the time counts from when the worker found it down, or else from the end of the task.
+/// The time since which this update has had a node out of service.
+///
+/// A node may keep serving during a command or scavenge. For those operations, the result is the time at which the
+/// worker found the node down or, failing that, the end of the task.
 pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
     let (state, operation) = (history.state(), &history.update().spec().operation);
     let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;

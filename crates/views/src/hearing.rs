@@ -11,7 +11,8 @@ use crate::domain::time::Moment;
 use crate::lease::{Elders, HEARTBEAT_EVERY, LEASE};
 use crate::update::state::{Holder, round_ms};
 
-/// Clock skew can make a heartbeat look old, so a worker gets this long to send another before it is reported.
+/// Clock skew can make a heartbeat look old. A worker therefore gets this long to send another heartbeat before it is
+/// reported as unresponsive.
 const CONFIRMED_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_secs(2));
 
 /// A restarted worker takes over its own update within this time, if it does so at all.
@@ -46,7 +47,8 @@ pub struct Hearing {
     since: Moment,
     /// The wall-clock age of the heartbeat that the first poll found.
     before: Duration,
-    /// How long the process had been unresponsive at a given moment, as reported by a live later incarnation.
+    /// How long the monitored process had been unresponsive according to a newer process of the same worker, and when
+    /// that was read.
     reported_silence: Option<(Duration, Moment)>,
     restarts: Option<Restarts>,
     /// Whether all other writers to the event store stopped at the same time.

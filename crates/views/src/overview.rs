@@ -110,11 +110,12 @@ impl Serialize for Overview {
     }
 }
 
-/// The minimum time left for the current node, as a fraction of the average. It applies when the node is overdue.
+/// The minimum estimate of the current node's time left, as a fraction of the average time per node. It applies when
+/// the node takes longer than the average.
 const MIN_REMAINING_SHARE: f64 = 0.1;
 
-/// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes or,
-/// before there are any, the plan's `estimate`.
+/// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
+/// a node has finished, the plan's `estimate` is used instead.
 fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
     let is_blocked = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
     if progress.verdict != "running" || is_blocked || state.goes_back() {

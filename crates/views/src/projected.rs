@@ -164,7 +164,8 @@ impl Projected {
     }
 }
 
-/// Whether the current node is down for a reason other than an instance stop. Only the events show since when.
+/// Whether the current node is down for a reason other than an instance stop. The projection does not keep the start
+/// time of such an outage, so the events must be read instead.
 fn is_down_since_unknown(state: &State) -> bool {
     let Some(current) = &state.in_hand else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));

@@ -37,7 +37,7 @@ const LEFT_DOWN: &str = "leftDown";
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Heard {
-    /// What prevents workers from picking up the update, according to other streams.
+    /// The reason why no worker can pick up the update, if the streams of other updates show one.
     pub held_back: Option<Why>,
     /// Seconds since the lease holder's last heartbeat, if it is unresponsive.
     pub silent: Option<f64>,
@@ -45,7 +45,7 @@ pub struct Heard {
     pub restarts: Option<Restarts>,
     /// Seconds for which the event store has been unavailable for reads or writes.
     pub store_away: Option<f64>,
-    /// Voters that are not responding during that outage, although the update has not stopped them.
+    /// The voters that are unresponsive during the event store's outage, although the update has not stopped them.
     pub mute: Vec<NodeName>,
     /// Whether the caller has just polled the current node and got no response.
     pub current_node_unresponsive: bool,
@@ -130,8 +130,7 @@ pub struct Trouble {
     /// When the update took the node out of service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// When the instance start is retried. While a retry is in progress, this is not later than the time of the
-    /// diagnosis.
+    /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_try: Option<Timestamp>,
     /// The cause and the remedy.
@@ -187,7 +186,8 @@ impl Account {
     }
 }
 
-/// Marks the current node as down if it does not respond to the caller during its task, before the stream records that.
+/// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may
+/// not have recorded the outage yet.
 fn report_unresponsive(progress: &mut Progress, state: &State, history: &History) {
     let may_serve = matches!(Condition::of(state, history), Some(Condition::InTask | Condition::AwaitsRestart));
     let Some(current) = state.in_hand.as_ref().filter(|_| may_serve) else { return };
@@ -341,8 +341,8 @@ fn left_down(progress: &Progress) -> Option<Why> {
     Some(Why { remedy: progress.remedy.clone().or(start), ..why })
 }
 
-/// The last park while the current node was down, and whether its cause has been resolved although the node is still
-/// down.
+/// The last park that occurred while the current node was down. The flag is true if the cause of that park has been
+/// resolved, although the node is still down.
 fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdateParked, bool)> {
     if !state.was_parked_for_its_node() {
         return None;

@@ -51,8 +51,8 @@ impl Why {
             self.detail.push_str("; a rollback has been requested");
             self.remedy = match self.remedy {
                 Some(remedy) if lacks_added_fields(history) => without_rollback_advice(&remedy),
-                // A gate's remedy still applies. Any other is outdated, and the worker parks again if it still needs
-                // attention.
+                // The remedy of a gate still applies. Any other remedy is outdated: if the update still needs
+                // attention, the worker parks it again with a new remedy.
                 remedy => remedy.filter(|_| history.update().parked_gate().is_some()),
             };
         }
@@ -182,12 +182,12 @@ fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
 
 /// What a superseding request is waiting for, based on its own state and that of the cluster's active update.
 ///
-/// `active` must end first. It is either the update named in the request's `supersedes`, or an update that the named
-/// one superseded. It is `None` if the cluster is free.
+/// `active` is the update that must end first: either the update named in the request's `supersedes`, or an older
+/// update that the named update itself supersedes. `active` is `None` if the cluster has no active update.
 pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now: jiff::Timestamp) -> Option<Why> {
     let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
     let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;
-    // If the active update is a different one and is not being cancelled, this request will be rejected.
+    // An active update that is neither the named update nor being cancelled causes this request to be rejected.
     let Some((old, theirs)) = active.filter(|(old, theirs)| *old == named || theirs.cancelled.is_some()) else {
         return Some(no_worker(state, now));
     };
@@ -200,7 +200,7 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
     Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
 
-/// Describes a running hook, unless a `hookRuns` delay reports that the worker that started it is gone.
+/// Describes a running hook. Returns `None` if the hook's worker has exited, because a `hookRuns` delay describes that.
 fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
     let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
@@ -279,7 +279,8 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.
 fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
-    // A node that is being released after a failure or rollback request does not wait for an operator.
+    // After a failure or a rollback request, a node that has not been stopped is released without waiting for an
+    // operator.
     let is_before_stop = |current: &InHand| {
         current.step < Step::Stopping && (current.rolling_back || state.failure.is_none() && state.rollback.is_none())
     };
@@ -287,7 +288,7 @@ fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
     held_by_a_person(update, state).filter(|_| is_blocked)
 }
 
-/// Adds what remains open on the current node while the update waits for an operator.
+/// Adds the current node's unfinished work, such as an interrupted task, to the reason why the update is waiting.
 fn with_unfinished_work(mut why: Why, state: &State, history: &History) -> Why {
     let (Some(InHand { node, .. }), update) = (&state.in_hand, history.update()) else { return why };
     if update.last_run(node).is_some_and(|run| run.reason.as_deref() == Some(INTERRUPTED)) {
@@ -300,8 +301,8 @@ fn with_unfinished_work(mut why: Why, state: &State, history: &History) -> Why {
     why
 }
 
-/// The pause, or else the pending approval, that blocks the update regardless of other requests. Returns `None` if the
-/// update was cancelled or has ended.
+/// The pause that blocks the update or, if it is not paused, the approval that it is waiting for. Returns `None` if
+/// there is neither, or if the update was cancelled or has ended.
 pub fn held_by_a_person(update: UpdateId, state: &State) -> Option<Why> {
     if state.cancelled.is_some() || state.end.is_some() {
         return None;

@@ -323,7 +323,8 @@ async fn written(context: &RequestContext, stream: &str, write: Write) -> Result
     let requires_leader = context.requires_leader()?;
     let node = &context.node;
     let replica = node.world.with(|w| node.n >= w.config().voters);
-    // A read-only replica forwards only the system user's writes, so it forwards none in a secure cluster.
+    // A read-only replica forwards only writes made as the system user. Clients have that identity only in an insecure
+    // cluster.
     let forwards = node.security.is_none() || !replica;
     match node.world.write(node.n, requires_leader || !forwards, stream, expected, write).await {
         WriteOutcome::Done { last_revision, .. } => Ok(last_revision),

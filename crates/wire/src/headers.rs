@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 
 use super::node::{Node, Version};
 
-/// The request headers that CORS allows before 25.0. The next constant applies from 25.0.
+/// The request headers that CORS allows before version 25.0. Later versions use `NEWER_ALLOWED_HEADERS`.
 const ALLOWED_HEADERS: &str = "Content-Type, X-Requested-With, X-Forwarded-Host, X-Forwarded-Prefix, X-PINGOTHER, Authorization, \
     ES-LongPoll, ES-ExpectedVersion, ES-EventId, ES-EventType, ES-RequireMaster, ES-RequireLeader, ES-HardDelete, ES-ResolveLinkTos";
 const NEWER_ALLOWED_HEADERS: &str = "Content-Type, X-Requested-With, X-Forwarded-Host, X-Forwarded-Prefix, X-PINGOTHER, \

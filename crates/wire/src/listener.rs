@@ -150,8 +150,8 @@ impl NodeListener {
 
     /// Closes the listener and resets all connections.
     pub async fn end(mut self) {
-        // Do not wake the connections. The listener must close first, so that a client that sees the reset also finds
-        // the port closed.
+        // Set the state without waking the connections. The listener must close first, so that a client whose
+        // connection is reset also finds the port closed.
         self.gate.lock().0 = IoState::Ended;
         self.tasks.shutdown().await;
     }
@@ -184,7 +184,7 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>, router: Router) {
     let mut connections = JoinSet::new();
-    // Rebind the listener after `connections`, so that it is dropped first.
+    // Locals are dropped in reverse order. Declaring `listener` again here closes it before the connections.
     let listener = listener;
     loop {
         tokio::select! {

@@ -375,8 +375,8 @@ impl Pages for StreamPages {
 
         let mut responses = Vec::new();
         if self.first && self.compatibility >= 1 && self.direction == Direction::Forwards {
-            // The server's first page covers the requested revisions, even if they have been truncated. If all of them
-            // have been, it reports the first revision that still exists.
+            // The server's first page covers the requested revisions, even if they have been truncated. If the whole
+            // page is truncated, the server reports the first revision that still exists.
             let start = match self.from {
                 StreamStart::Start => 0,
                 StreamStart::Revision(n) => n,
@@ -467,7 +467,7 @@ struct Window {
 struct Subscription {
     node: Node,
     form: Form,
-    /// Applies only until the subscription is live. After that, the node's role does not matter.
+    /// Whether the node must be the leader. Once the subscription is live, the node's role no longer matters.
     requires_leader: bool,
     source: Source,
     live: bool,
@@ -602,7 +602,7 @@ impl Subscription {
                 self.seen = seen;
                 match read {
                     ReadOutcome::Found(page) => {
-                        // A node that was truncated may hold less than was already sent.
+                        // A node that has truncated its log may return events that were already sent, so skip those.
                         let fresh = page.records.iter().filter(|r| r.revision >= *next);
                         let messages: Vec<_> = fresh.map(|r| self.form.event(&self.node, r)).collect();
                         let read_to = page.records.last().map(|r| r.revision);

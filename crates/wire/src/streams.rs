@@ -155,7 +155,8 @@ fn success(last_revision: Option<u64>, position: u64) -> append_resp::Success {
     }
 }
 
-/// Fills in both the 20.6.0 fields and the current ones. Clients read one set or the other, and some fail without it.
+/// Fills in both the fields of version 20.6.0 and the current fields. Each client reads one of the two sets, and some
+/// clients fail if their set is missing.
 fn wrong_expected_version(expected: ExpectedRevision, current: Option<u64>) -> append_resp::WrongExpectedVersion {
     use append_resp::wrong_expected_version::{
         CurrentRevisionOption as Current, CurrentRevisionOption2060 as OldCurrent, ExpectedRevisionOption as Expected,

@@ -141,8 +141,8 @@ impl Node {
         }
     }
 
-    /// Returns whether only the leader may handle a request. A read-only replica forwards only the system user's
-    /// writes, so it forwards none in a secure cluster.
+    /// Returns whether only the leader may handle a request. This is always so at a read-only replica of a secure
+    /// cluster, because a replica forwards only writes made as the system user.
     pub(super) fn requires_leader(&self, metadata: &tonic::metadata::MetadataMap) -> bool {
         let replica = || self.world.with(|w| self.n >= w.config().voters);
         node::requires_leader(metadata) || (self.security.is_some() && replica())
