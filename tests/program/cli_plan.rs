@@ -278,7 +278,7 @@ async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     let upgrade = ["--run", "upgrade", "--argument", "version=24.10.14", "--max-write-gap", "5s"];
     let start = async |line: &[&str]| fixture.run(&[&["start"], line].concat()).await;
 
-    // Without [commands] the worker decides.
+    // This configuration has no `[commands]` section, so only the worker can validate the command.
     let (code, unchecked) = fixture.plan(&upgrade).await;
     assert_eq!((code, failed_checks(&unchecked)), (0, [("commandNotChecked", "unknown", "warn")].into()));
     let (_, id, stderr) = start(&upgrade).await;

@@ -144,7 +144,7 @@ fn every_update_of_a_fleet_survives_random_worker_kills_and_restarts() {
     let mut workers: Vec<(Process, usize)> = (0..WORKERS).map(|n| (fleet.worker(n, 0), 0)).collect();
     let updates: Vec<String> = (0..clusters).map(|n| fleet.start(n)).collect();
     let mut open: Vec<&String> = updates.iter().collect();
-    // Two updates last long enough for two disruptions. Larger fleets get more, but a limited number.
+    // Two updates take long enough for two disruptions. A larger fleet gets three disruptions per cluster.
     let mut disruptions = if clusters <= 2 { 2 } else { 3 * clusters as u64 };
     let gap = |random: &mut Random| random.millis(6_000, 20_000);
     let mut next = gap(&mut random);

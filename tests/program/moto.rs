@@ -190,7 +190,7 @@ fn a_container_follows_its_instance() {
     let log = || moto.log("follower.log");
     let starts = || log().matches(": starting sleep 600").count();
 
-    // The script starts nothing until its instance exists. It polls several times while the four are being created.
+    // The script starts nothing until its instance exists. It polls several times while the instances are created.
     moto.seed();
     moto.until("it starts", "follower.log", || starts() == 1);
     moto.boto("ec2.stop_instances(InstanceIds=[named('esdb-1')['InstanceId']])");

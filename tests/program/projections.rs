@@ -273,7 +273,8 @@ fn shown(value: prost_types::Value) -> Value {
     }
 }
 
-/// A recorded `google.protobuf.Value` as plain JSON, numbers with a fraction as the service has them. `keys` is the recorder's own.
+/// Converts a recorded `google.protobuf.Value` to plain JSON. Numbers become floats, as in the service's responses.
+/// The `keys` field, which the recorder added, is dropped.
 fn plain(value: &Value) -> Value {
     match value["kind"].as_str().or_else(|| value.as_object().and_then(|m| m.keys().next().map(String::as_str))) {
         Some("structValue") => {

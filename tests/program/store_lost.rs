@@ -170,8 +170,8 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
     drop(doomed);
     let mut worker = scene.stage.worker(2);
     scene.until("our node is stopped", 60, || scene.is(&ours, "stopped").then_some(()));
-    // A worker starts a node that its predecessor stopped after a minute without a leader. With two unresponsive
-    // nodes, each poll also takes seconds.
+    // A new worker starts the stopped node once the event store has had no leader for a minute. The timeout also allows
+    // for slow polls, because two nodes are unresponsive.
     scene.until("our node is restarted", 150, || scene.is(&ours, "running").then_some(()));
     assert!(!scene.is(&other, "running"), "an instance that an operator stopped stays stopped");
 
@@ -203,8 +203,8 @@ fn an_update_continues_after_the_store_loses_its_leader_twice_while_a_node_is_do
     let (update, ours) = scene.stops_a_voter(&["--dwell-seconds", "15"]);
     let (mut led, mut rebooted) = (Vec::new(), Vec::new());
     let next = |led: &[String]| scene.until("a new leader", 60, || scene.leader().filter(|(by, _)| !led.contains(by)));
-    // The first leader is rebooted while the instance is stopping, and the second only after the worker has written to
-    // it. Otherwise the two outages would merge into one that is long enough to trigger a recovery start.
+    // Reboot the first leader while the instance is stopping. Reboot the second leader only after the worker has
+    // appended through it, or the two outages would merge and last long enough to trigger a recovery start.
     for fact in ["InstanceStopRequested", "InstanceStopped"] {
         let recorded = format!("recorded fact=\"{fact}\"");
         scene.until(&recorded, 60, || scene.stage.log("worker-1.log").contains(&recorded).then_some(()));

@@ -148,7 +148,7 @@ async fn database_disk_is_read_from_stats_when_reported() {
     }
 }
 
-/// A missing start time is not an error. An unavailable node is, so that the caller retries.
+/// A missing start time is not an error. An unavailable node is an error, so that the caller retries.
 #[tokio::test]
 async fn missing_process_start_time_is_not_an_error() {
     let nothing: [fn(&str) -> Response<Body>; 8] = [
@@ -254,7 +254,7 @@ async fn non_http_server_is_reported_as_another_error() {
     assert!(matches!(error, NodeError::Other { .. }), "{error}");
 }
 
-/// Without this diagnosis, the errors would be "received corrupt message" and "invalid HTTP version".
+/// The HTTP library reports a TLS mismatch only as "received corrupt message" or "invalid HTTP version".
 #[tokio::test]
 async fn tls_mismatch_error_names_the_setting_to_change() {
     let (plain, _) = serve(healthy).await;

@@ -237,7 +237,7 @@ async fn scripted_responses() {
     // The adapter times out a hanging call and retries with a new client.
     let (result, tries, _) = run(vec![Step::Hangs, Step::Succeeds(5)], Held::Nothing).await;
     assert_eq!((result, tries), (Ok(5), 2));
-    // After 4.4 s, a fourth attempt could not finish in time. It is skipped, so the outcome and its reason stay known.
+    // After 4.4 s, a fourth attempt could not finish in time. The adapter skips it, and returns the last known error.
     let (result, tries, _) = run(vec![Step::NotReadyAfter(Duration::from_millis(1360)); 4], Held::Nothing).await;
     assert!(
         matches!(&result, Err(AppendError::Unavailable { found, .. }) if found.contains("Not Ready")) && tries == 3,

@@ -293,7 +293,7 @@ async fn appends_return_within_the_timeout_during_failover() {
     assert!(all.iter().map(|e| e.data["n"].as_u64().unwrap()).eq(0..4));
 }
 
-/// This happens after an update has moved leadership away from the configured node.
+/// The configured node is a follower, as it is after an update has moved the leadership to another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn single_address_connection_is_redirected_to_the_leader() {
     let store = store().await;

@@ -265,8 +265,8 @@ async fn run_with_fault(name: &str) -> bool {
         let now = rig.clock.now();
         let shown = || format!("{name}: {revision} to {after}\n{account}\n{:?}", alerts.lock().unwrap());
         if let Some(before) = before.filter(|before| before.trouble.is_some()) {
-            // Retries do not clear the problem. It lasts until the node is back, or until the event store recovers if
-            // that was the cause.
+            // Retries do not clear the problem. It lasts until the node is back in service. An event store outage
+            // ends when the store recovers.
             let was_heard = before.trouble.as_ref().is_some_and(|trouble| trouble.is_heard());
             let still_down = before.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
             assert!(

@@ -117,7 +117,7 @@ fn down(rig: &Rig) -> Vec<usize> {
     rig.world.with(|w| (0..w.node_count()).filter(|n| w.instance_state(*n) != InstanceState::Running).collect())
 }
 
-/// Waits until the update ends or has been waiting for an operator for ten minutes, which outlasts any transient fault.
+/// Waits until the update ends, or until it has needed an operator for ten minutes. No transient fault lasts that long.
 async fn settled(rig: &Rig) -> (Vec<Recorded>, State) {
     let (mut history, mut state, mut waits_since) = (Vec::new(), State::default(), None);
     for _ in 0..2 * 3600 / 5 {
@@ -341,7 +341,7 @@ async fn transient_errors_only_delay_the_update() {
     .await;
 }
 
-/// What happens to the node after the tenth failure depends on the call.
+/// A call fails ten times. What then happens to the node depends on which call it is.
 #[tokio::test(start_paused = true)]
 async fn a_call_is_attempted_at_most_ten_times() {
     let silent = |code: &'static str, times, verdict, exit, expected| {

@@ -42,7 +42,7 @@ fn freeze_delays(history: &[Recorded]) -> (usize, Vec<String>) {
     (outline(history).matches("NodeSelected").count(), delays.collect())
 }
 
-/// The simulated clock starts at midnight on 1 January 2026.
+/// The times in this test assume that the simulated clock starts at midnight on 1 January 2026.
 #[tokio::test(start_paused = true)]
 async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     let rig = Rig::new(quick_world(51));

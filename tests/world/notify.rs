@@ -33,7 +33,7 @@ use uuid::Uuid;
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
-/// Longer than other workers wait for a live worker before they send in its place.
+/// Longer than the delay after which another worker sends a notification that the lease holder has not sent.
 const QUIET: Duration = Duration::from_secs(130);
 
 /// A notification that is due immediately arrives within this time.

@@ -134,7 +134,7 @@ async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() 
         next.append(superseding(rig.update).into(), 2).await;
         until_superseded(&rig, next.update).await;
         let why = waiting(&next).await;
-        // Between two nodes the old update ends immediately, and the new one is then waiting for a worker instead.
+        // If the old update was between two nodes, it has already ended, and the new update has a different wait reason.
         if fold(&rig.history().await).end.is_none() {
             let why = why.expect("the new update is waiting");
             assert_eq!(why.code, "waitsForSuperseded", "{at}");
@@ -329,7 +329,7 @@ async fn the_handover_survives_event_store_outages() {
     rig.until("InstanceStopped", 1).await;
     let next = another(&rig, 77);
     next.append(superseding(rig.update).into(), 2).await;
-    // All outages end before the new update stops a node, because it would roll back a node that is down during one.
+    // All outages end before the new update stops a node. An outage while a node is down would cause a rollback.
     for pause in [0, 100, 2_000, 1_000] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
         store.world.with(|w| (0..2).for_each(|n| w.freeze(n)));

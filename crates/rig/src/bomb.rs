@@ -16,11 +16,13 @@ pub enum When {
     After,
 }
 
-/// Counts mutating calls and appends to update and admission streams, and halts the worker at the chosen one.
+/// Halts the worker at its side effect number `at`. A side effect is a mutating call, or an append to an update stream
+/// or an admission stream.
 pub struct Bomb {
     count: AtomicUsize,
     at: usize,
     when: When,
+    /// Notified when the worker has been halted.
     pub gone: Notify,
 }
 
@@ -63,6 +65,7 @@ impl Tap for Bomb {
     }
 }
 
+/// Returns a rig on the same world whose worker crashes as `bomb` specifies.
 pub fn mined(rig: &Rig, bomb: &Arc<Bomb>) -> Rig {
     tapped(rig, bomb.clone())
 }

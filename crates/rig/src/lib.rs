@@ -308,8 +308,10 @@ impl Truth {
 }
 
 impl Rig {
-    /// Starts monitoring two invariants. S1: at most one voter's instance is not running. S2: the leader's instance is
-    /// never stopped.
+    /// Starts monitoring two invariants:
+    ///
+    /// - S1: at most one voter's instance is not running.
+    /// - S2: the leader's instance is never stopped.
     pub fn watch_truth(&self) -> Truth {
         use esdb_rollout_core::domain::instance::InstanceState;
         let found = Arc::new(std::sync::Mutex::new(Vec::new()));

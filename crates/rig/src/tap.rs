@@ -52,7 +52,7 @@ pub trait Tap: Send + Sync {
     fn own_instance(&self) -> Option<&InstanceId> {
         None
     }
-    /// Whether the event store is unavailable for this stream. The name `gossip` selects the probe of its nodes.
+    /// Whether the event store is unavailable for this stream. The name `gossip` stands for [`EventLog::probe`].
     fn is_away(&self, _stream: &str) -> bool {
         false
     }

@@ -256,7 +256,8 @@ async fn append_preexisting_events(client: &mut StreamsClient<Channel>, recordin
     }
 }
 
-/// The number of filler events after the server's own. They leave the filter's first page of 32 without a match.
+/// The number of filler events after the system events. With this many, a filtered read finds no match in its first
+/// page of 32 events.
 const BETWEEN: usize = 58;
 
 async fn read(

@@ -265,7 +265,7 @@ async fn a_voter_that_is_down_during_a_command_is_out_of_service() {
     );
 }
 
-/// Otherwise the alert for a node that is down too long would fire at the end of every long task.
+/// If such a node counted as out of service, `EsdbRolloutNodeDownTooLong` would fire at the end of every long task.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_served_throughout_its_command_is_never_out_of_service() {
     let mut running = Running::start(Rig::new(quick_world(509)), command("tune"), None).await;
