@@ -170,8 +170,8 @@ fn every_update_of_a_fleet_survives_random_worker_kills_and_restarts() {
                 process.0.kill().unwrap();
             } else {
                 terminated += 1;
-                let asked = Command::new("kill").args(["-TERM", &process.0.id().to_string()]).status().unwrap();
-                assert!(asked.success());
+                let signalled = Command::new("kill").args(["-TERM", &process.0.id().to_string()]).status().unwrap();
+                assert!(signalled.success());
             }
             let status = process.0.wait().unwrap();
             println!("{:>6.1} s: w{n} exited: {status}", started.elapsed().as_secs_f64());

@@ -96,8 +96,8 @@ async fn credentials_are_sent_only_to_endpoints_that_need_them() {
     assert!(admin.live(&node).await.unwrap());
     assert_eq!(admin.cluster_size(&node).await.unwrap(), Some(3));
     assert_eq!(admin.replication(&node).await.unwrap().len(), 3);
-    let began = "2026-12-20T05:32:52.2756328Z".parse().unwrap();
-    assert_eq!(admin.process_start(&node).await.unwrap(), Some(began));
+    let started = "2026-12-20T05:32:52.2756328Z".parse().unwrap();
+    assert_eq!(admin.process_start(&node).await.unwrap(), Some(started));
     admin.set_priority(&node, -1).await.unwrap();
     admin.resign(&node).await.unwrap();
 
@@ -122,11 +122,11 @@ async fn database_disk_is_read_from_stats_when_reported() {
         let recorded: serde_json::Value = serde_json::from_str(recorded).unwrap();
         json(&recorded["body"].to_string())
     }
-    let told = |available| Disk::new("/var/lib/eventstore", 3_145_728_000, available);
+    let disk_with = |available| Disk::new("/var/lib/eventstore", 3_145_728_000, available);
     type Answer = fn(&str) -> Response<Body>;
     let rows: [(Answer, Option<Disk>); 8] = [
-        (|_| stats(include_str!("../fixtures/recorded/stats-23.10.5.json")), told(3_145_572_352)),
-        (|_| stats(include_str!("../fixtures/recorded/stats-24.10.14.json")), told(2_877_132_800)),
+        (|_| stats(include_str!("../fixtures/recorded/stats-23.10.5.json")), disk_with(3_145_572_352)),
+        (|_| stats(include_str!("../fixtures/recorded/stats-24.10.14.json")), disk_with(2_877_132_800)),
         // The server could not determine its disk.
         (
             |_| {
@@ -235,10 +235,10 @@ async fn a_frozen_node_times_out() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     let admin = admin();
-    let began = Instant::now();
+    let started = Instant::now();
     let error = admin.set_priority(&node, -1).await.unwrap_err();
     assert_eq!(error, NodeError::TimedOut { node, after_ms: 3000 });
-    assert!(began.elapsed() < Duration::from_secs(6), "HTTP and the gRPC fallback share one timeout");
+    assert!(started.elapsed() < Duration::from_secs(6), "HTTP and the gRPC fallback share one timeout");
 }
 
 #[tokio::test]

@@ -215,12 +215,12 @@ async fn scripted_responses() {
             Held::Nothing => vec![],
         };
         script.appends.lock().unwrap().clear();
-        let began = Instant::now();
+        let started = Instant::now();
         let result = log.append(s, four, vec![event(ours)]).await;
         let sent = script.appends.lock().unwrap().clone();
         assert!(sent.iter().all(|ids| *ids == sent[0]), "the same ids each time: {sent:?}");
-        assert!(began.elapsed() < Duration::from_millis(5800), "{:?}", began.elapsed());
-        (result.map(|a| a.last.0), sent.len(), began.elapsed())
+        assert!(started.elapsed() < Duration::from_millis(5800), "{:?}", started.elapsed());
+        (result.map(|a| a.last.0), sent.len(), started.elapsed())
     };
     let conflict = Err(AppendError::Conflict { stream: s.clone() });
 

@@ -272,9 +272,9 @@ async fn appends_return_within_the_timeout_during_failover() {
         });
         let deadline = Instant::now() + Duration::from_secs(40);
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let result = store.log.append(&s, after(n - 1), vec![event(n.into())]).await;
-            assert!(began.elapsed() < BUDGET, "{trouble}: {:?}", began.elapsed());
+            assert!(started.elapsed() < BUDGET, "{trouble}: {:?}", started.elapsed());
             match result {
                 Ok(appended) => break assert_eq!(appended.last, Revision(n)),
                 Err(AppendError::Unknown { .. } | AppendError::Unavailable { .. }) => {}
@@ -339,22 +339,22 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
         w.shutdown(leader);
         w.shutdown(follower);
     });
-    let began = Instant::now();
+    let started = Instant::now();
     let error = store.log.append(&s, after(1), vec![event(2)]).await.unwrap_err();
-    assert!(began.elapsed() < BUDGET, "{:?}", began.elapsed());
+    assert!(started.elapsed() < BUDGET, "{:?}", started.elapsed());
     assert!(matches!(error, AppendError::Unknown { .. } | AppendError::Unavailable { .. }), "{error}");
     store.until("the end of the last leader", |w| w.leader().is_none()).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
-    let began = Instant::now();
+    let started = Instant::now();
     let error = store.log.read(&s, Revision(0), 10).await.unwrap_err();
     assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");
-    assert!(began.elapsed() < BUDGET, "{:?}", began.elapsed());
+    assert!(started.elapsed() < BUDGET, "{:?}", started.elapsed());
 
-    let began = Instant::now();
+    let started = Instant::now();
     let probe = store.log.probe().await;
     assert_eq!((probe.voters, probe.answered, probe.leader_reported), (3, 1, false));
     let reads = store.log.read_everywhere(&s).await;
-    assert!(began.elapsed() < 2 * BUDGET);
+    assert!(started.elapsed() < 2 * BUDGET);
     assert_eq!(reads.len(), 1);
     assert_eq!(reads[0].events.iter().map(|e| e.id).collect::<Vec<_>>(), [event(0).id, event(1).id]);
     let missing = store.log.read_everywhere(&stream("missing")).await;

@@ -86,8 +86,8 @@ impl Diagnosis {
 async fn status(rig: &Rig) -> (Revision, Account) {
     loop {
         // Retry, because the event store is occasionally without a leader.
-        if let Ok(told) = told(&*rig.log, &*rig.clock, &configured(), rig.update).await {
-            return (told.followed.history.last().unwrap().revision, told.account(&*rig.clock));
+        if let Ok(loaded) = told(&*rig.log, &*rig.clock, &configured(), rig.update).await {
+            return (loaded.followed.history.last().unwrap().revision, loaded.account(&*rig.clock));
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -96,7 +96,7 @@ async fn status(rig: &Rig) -> (Revision, Account) {
 /// A notification channel that immediately compares each alert with `status`.
 struct CheckingChannel {
     rig: Rig,
-    heard: Arc<Mutex<Vec<Message>>>,
+    received: Arc<Mutex<Vec<Message>>>,
 }
 
 #[async_trait]
@@ -105,23 +105,23 @@ impl Receiver for CheckingChannel {
         if message.moment == "needsPerson" {
             let (_, account) = status(&self.rig).await;
             let diagnosis = Diagnosis::from_status(&account).unwrap_or_else(|| panic!("{}\n{account}", message.text));
-            let told = (message.code.clone().unwrap(), message.remedy.clone());
-            assert_eq!(told, (diagnosis.code, diagnosis.remedy), "{}\n{account}", message.text);
+            let alerted = (message.code.clone().unwrap(), message.remedy.clone());
+            assert_eq!(alerted, (diagnosis.code, diagnosis.remedy), "{}\n{account}", message.text);
             let names_it = diagnosis.node.is_none_or(|node| message.subject.contains(&node) || message.down.is_empty());
             assert!(names_it, "{}\n{}\n{account}", message.subject, message.text);
         }
-        self.heard.lock().unwrap().push(message.clone());
+        self.received.lock().unwrap().push(message.clone());
         Ok("ok".to_owned())
     }
 }
 
 /// Creates a notifier that runs alongside this worker.
-fn notifier(rig: &Rig, worker: &Worker, heard: &Arc<Mutex<Vec<Message>>>) -> Notifier {
+fn notifier(rig: &Rig, worker: &Worker, received: &Arc<Mutex<Vec<Message>>>) -> Notifier {
     let addressee = Addressee {
         name: "ann".into(),
         clusters: BTreeSet::new(),
         on: Occasion::ALL.into(),
-        receiver: Arc::new(CheckingChannel { rig: rig.share(), heard: heard.clone() }),
+        receiver: Arc::new(CheckingChannel { rig: rig.share(), received: received.clone() }),
     };
     Notifier {
         writer: worker.writer.clone(),
@@ -297,8 +297,8 @@ async fn run_with_fault(name: &str) -> bool {
     notifying.abort();
     working.abort();
     writing.abort();
-    let told = alerts.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
-    assert_eq!(told, needed, "{name}: {:?}", alerts.lock().unwrap());
+    let alerted = alerts.lock().unwrap().iter().any(|message| message.moment == "needsPerson");
+    assert_eq!(alerted, needed, "{name}: {:?}", alerts.lock().unwrap());
     if ["store-lost", "store-hangs"].contains(&name) {
         let report = read(&page.get(&format!("/api/updates/{}/report", rig.update)).await);
         assert_reports_outage(&report, application.longest_wait());
@@ -308,13 +308,16 @@ async fn run_with_fault(name: &str) -> bool {
 
 /// Asserts that the report shows the write gap that the application experienced.
 fn assert_reports_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
-    let (_, told) =
+    let (_, reported) =
         report.split_once("the event store was unavailable for writes from ").unwrap_or_else(|| panic!("{report}"));
-    let (told, _) = told.split_once(" utc").unwrap();
+    let (reported, _) = reported.split_once(" utc").unwrap();
     let day = from.strftime("%Y-%m-%d");
-    let told = told.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());
-    for (told, is) in told.zip([from, to]) {
-        assert!(told.duration_since(is).abs().as_secs() <= 15, "the report has {told}, but the gap was {from} to {to}");
+    let reported = reported.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());
+    for (reported, is) in reported.zip([from, to]) {
+        assert!(
+            reported.duration_since(is).abs().as_secs() <= 15,
+            "the report has {reported}, but the gap was {from} to {to}"
+        );
     }
 }
 
@@ -336,7 +339,7 @@ async fn crash_looping_worker_is_reported_and_alerted() {
         let rig = Rig::new(world(32));
         let alerts = Arc::new(Mutex::new(Vec::new()));
         rig.append(request(TARGET).into(), 1).await;
-        let mut told = Vec::new();
+        let mut codes = Vec::new();
         for number in 0..60 {
             let worker = rig.worker(number);
             let (_end, ending) = watch::channel(false);
@@ -347,11 +350,11 @@ async fn crash_looping_worker_is_reported_and_alerted() {
             notifying.abort();
             working.abort();
             let (_, account) = status(&rig).await;
-            told.push(account.trouble.map(|trouble| trouble.why.code));
+            codes.push(account.trouble.map(|trouble| trouble.why.code));
         }
         let code = Some("workerKeepsEnding".to_owned());
-        assert!(told[10..].iter().all(|told| *told == code), "lives {lives} s: {told:?}");
-        assert!(told.iter().all(|told| told.is_none() || *told == code), "lives {lives} s: {told:?}");
+        assert!(codes[10..].iter().all(|seen| *seen == code), "lives {lives} s: {codes:?}");
+        assert!(codes.iter().all(|seen| seen.is_none() || *seen == code), "lives {lives} s: {codes:?}");
         let (_, account) = status(&rig).await;
         assert!(account.to_string().contains("worker w1 restarted "), "{account}");
         let alerts = alerts.lock().unwrap();

@@ -530,9 +530,9 @@ async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     world.until("InstanceStopRequested", 1).await;
     tokio::time::sleep(Duration::from_secs(6)).await;
     away.0.store(true, Ordering::SeqCst);
-    let began = world.clock.now();
+    let started = world.clock.now();
     let alert = mailbox.until("needsPerson").await;
-    let after = world.clock.now().since(began);
+    let after = world.clock.now().since(started);
     assert!(after < Duration::from_secs(90), "{after:?}\n{}", alert.text);
     assert_eq!((alert.code.as_deref(), alert.incident), (Some("storeAway"), Some(Incident::Trigger)));
     assert!(alert.command.starts_with("aws ec2 start-instances --instance-ids i-"), "{}", alert.text);
@@ -575,9 +575,9 @@ async fn every_running_worker_sends_a_test_message() {
     let rig = Rig::new(quick_world(41));
     let ask = async |number: u128| {
         let writer = rig.worker(number).writer;
-        let began = rig.clock.now();
+        let started = rig.clock.now();
         let asked = ask_workers(&*rig.log, &*rig.clock, &writer, vec!["a".to_owned(), "b".to_owned()]).await.unwrap();
-        (asked, rig.clock.now().since(began))
+        (asked, rig.clock.now().since(started))
     };
     let ((workers, outcomes), took) = ask(90).await;
     assert!(workers.is_empty() && outcomes.is_empty() && took < Duration::from_secs(15), "{workers:?}, {took:?}");

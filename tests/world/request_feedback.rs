@@ -47,9 +47,9 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     let (worker, _stop) = rig.spawn(0);
     rig.until("UpdatePaused", 1).await;
 
-    let began = rig.clock.now();
+    let started = rig.clock.now();
     let failure = start(&rig, &["--target-type", "m6i.2xlarge"]).await.unwrap_err();
-    assert!(rig.clock.now().since(began) < Duration::from_secs(5), "`start` returns as soon as the worker responds");
+    assert!(rig.clock.now().since(started) < Duration::from_secs(5), "`start` returns as soon as the worker responds");
     let message = failure.to_string();
     assert_eq!(failure.exit(), Exit::Refused);
     assert!(message.contains("clusterBusy") && message.contains(&format!("--supersede {}", rig.update)), "{message}");
@@ -83,10 +83,10 @@ async fn a_missing_worker_is_reported_with_its_cause() {
     assert_eq!(why().await.unwrap().0, "storeNotInitialised");
     run_init(&rig).await;
     assert_eq!(why().await.unwrap().0, "noWorker");
-    let began = rig.clock.now();
+    let started = rig.clock.now();
     assert_eq!(start(&rig, &["--target-type", "m6i.xlarge"]).await.unwrap(), Exit::Completed);
     assert!(
-        rig.clock.now().since(began) >= Duration::from_secs(10),
+        rig.clock.now().since(started) >= Duration::from_secs(10),
         "`start` waits in case a worker is about to respond"
     );
 

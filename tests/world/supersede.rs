@@ -219,9 +219,9 @@ async fn a_waiting_update_ends_immediately() {
         tokio::time::sleep(Duration::from_secs(120)).await;
         let next = another(&rig, 77);
         next.append(superseding(rig.update).into(), 3).await;
-        let asked = rig.clock.now();
+        let requested_at = rig.clock.now();
         let (old, state) = rig.ended(LIMIT).await;
-        let took = rig.clock.now().since(asked);
+        let took = rig.clock.now().since(requested_at);
         let shown = format!("{}\n{}", case.name, lines(&old));
         let end = match &state.end {
             Some(End::Superseded(_)) => "superseded".to_owned(),
@@ -583,11 +583,11 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
         assert_eq!(rejected(&state), "clusterBusy");
         tokio::time::sleep(Duration::from_secs(6)).await;
     }
-    let asked = rig.log.read_last(&next.update.stream()).await.unwrap().unwrap().position.unwrap();
+    let request_position = rig.log.read_last(&next.update.stream()).await.unwrap().unwrap().position.unwrap();
     let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap();
     let moved = moved.filter(|e| e.event_type == CHECKPOINT).expect("a checkpoint");
     let at = Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap());
-    assert!(at < asked, "{at:?} is past the request at {asked:?}");
+    assert!(at < request_position, "{at:?} is past the request at {request_position:?}");
     worker.abort();
     rig.world.with(|w| w.cease_faults());
     // A new worker process finds both updates.
@@ -601,7 +601,7 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     other.ended(LIMIT).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let moved = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap().unwrap();
-    assert!(Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap()) > asked);
+    assert!(Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap()) > request_position);
 }
 
 #[tokio::test(start_paused = true)]

@@ -202,7 +202,7 @@ impl Rig {
 
     /// Waits until the update has ended; panics with its history after `limit`.
     pub async fn ended(&self, limit: Duration) -> (Vec<Recorded>, State) {
-        let (began, mut history, mut state) = (self.clock.now(), Vec::new(), State::default());
+        let (started, mut history, mut state) = (self.clock.now(), Vec::new(), State::default());
         loop {
             if self.read_on(&mut history).await {
                 state = fold(&history);
@@ -210,7 +210,7 @@ impl Rig {
             if state.end.is_some() {
                 return (history, state);
             }
-            if self.clock.now().since(began) > limit {
+            if self.clock.now().since(started) > limit {
                 panic!("the update did not finish within {limit:?}; broken: {:?}\n{}", state.broken, lines(&history));
             }
             tokio::time::sleep(Duration::from_secs(1)).await;

@@ -32,7 +32,7 @@ fn timeless(body: &str) -> String {
 }
 
 /// Selects the node that a recorded request was sent to.
-fn asked([leader, follower, replica]: [usize; 3], case: &str) -> usize {
+fn target_node([leader, follower, replica]: [usize; 3], case: &str) -> usize {
     if case.contains("replica") && !case.contains("replication") {
         replica
     } else if case.contains("follower") || case.starts_with("resign with") {
@@ -68,7 +68,7 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
     };
     for recording in file.lines() {
         let case = recording["case"].as_str().expect("a case").to_owned();
-        let node = asked(nodes, &case);
+        let node = target_node(nodes, &case);
         let (method, path) = recording["request"].as_str().and_then(|r| r.split_once(' ')).expect("a request");
         let mut request = http.request(method.parse().expect("a method"), cluster.http(node, path));
         for (key, value) in recording["requestHeaders"].as_object().expect("headers") {
@@ -89,32 +89,32 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
         }
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
         for (key, value) in recording["headers"].as_object().expect("headers") {
-            let answered = response.headers().get(key).map(|v| comparable(key, v.to_str().expect("ASCII")));
+            let actual = response.headers().get(key).map(|v| comparable(key, v.to_str().expect("ASCII")));
             if key != "Content-Length" {
-                assert_eq!(answered, value.as_str().map(|v| comparable(key, &ours(v))), "{case}: {key}");
+                assert_eq!(actual, value.as_str().map(|v| comparable(key, &ours(v))), "{case}: {key}");
             }
         }
         let recorded = recording["body"].as_str().expect("a body");
-        let answered = response.text().await.expect("a body");
+        let actual = response.text().await.expect("a body");
         if case.contains("over HTTP") {
             // The recorder truncated long bodies.
-            let (answered, recorded) = (timeless(&answered), timeless(&ours(recorded)));
-            let enough = if recorded.len() > 2000 { answered.split_at(recorded.len()).0 } else { &answered };
+            let (actual, recorded) = (timeless(&actual), timeless(&ours(recorded)));
+            let enough = if recorded.len() > 2000 { actual.split_at(recorded.len()).0 } else { &actual };
             assert_eq!(enough, recorded, "{case}");
         } else if recorded.starts_with("<?xml") {
             let cut = elements(recorded).len();
-            assert_eq!(elements(&answered).into_iter().take(cut).collect::<Vec<_>>(), elements(recorded), "{case}");
+            assert_eq!(elements(&actual).into_iter().take(cut).collect::<Vec<_>>(), elements(recorded), "{case}");
         } else if recorded.starts_with(['{', '[']) && recorded.len() > 2 {
             let cut = if serde_json::from_str::<Value>(recorded).is_ok() { usize::MAX } else { keys(recorded).len() };
-            assert_eq!(keys(&answered).into_iter().take(cut).collect::<Vec<_>>(), keys(recorded), "{case}");
+            assert_eq!(keys(&actual).into_iter().take(cut).collect::<Vec<_>>(), keys(recorded), "{case}");
         } else {
-            assert_eq!(without_its_id(&answered), without_its_id(recorded), "{case}");
+            assert_eq!(without_its_id(&actual), without_its_id(recorded), "{case}");
         }
         if case.starts_with("info") {
             let features =
                 |text: &str| serde_json::from_str::<Value>(text).map(|v| v["features"].clone()).expect("JSON");
             for feature in ["userManagement", "atomPub"] {
-                assert_eq!(features(&answered)[feature], features(recorded)[feature], "{case}: {feature}");
+                assert_eq!(features(&actual)[feature], features(recorded)[feature], "{case}: {feature}");
             }
         }
     }

@@ -25,21 +25,21 @@ pub async fn answer(cluster: &Cluster, node: Channel, recording: &Recording) -> 
         }
         "Operations/SetNodePriority" => {
             let priority = call["request"]["priority"].as_i64().and_then(|n| i32::try_from(n).ok()).expect("a number");
-            let asked = if call["to"] == "follower" { cluster.follower() } else { cluster.replica() };
+            let target = if call["to"] == "follower" { cluster.follower() } else { cluster.replica() };
             let request = request(call, SetNodePriorityReq { priority });
             OperationsClient::new(node).set_node_priority(request).await?;
             // The node's gossip shows the priority within 2 s. As recorded, a read-only replica ignores it.
             let priority = if call["to"] == "follower" { priority } else { 0 };
-            let address = &cluster.addresses[asked];
+            let address = &cluster.addresses[target];
             let says = |world: &mut World| {
-                world.view(asked).members.iter().any(|m| m.address == *address && m.priority == priority)
+                world.view(target).members.iter().any(|m| m.address == *address && m.priority == priority)
             };
-            let told = async {
+            let applied = async {
                 while !cluster.world.with(says) {
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             };
-            tokio::time::timeout(PATIENCE, told).await.expect("its own entry has the priority");
+            tokio::time::timeout(PATIENCE, applied).await.expect("its own entry has the priority");
             Ok(json!({}))
         }
         "Gossip/Read" => {
