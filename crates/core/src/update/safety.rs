@@ -16,7 +16,7 @@ use crate::domain::cluster::{NodeState, View};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
-use crate::domain::watch::ClusterWatch;
+use crate::domain::watch::{ClusterWatch, NodeTrack};
 use crate::domain::words::count;
 
 /// A reason why a node must not be stopped, or made to resign, now.
@@ -178,8 +178,8 @@ impl<'a> Scene<'a> {
     /// Detects a recent restart of a voter that neither this update nor the previous one caused. A node that does not
     /// report its uptime never blocks.
     pub fn restarted(&self, node: &NodeName) -> Option<Restarted> {
-        let track = self.watch.node(node).filter(|track| self.is_voter(node) && !track.is_begun_by_the_update())?;
-        let runs_for = track.runs_for(self.now).filter(|age| *age < RESTART_REST)?;
+        let track = self.watch.node(node).filter(|_| self.is_voter(node))?;
+        let runs_for = recent_external_restart(track, self.now)?;
         Some(Restarted { node: node.clone(), times: 1, runs_for, needed: RESTART_REST })
     }
 
@@ -310,6 +310,11 @@ fn is_not_reported_as_leader(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocke
 fn every_other_voter_is_ready(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     let not_ready = cluster.blocking_voters(node).into_iter();
     not_ready.map(|(voter, why)| Blocker::VoterNotReady(voter, why)).collect()
+}
+
+/// Returns the node's uptime if its process is younger than [`RESTART_REST`] and no update started it.
+pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<Duration> {
+    track.runs_for(now).filter(|uptime| *uptime < RESTART_REST && !track.is_begun_by_the_update())
 }
 
 /// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although it is up and has

@@ -27,6 +27,8 @@ use uuid::Uuid;
 
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
 
+mod digest;
+
 use CheckOutcome::{Failed, Unknown};
 use Severity::{Refuse, Warn};
 

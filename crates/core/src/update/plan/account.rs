@@ -1,40 +1,41 @@
 //! Preflight checks of the AWS account: IAM permissions and quotas.
 
-use super::check::{CheckInput, CheckVerdict, not_reported, to_be_done};
+use super::check::{CheckInput, to_be_done};
+use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::{IamAction, Right};
 use crate::domain::words::count;
 use crate::update::event::OnSilentNode;
 use crate::update::spec::Operation;
 
-pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> CheckVerdict {
+pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> Finding {
     if input.survey.members.iter().all(|(node, m)| !to_be_done(input.request, node, &m.instance)) {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
     match input.survey.inspection.rights.get(&action) {
-        None => CheckVerdict::Unknown(format!("the permission for {action} was not tested")),
-        Some(Right::Allowed) => CheckVerdict::Passed(format!("dry run of {action} succeeded")),
-        Some(Right::Denied(why)) => CheckVerdict::Failed(why.clone()),
+        None => Finding::unknown(format!("the permission for {action} was not tested")),
+        Some(Right::Allowed) => Finding::passed(format!("dry run of {action} succeeded")),
+        Some(Right::Denied(why)) => Finding::failed(why.clone()),
         Some(Right::Unknown(error)) => input.unanswered(error),
     }
 }
 
-pub(super) fn modify_denied(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn modify_denied(input: &CheckInput<'_>) -> Finding {
     let changes = input.members.iter().any(|m| input.order.contains(&m.node) && m.old_type != m.new_type);
-    if changes { permission(input, IamAction::Modify) } else { CheckVerdict::NotApplicable }
+    if changes { permission(input, IamAction::Modify) } else { Finding::NOT_APPLICABLE }
 }
 
-pub(super) fn reboot_denied(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn reboot_denied(input: &CheckInput<'_>) -> Finding {
     let reboots =
         *input.spec.operation() == Operation::Reboot || input.request.on_silent_node == Some(OnSilentNode::Reboot);
-    if reboots { permission(input, IamAction::Reboot) } else { CheckVerdict::NotApplicable }
+    if reboots { permission(input, IamAction::Reboot) } else { Finding::NOT_APPLICABLE }
 }
 
-pub(super) fn tag_denied(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn tag_denied(input: &CheckInput<'_>) -> Finding {
     if !input.observed.policy.fence {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
-    CheckVerdict::worst([permission(input, IamAction::Tag), permission(input, IamAction::Untag)])
+    Finding::worst([permission(input, IamAction::Tag), permission(input, IamAction::Untag)])
 }
 
 /// The On-Demand vCPU quota that a type counts against, derived from its family letters. Most families share the
@@ -50,7 +51,7 @@ fn quota(t: &InstanceType) -> &str {
 }
 
 /// Reports how many additional vCPUs the update needs. The quota itself is in Service Quotas, which is not queried.
-pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
     let mut additional: u64 = 0;
     for node in input.order.iter().filter_map(|n| input.planned(n)) {
         let Some(member) = input.survey.members.get(&node.node) else { continue };
@@ -61,7 +62,7 @@ pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> CheckVerdict {
         for info in others.filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref)) {
             let wanted = &info.instance_type;
             if quota(wanted) != quota(&node.old_type) {
-                return CheckVerdict::Unknown(format!(
+                return Finding::unknown(format!(
                     "{wanted} counts against a different quota than {}, and the EC2 API does not report quotas",
                     node.old_type
                 ));
@@ -74,9 +75,9 @@ pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> CheckVerdict {
         additional += most;
     }
     if additional == 0 {
-        CheckVerdict::Passed("no additional vCPUs are needed".into())
+        Finding::passed("no additional vCPUs are needed".into())
     } else {
         let vcpus = count(usize::try_from(additional).unwrap_or(usize::MAX), "more vCPU");
-        CheckVerdict::Unknown(format!("the update needs up to {vcpus}, and the EC2 API does not report quotas"))
+        Finding::unknown(format!("the update needs up to {vcpus}, and the EC2 API does not report quotas"))
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, reason};
-use super::check::{Check, CheckInput, CheckVerdict, Evaluation, NodeInput, to_be_done};
-use super::digest::digest;
+use super::check::{Check, CheckInput, Evaluation, NodeInput, to_be_done};
+use super::digest::{DigestTexts, digest};
 use super::estimate::exposure;
+use super::finding::{CheckVerdict, Finding};
 use super::resolved::{Disruption, ResolvedSpec};
 use super::waiver::Waiver;
 use super::{order, remedy};
@@ -98,7 +99,7 @@ pub(crate) fn plan_for(
     if spec.operation().stops_the_instance() || request.plan_digest.is_none() {
         return assess(spec, request).into_planning();
     }
-    // Earlier releases gave every task the digest of a restart.
+    // Earlier releases gave a reboot, command or scavenge the digest of a restart, so that digest is accepted too.
     let restart = Spec::new(Operation::Restart).into();
     let as_restart = assess(&restart, request);
     if as_restart.plan.is_some_and(|plan| request.plan_digest == Some(plan.digest)) {
@@ -136,7 +137,8 @@ impl ResolvedSpec {
         let mut missing = survey.missing.clone();
         let mut input = check_input(self, request, survey, observed, since, now, &mut missing);
         let mut checks = request_checks(&input);
-        checks.extend(run_checks(|_| true, &input, waivers, &mut missing));
+        let (results, digest_texts) = run_checks(|_| true, &input, waivers, &mut missing);
+        checks.extend(results);
         if survey.voters.is_none() && survey.reasons.is_empty() {
             missing.push("the number of voters".into());
         }
@@ -147,8 +149,8 @@ impl ResolvedSpec {
             member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
         }
         checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
-        let digest =
-            digest(self.operation(), request, &input.members, &order::by_role(request, &input.members), &checks);
+        let healthy_order = order::by_role(request, &input.members);
+        let digest = digest(self.operation(), request, &input.members, &healthy_order, &checks, &digest_texts);
         if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
             let found = format!("the plan's digest is {digest}, but the request has {wanted}");
             checks.push(refused(&reason("planDigestDiffers", found)));
@@ -193,7 +195,7 @@ pub(crate) fn check_again_for(
     let mut missing = survey.missing.clone();
     // Missing node responses are ignored here, because every step checks for them.
     let input = check_input(spec, request, survey, observed, now, now, &mut Vec::new());
-    let checks = run_checks(|check| check.again, &input, waivers, &mut missing);
+    let (checks, _) = run_checks(|check| check.again, &input, waivers, &mut missing);
     (checks.iter().filter_map(as_reason).collect(), missing)
 }
 
@@ -217,19 +219,20 @@ fn run_checks(
     input: &CheckInput<'_>,
     waivers: &[Waiver],
     missing: &mut Vec<String>,
-) -> Vec<PlannedCheck> {
+) -> (Vec<PlannedCheck>, DigestTexts) {
+    let mut digest_texts = DigestTexts::new();
     let surveyed = &input.survey.reasons;
     let mut checks: Vec<PlannedCheck> =
         surveyed.iter().filter(|r| catalogue::find(&r.code).is_none_or(selected)).map(refused).collect();
     let applicable = CATALOGUE.iter().filter(|c| selected(c) && c.applies.to(input.spec));
     for check in applicable.filter(|c| !surveyed.iter().any(|r| r.code == c.code)) {
-        run_check(check, input, &mut checks, missing);
+        run_check(check, input, &mut checks, &mut digest_texts, missing);
     }
     checks.iter_mut().for_each(|check| waive(check, waivers, input.observed.wall));
     // Several checks can be waiting for the same observation.
     let mut seen = BTreeSet::new();
     missing.retain(|what| seen.insert(what.clone()));
-    checks
+    (checks, digest_texts)
 }
 
 /// Returns the members that have been observed, and adds the others to `missing`.
@@ -362,18 +365,24 @@ fn waive(check: &mut PlannedCheck, waivers: &[Waiver], wall: jiff::Timestamp) {
 }
 
 /// Runs one check, on the cluster or on each node.
-fn run_check(check: &Check, input: &CheckInput<'_>, into: &mut Vec<PlannedCheck>, missing: &mut Vec<String>) {
-    let found: Vec<(Option<&NodeName>, CheckVerdict)> = match check.find {
+fn run_check(
+    check: &Check,
+    input: &CheckInput<'_>,
+    into: &mut Vec<PlannedCheck>,
+    digest_texts: &mut DigestTexts,
+    missing: &mut Vec<String>,
+) {
+    let found: Vec<(Option<&NodeName>, Finding)> = match check.find {
         Evaluation::External => return,
         Evaluation::Survey if input.survey.members.is_empty() => return,
-        Evaluation::Survey => vec![(None, CheckVerdict::Passed(check.holds.into()))],
+        Evaluation::Survey => vec![(None, Finding::passed(check.holds.into()))],
         Evaluation::Cluster(find) => vec![(None, find(input))],
         Evaluation::Member(find) => each_node(input, find, |_| true),
         Evaluation::Node(find) => each_node(input, find, |n| n.to_be_done),
         Evaluation::Changed(find) => each_node(input, find, |n| n.to_be_done && !n.new_types.is_empty()),
     };
     let mut passed: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
-    for (node, verdict) in found {
+    for (node, Finding { verdict, digest_text }) in found {
         let (outcome, severity, text) = match verdict {
             CheckVerdict::NotApplicable => continue,
             CheckVerdict::Pending(what) => {
@@ -388,6 +397,7 @@ fn run_check(check: &Check, input: &CheckInput<'_>, into: &mut Vec<PlannedCheck>
             CheckVerdict::Warned(text) => (CheckOutcome::Failed, check.severity.max(Severity::Warn), text),
             CheckVerdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
         };
+        digest_texts.extend(digest_text.map(|text| ((check.code.to_owned(), node.cloned()), text)));
         into.push(PlannedCheck {
             code: check.code.into(),
             found: text,
@@ -421,9 +431,9 @@ fn format_passed(passed: &BTreeMap<String, Vec<&NodeName>>) -> String {
 
 fn each_node<'a>(
     input: &'a CheckInput<'_>,
-    find: fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict,
+    find: fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding,
     keep: impl Fn(&NodeInput<'_>) -> bool,
-) -> Vec<(Option<&'a NodeName>, CheckVerdict)> {
+) -> Vec<(Option<&'a NodeName>, Finding)> {
     let nodes = input.survey.members.iter().map(|(name, member)| {
         let instance = &member.instance;
         let change = input.request.strategy.change(input.request, name, instance, &instance.instance_type);

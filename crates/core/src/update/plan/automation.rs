@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::check::{CheckInput, CheckVerdict};
+use super::check::CheckInput;
+use super::finding::Finding;
 
 /// Normalized keys of tags that commonly name the tool that provisioned an instance.
 const PROVISIONER_TAGS: [&str; 7] =
@@ -25,8 +26,8 @@ fn provisioner(key: &str, value: &str) -> Option<String> {
     named.filter(|_| PROVISIONER_TAGS.contains(&normalized.as_str())).map(|m| (*m).to_owned())
 }
 
-/// Fails if `describe` matches a tag of any member, grouping members by its result. Otherwise passes with `none`.
-fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String>, none: &str) -> CheckVerdict {
+/// Lists the members with a tag for which `describe` returns a text, grouped by that text. `None` if there are none.
+fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String>) -> Option<String> {
     let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (name, member) in &input.survey.members {
         if let Some(finding) = member.instance.details.tags.iter().find_map(|(key, value)| describe(key, value)) {
@@ -34,11 +35,12 @@ fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String
         }
     }
     let texts: Vec<String> = found.iter().map(|(finding, nodes)| format!("{} {finding}", nodes.join(", "))).collect();
-    CheckVerdict::unless((!texts.is_empty()).then(|| texts.join("; ")), none)
+    (!texts.is_empty()).then(|| texts.join("; "))
 }
 
-pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> CheckVerdict {
-    tagged(input, |key, value| Some(format!("managed by {}", provisioner(key, value)?)), "no matching tag")
+pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
+    let list = |verb: &str| tagged(input, |key, value| Some(format!("{verb} {}", provisioner(key, value)?)));
+    Finding::unless(list("managed by"), "no matching tag").digested_as(list("by").unwrap_or_default())
 }
 
 /// Keys of tags that instance schedulers use, in lower case without punctuation. Covers AWS Instance Scheduler, Cloud
@@ -56,9 +58,9 @@ fn is_schedule_tag(key: &str, value: &str) -> bool {
 
 /// Checks every member. A scheduled stop of another voter loses the quorum, and a scheduled start of the current node
 /// prevents its type change.
-pub(super) fn instance_scheduler(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn instance_scheduler(input: &CheckInput<'_>) -> Finding {
     let describe = |key: &str, value: &str| is_schedule_tag(key, value).then(|| format!("tagged {key} = {value}"));
-    tagged(input, describe, "no matching tag")
+    Finding::unless(tagged(input, describe), "no matching tag")
 }
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use crate::update::state::{CAPACITY_NOT_HELD, VOTER_RESTARTED};
 
 /// The check can be waived.
 const W: u8 = 1;
-/// A failure's text is hashed into the plan digest, so rewording it needs an entry in `released_wording.rs`. Only
-/// for findings that are the same for every observer and do not clear up on their own.
+/// A failure's text is hashed into the plan digest. To reword it, pass the old text to `Finding::digested_as`. Only
+/// findings that are the same for every observer and do not clear up on their own may be hashed.
 const D: u8 = 2;
-/// The check runs again before each node, and a failure blocks the update there. This is for settings that operators or
-/// AWS can change during an update. It is not for properties that are fixed while an instance runs, or that each step
-/// verifies anyway: node health, leadership, the fencing tag and the worker's own machine.
+/// The check runs again before each node, and a failure blocks the update there. Use this flag for settings that
+/// operators or AWS can change during an update. Properties that are fixed while an instance runs do not need it. Nor
+/// does anything that each step verifies anyway: node health, leadership, the fencing tag and the worker's own machine.
 const A: u8 = 4;
 
 /// Builds a row. The three texts are the title shown when the check passes, the requirement and the remedy.

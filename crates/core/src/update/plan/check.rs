@@ -1,8 +1,9 @@
-//! The definition of a preflight check, its input and its verdict.
+//! The definition of a preflight check, and its input.
 
 use std::fmt;
 use std::time::Duration;
 
+use super::finding::Finding;
 use super::resolved::{Disruption, ResolvedSpec};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::inspection::{Ec2Answer, Unanswered, Volume};
@@ -48,56 +49,17 @@ impl fmt::Display for Theme {
     }
 }
 
-/// The result of one check. Variants are ordered from best to worst.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CheckVerdict {
-    /// The check does not apply.
-    NotApplicable,
-    /// The requirement is met.
-    Passed(String),
-    /// The result could not be determined.
-    Unknown(String),
-    /// The requirement is not met. Reported with at least the severity `Warn`.
-    Warned(String),
-    /// The requirement is not met.
-    Failed(String),
-    /// An observation is still missing, so the check must run again.
-    Pending(String),
-}
-
-impl CheckVerdict {
-    /// Returns `Failed` if `bad` is true and `Passed` otherwise, with the same text.
-    pub(super) fn failed_if(bad: bool, found: impl Into<String>) -> Self {
-        if bad { CheckVerdict::Failed(found.into()) } else { CheckVerdict::Passed(found.into()) }
-    }
-
-    /// Returns `Failed` if there is a finding, and `Passed` otherwise.
-    pub(super) fn unless(found: Option<String>, passed: &str) -> Self {
-        found.map_or_else(|| CheckVerdict::Passed(passed.to_owned()), CheckVerdict::Failed)
-    }
-
-    /// Returns the worst verdict. Among equally bad ones, the text that sorts last wins.
-    pub(super) fn worst(all: impl IntoIterator<Item = CheckVerdict>) -> CheckVerdict {
-        all.into_iter().max().unwrap_or(CheckVerdict::NotApplicable)
-    }
-}
-
-/// The verdict for a value that is missing from EC2's response.
-pub(super) fn not_reported(what: String) -> CheckVerdict {
-    CheckVerdict::Unknown(format!("EC2 does not report {what}"))
-}
-
 /// How a check is evaluated.
 #[derive(Clone, Copy)]
 pub(super) enum Evaluation {
     /// Once for the whole cluster.
-    Cluster(fn(&CheckInput<'_>) -> CheckVerdict),
+    Cluster(fn(&CheckInput<'_>) -> Finding),
     /// For each node that will be updated ([`to_be_done`]).
-    Node(fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict),
+    Node(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
     /// For each node that will be updated and may get another instance type.
-    Changed(fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict),
+    Changed(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
     /// For every member.
-    Member(fn(&CheckInput<'_>, &NodeInput<'_>) -> CheckVerdict),
+    Member(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
     /// By the survey. The check passes unless the survey reported a reason with its code.
     Survey,
     /// Outside the catalogue's functions, for example in request validation. It is listed only if it fails.
@@ -208,17 +170,17 @@ impl CheckInput<'_> {
         self.now.since(self.since) <= GRACE_PERIOD
     }
 
-    /// Returns `Pending` during the grace period, and `verdict` afterwards.
-    pub fn after_grace_period(&self, found: String, verdict: fn(String) -> CheckVerdict) -> CheckVerdict {
-        if self.in_grace_period() { CheckVerdict::Pending(found) } else { verdict(found) }
+    /// Returns a pending finding during the grace period, and `finding(found)` afterwards.
+    pub fn after_grace_period(&self, found: String, finding: fn(String) -> Finding) -> Finding {
+        if self.in_grace_period() { Finding::pending(found) } else { finding(found) }
     }
 
-    /// The verdict for a failed EC2 query: `Pending` for a transient error within the survey timeout, else `Unknown`.
-    pub fn unanswered(&self, error: &Unanswered) -> CheckVerdict {
+    /// The finding for a failed EC2 query: pending for a transient error within the survey timeout, else unknown.
+    pub fn unanswered(&self, error: &Unanswered) -> Finding {
         if error.may_pass() && self.now.since(self.since) <= SURVEY_TIMEOUT {
-            CheckVerdict::Pending(error.why.clone())
+            Finding::pending(error.why.clone())
         } else {
-            CheckVerdict::Unknown(error.why.clone())
+            Finding::unknown(error.why.clone())
         }
     }
 
@@ -227,17 +189,17 @@ impl CheckInput<'_> {
         &self,
         answer: Option<&Ec2Answer<T>>,
         subject: &str,
-        judge: impl FnOnce(&T) -> CheckVerdict,
-    ) -> CheckVerdict {
+        judge: impl FnOnce(&T) -> Finding,
+    ) -> Finding {
         match answer {
-            None => CheckVerdict::Unknown(format!("{subject} not queried")),
+            None => Finding::unknown(format!("{subject} not queried")),
             Some(Err(error)) => self.unanswered(error),
             Some(Ok(response)) => judge(response),
         }
     }
 
     /// Evaluates the volumes attached to a node's instance.
-    pub fn volumes_of(&self, node: &NodeInput<'_>, judge: impl FnOnce(&[&Volume]) -> CheckVerdict) -> CheckVerdict {
+    pub fn volumes_of(&self, node: &NodeInput<'_>, judge: impl FnOnce(&[&Volume]) -> Finding) -> Finding {
         self.with_response(
             self.survey.inspection.volumes.as_ref(),
             &format!("the volumes of {} were", node.name),
@@ -288,9 +250,9 @@ impl fmt::Display for NodeInput<'_> {
 }
 
 impl NodeInput<'_> {
-    /// Evaluates each of `new_types` that EC2 knows, and returns the worst verdict.
-    pub fn each_type(&self, input: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> CheckVerdict) -> CheckVerdict {
+    /// Evaluates each of `new_types` that EC2 knows, and returns the worst finding.
+    pub fn each_type(&self, input: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> Finding) -> Finding {
         let known = self.new_types.iter().filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref));
-        CheckVerdict::worst(known.map(judge))
+        Finding::worst(known.map(judge))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::check::{CheckInput, CheckVerdict, NodeInput};
+use super::check::{CheckInput, NodeInput};
+use super::finding::Finding;
 use crate::domain::agreement::{self, Agreement};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::disk::{Disk, gigabytes};
@@ -10,6 +11,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::Role;
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
+use crate::update::safety::recent_external_restart;
 
 enum Health {
     Ready,
@@ -55,49 +57,50 @@ pub(super) fn is_down_for_all(input: &CheckInput<'_>, node: &NodeName) -> bool {
     matches!(health(input, node), Health::Down(_)) && entries.peek().is_some() && entries.all(|entry| !entry.is_alive)
 }
 
-pub(super) fn member_down(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn member_down(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match health(input, node.name) {
-        Health::Ready | Health::Lagging(_) => CheckVerdict::Passed("responding".into()),
+        Health::Ready | Health::Lagging(_) => Finding::passed("responding".into()),
         // No plan can be built until every member has been observed.
-        Health::Unobserved(why) => CheckVerdict::Pending(why),
-        Health::Down(why) => CheckVerdict::Failed(why),
+        Health::Unobserved(why) => Finding::pending(why),
+        Health::Down(why) => Finding::failed(why),
     }
 }
 
-pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match health(input, node.name) {
-        Health::Ready => CheckVerdict::Passed("in sync with the leader".into()),
-        Health::Unobserved(why) => input.after_grace_period(why, CheckVerdict::Unknown),
-        Health::Lagging(why) => input.after_grace_period(why, CheckVerdict::Failed),
-        Health::Down(_) => CheckVerdict::NotApplicable,
+        Health::Ready => Finding::passed("in sync with the leader".into()),
+        Health::Unobserved(why) => input.after_grace_period(why, Finding::unknown),
+        Health::Lagging(why) => input.after_grace_period(why, Finding::failed),
+        Health::Down(_) => Finding::NOT_APPLICABLE,
     }
 }
 
 /// Reports the wait that a recently started voter causes before the other voters are updated.
-pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let is_voter = input.voting().any(|m| m.node == *node.name);
     let delays_another = input.voting().any(|m| m.node != *node.name && input.order.contains(&m.node));
     let applies = is_voter && delays_another && input.voters.is_some_and(|voters| voters.0 >= 3);
-    let track = input.observed.watch.node(node.name).filter(|track| applies && !track.is_begun_by_the_update());
-    match track.and_then(|track| track.runs_for(input.now)).filter(|uptime| *uptime < RESTART_REST) {
-        Some(uptime) => CheckVerdict::Failed(format!(
+    let track = input.observed.watch.node(node.name).filter(|_| applies);
+    match track.and_then(|track| recent_external_restart(track, input.now)) {
+        Some(uptime) => Finding::failed(format!(
             "{} started {} s ago; unless waived, the update waits up to {} s in case it is crash-looping",
             node.name,
             uptime.as_secs(),
             RESTART_REST.as_secs() - uptime.as_secs()
         )),
-        None => CheckVerdict::NotApplicable,
+        None => Finding::NOT_APPLICABLE,
     }
 }
 
-pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
     let expected: BTreeSet<NodeName> = input.survey.members.keys().cloned().collect();
     // A voter that is still catching up is excluded from leader agreement, like one that is down.
     let fetches = |n: &NodeName| input.observed.watch.node(n).is_some_and(|t| t.fetches(input.now));
     let is_out = |n: &&NodeName| matches!(health(input, n), Health::Down(_)) || fetches(n);
     let down: BTreeSet<&NodeName> = expected.iter().filter(is_out).collect();
-    // No node is stopped while another is unresponsive. If voters will be updated, `quorumMargin` reports the
-    // unresponsive voters, so they are excluded here.
+    // No node is stopped while another is unresponsive, so a node that is down normally fails this check. There are two
+    // exceptions. The only node that is down is updated first if it is selected. And if the update includes voters,
+    // `quorumMargin` already reports the voters that are down.
     let is_replica = |n: &NodeName| input.members.iter().any(|m| m.node == *n && m.role == Role::ReadOnlyReplica);
     let only_replicas = input.order.iter().all(is_replica);
     let is_updated_first = |n: &NodeName| down.len() == 1 && input.order.contains(n);
@@ -105,129 +108,131 @@ pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> CheckVerdict {
         down.iter().copied().filter(|n| is_updated_first(n) || !(is_replica(n) || only_replicas)).cloned().collect();
     let sole_voter_down = input.voters.is_some_and(|v| v.0 == 1) && input.voting().any(|m| excepted.contains(&m.node));
     if expected.is_empty() || sole_voter_down {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
     let agreement = agreement::judge(input.observed.watch, &expected, &excepted, input.now);
     match &agreement {
-        Agreement::Yes { node, .. } => CheckVerdict::Passed(format!("all nodes agree on {node}")),
+        Agreement::Yes { node, .. } => Finding::passed(format!("all nodes agree on {node}")),
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
             let doubts: Vec<String> = doubts.iter().map(ToString::to_string).collect();
             // The excluded nodes may have been the only voters.
             let found = if doubts.is_empty() { "there is no leader".to_owned() } else { doubts.join(", ") };
-            input.after_grace_period(found, CheckVerdict::Failed)
+            input.after_grace_period(found, Finding::failed)
         }
     }
 }
 
 /// A voter can be stopped only if all other voters are up and caught up. One unhealthy voter is tolerated if the
 /// request selects it, because it is then updated first.
-pub(super) fn quorum_margin(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn quorum_margin(input: &CheckInput<'_>) -> Finding {
     let voting: Vec<&NodeName> = input.voting().map(|m| &m.node).collect();
     if !voting.iter().any(|n| input.order.contains(*n)) {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
     let mut not_ready = Vec::new();
     for node in &voting {
         match health(input, node) {
             Health::Ready => {}
             Health::Unobserved(why) | Health::Lagging(why) if input.in_grace_period() => {
-                return CheckVerdict::Pending(why);
+                return Finding::pending(why);
             }
             Health::Unobserved(why) | Health::Lagging(why) | Health::Down(why) => not_ready.push((*node, why)),
         }
     }
     let others = voting.len().saturating_sub(1);
     match not_ready.as_slice() {
-        [] => CheckVerdict::Passed(format!(
+        [] => Finding::passed(format!(
             "{} up and caught up; {others} remain while one is stopped",
             count(voting.len(), "voter")
         )),
         [(node, _)] if input.order.contains(node) => {
             let verb = if others == 1 { "is" } else { "are" };
-            CheckVerdict::Passed(format!(
+            Finding::passed(format!(
                 "{node} is updated first; the other {} {verb} up and caught up",
                 count(others, "voter")
             ))
         }
         [(_, why)] => {
-            CheckVerdict::Failed(format!("{why} and is not selected for this update, so no other voter can be stopped"))
+            Finding::failed(format!("{why} and is not selected for this update, so no other voter can be stopped"))
         }
         several => {
             let texts: Vec<&str> = several.iter().map(|(_, why)| why.as_str()).collect();
-            CheckVerdict::Failed(texts.join(", "))
+            Finding::failed(texts.join(", "))
         }
     }
 }
 
-pub(super) fn voters_differ(input: &CheckInput<'_>) -> CheckVerdict {
-    let Some(voters) = input.voters else { return CheckVerdict::NotApplicable };
+pub(super) fn voters_differ(input: &CheckInput<'_>) -> Finding {
+    let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
     if input.members.len() < input.survey.members.len() || input.members.is_empty() {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
     let voting = input.voting().count();
-    CheckVerdict::failed_if(voting != voters.0 as usize, format!("{voting} voting members, {} configured", voters.0))
+    Finding::failed_if(voting != voters.0 as usize, format!("{voting} voting members, {} configured", voters.0))
 }
 
-pub(super) fn too_few_voters(input: &CheckInput<'_>) -> CheckVerdict {
-    let Some(voters) = input.voters else { return CheckVerdict::NotApplicable };
+pub(super) fn too_few_voters(input: &CheckInput<'_>) -> Finding {
+    let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
     let found = format!("{} voters", voters.0);
     match (voters.0 < 3, input.request.accept_downtime) {
-        (false, _) => CheckVerdict::Passed(found),
-        (true, Some(true)) => CheckVerdict::Warned(format!("{found}; the downtime is accepted by the request")),
-        (true, Some(false) | None) => CheckVerdict::Failed(found),
+        (false, _) => Finding::passed(found),
+        (true, Some(true)) => Finding::warned(format!("{found}; the downtime is accepted by the request")),
+        (true, Some(false) | None) => Finding::failed(found),
     }
 }
 
-pub(super) fn even_voters(input: &CheckInput<'_>) -> CheckVerdict {
-    let Some(voters) = input.voters else { return CheckVerdict::NotApplicable };
-    CheckVerdict::failed_if(voters.0.is_multiple_of(2), format!("{} voters", voters.0))
+pub(super) fn even_voters(input: &CheckInput<'_>) -> Finding {
+    let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
+    Finding::failed_if(voters.0.is_multiple_of(2), format!("{} voters", voters.0))
 }
 
-pub(super) fn unknown_member(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn unknown_member(input: &CheckInput<'_>) -> Finding {
     let expected: BTreeSet<_> = input.survey.members.values().map(|m| &m.address).collect();
     if let Some((name, address)) = input.observed.watch.stranger(&expected, input.now) {
-        return CheckVerdict::Failed(format!("{name} reports a live member {address} that was not discovered earlier"));
+        return Finding::failed(format!("{name} reports a live member {address} that was not discovered earlier"));
     }
-    CheckVerdict::Passed(format!("{}, no others reported", count(expected.len(), "member")))
+    Finding::passed(format!("{}, no others reported", count(expected.len(), "member")))
 }
 
-pub(super) fn missing_member(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn missing_member(input: &CheckInput<'_>) -> Finding {
     if input.survey.members.is_empty() {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
     match input.survey.absent.as_slice() {
-        [] => CheckVerdict::Passed("every configured seed and node is a member".into()),
-        absent => CheckVerdict::Failed(absent.join("; ")),
+        [] => Finding::passed("every configured seed and node is a member".into()),
+        absent => Finding::failed(absent.join("; ")),
     }
 }
 
-pub(super) fn mixed_versions(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn mixed_versions(input: &CheckInput<'_>) -> Finding {
     let mut versions: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
     for m in &input.members {
         versions.entry(m.version.as_deref()).or_default().push(m.node.as_str());
     }
     let mut distinct = versions.keys();
     match (distinct.next(), distinct.next()) {
-        (None, _) => CheckVerdict::NotApplicable,
-        (Some(Some(version)), None) => CheckVerdict::Passed((*version).to_owned()),
+        (None, _) => Finding::NOT_APPLICABLE,
+        (Some(Some(version)), None) => Finding::passed((*version).to_owned()),
         (Some(None), None) => {
-            CheckVerdict::Unknown("gossip does not include the server version (servers before 23.10)".into())
+            Finding::unknown("gossip does not include the server version (servers before 23.10)".into())
         }
         (Some(_), Some(_)) => {
-            let describe = |(version, nodes): (&Option<&str>, &Vec<&str>)| {
-                format!("{} on {}", version.unwrap_or("an unreported version"), nodes.join(", "))
+            let list = |missing: &str| {
+                let groups =
+                    versions.iter().map(|(v, nodes)| format!("{} on {}", v.unwrap_or(missing), nodes.join(", ")));
+                groups.collect::<Vec<_>>().join("; ")
             };
-            CheckVerdict::Failed(versions.iter().map(describe).collect::<Vec<_>>().join("; "))
+            Finding::failed(list("an unreported version")).digested_as(list("an untold version"))
         }
     }
 }
 
-pub(super) fn scavenge_running(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn scavenge_running(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match input.survey.scavenges.get(node.name) {
-        None => CheckVerdict::NotApplicable,
-        Some(Ok(None)) => CheckVerdict::Passed("none running".into()),
-        Some(Ok(Some(id))) => CheckVerdict::Failed(format!("scavenge {id} is running on {}", node.name)),
-        Some(Err(why)) => CheckVerdict::Unknown(why.clone()),
+        None => Finding::NOT_APPLICABLE,
+        Some(Ok(None)) => Finding::passed("none running".into()),
+        Some(Ok(Some(id))) => Finding::failed(format!("scavenge {id} is running on {}", node.name)),
+        Some(Err(why)) => Finding::unknown(why.clone()),
     }
 }
 
@@ -236,24 +241,24 @@ fn disk<'a>(input: &CheckInput<'a>, node: &NodeInput<'_>) -> Option<&'a Disk> {
     input.observed.watch.node(node.name)?.disk()
 }
 
-pub(super) fn disk_nearly_full(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
-    let Some(disk) = disk(input, node) else { return CheckVerdict::NotApplicable };
+pub(super) fn disk_nearly_full(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let Some(disk) = disk(input, node) else { return Finding::NOT_APPLICABLE };
     if disk.is_nearly_full() {
-        CheckVerdict::Failed(format!("{} has {} left on {disk}", node.name, gigabytes(disk.available)))
+        Finding::failed(format!("{} has {} left on {disk}", node.name, gigabytes(disk.available)))
     } else {
-        CheckVerdict::Passed("at least 10% free".into())
+        Finding::passed("at least 10% free".into())
     }
 }
 
-pub(super) fn disk_unknown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn disk_unknown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let responds = input.observed.watch.node(node.name).is_some_and(|track| track.own(input.now).is_some());
     match disk(input, node) {
-        Some(_) => CheckVerdict::Passed("reported in /stats".into()),
-        None if responds => CheckVerdict::Unknown(format!("{} does not report its database disk", node.name)),
-        None => CheckVerdict::NotApplicable,
+        Some(_) => Finding::passed("reported in /stats".into()),
+        None if responds => Finding::unknown(format!("{} does not report its database disk", node.name)),
+        None => Finding::NOT_APPLICABLE,
     }
 }
 
-pub(super) fn restart_policy(_: &CheckInput<'_>) -> CheckVerdict {
-    CheckVerdict::Unknown("the restart policy of the server processes cannot be checked remotely".into())
+pub(super) fn restart_policy(_: &CheckInput<'_>) -> Finding {
+    Finding::unknown("the restart policy of the server processes cannot be checked remotely".into())
 }

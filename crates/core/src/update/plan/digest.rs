@@ -1,9 +1,11 @@
 //! The plan digest, which lets `start --plan-digest` detect that a plan has changed since it was reviewed.
 
+use std::collections::BTreeMap;
+
 use sha2::{Digest, Sha256};
 
+use super::catalogue;
 use super::check::{Applies, Check};
-use super::{catalogue, released_wording};
 use crate::domain::ids::NodeName;
 use crate::update::event::{CheckOutcome, PlannedCheck, PlannedMember, UpdateRequested};
 use crate::update::spec::Operation;
@@ -14,6 +16,9 @@ const LENGTH: usize = 8;
 /// The length of the suffix of a task's digest. The suffix depends only on the operation, so that `start` can recognise
 /// another operation's digest without a survey.
 const SUFFIX_LENGTH: usize = 2;
+
+/// The digest texts of the findings that have one, by check code and node.
+pub(super) type DigestTexts = BTreeMap<(String, Option<NodeName>), String>;
 
 /// The operation and its arguments, as hashed. Resize and restart keep their released names.
 fn describe(operation: &Operation) -> String {
@@ -46,6 +51,7 @@ pub(super) fn digest(
     members: &[PlannedMember],
     order: &[NodeName],
     checks: &[PlannedCheck],
+    texts: &DigestTexts,
 ) -> String {
     let mut hash = Sha256::new();
     hash.update(format!("{}\n", describe(operation)));
@@ -62,7 +68,8 @@ pub(super) fn digest(
     for n in order {
         hash.update(format!("{n}\n"));
     }
-    // `plan` may not know what a command restarts, and must still compute the worker's digest.
+    // `plan` may not know what a command restarts, and must still compute the worker's digest. For a command, only the
+    // checks that apply to every operation are therefore hashed.
     let is_command = matches!(operation, Operation::Run(_));
     let is_digested = |check: &Check| check.digested && (!is_command || check.applies == Applies::Always);
     let is_hashed_failure = |c: &&PlannedCheck| {
@@ -70,7 +77,8 @@ pub(super) fn digest(
     };
     for c in checks.iter().filter(is_hashed_failure) {
         let node = c.node.as_ref().map_or("-", NodeName::as_str);
-        hash.update(format!("{} {node} {}\n", c.code, released_wording::restore(&c.code, &c.found)));
+        let text = texts.get(&(c.code.clone(), c.node.clone())).unwrap_or(&c.found);
+        hash.update(format!("{} {node} {text}\n", c.code));
     }
     let suffix = suffix(operation);
     hex(hash.finalize(), LENGTH - suffix.len() / 2) + &suffix

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::check::{CheckInput, CheckVerdict};
+use super::check::CheckInput;
+use super::finding::Finding;
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::UpdatePlanned;
@@ -46,20 +47,20 @@ pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
     minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
 }
 
-pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> Finding {
     let operation = input.spec.operation();
     let kind = operation.task_name().map_or_else(|| "update".to_owned(), |task| format!("`{task}` update"));
     let past = match &input.survey.past {
-        Err(why) => return CheckVerdict::Unknown(why.clone()),
+        Err(why) => return Finding::unknown(why.clone()),
         Ok(past) if past.is_empty() => {
-            return CheckVerdict::Unknown(format!("no previous {kind} of this cluster in the event store"));
+            return Finding::unknown(format!("no previous {kind} of this cluster in the event store"));
         }
         Ok(past) => past,
     };
     let predicted = exposure(input.survey, &input.order);
     let all: f64 = predicted.values().sum();
     let longest = predicted.values().copied().fold(0.0, f64::max);
-    CheckVerdict::Passed(format!(
+    Finding::passed(format!(
         "{ESTIMATE_PREFIX}{:.1} minutes in total, at most {:.1} at a time, based on {}",
         all / 60.0,
         longest / 60.0,

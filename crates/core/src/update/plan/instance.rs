@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::SignedDuration;
 
-use super::check::{CheckInput, CheckVerdict, NodeInput, not_reported};
+use super::check::{CheckInput, NodeInput};
+use super::finding::{CheckVerdict, Finding, not_reported};
 use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::update::spec::Operation;
@@ -16,37 +17,36 @@ const IMMINENT_EVENT: SignedDuration = SignedDuration::from_hours(24);
 /// An update of a single node stops and starts its instance within this time.
 const MOVES_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
-pub(super) fn instance_state(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn instance_state(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let found = format!("{node} is {}", node.instance.state);
     let needs_it_running = matches!(input.spec.operation(), Operation::Reboot | Operation::Scavenge(_));
     match node.instance.state {
-        InstanceState::Stopped | InstanceState::Stopping if needs_it_running => CheckVerdict::Failed(found),
-        InstanceState::Running => CheckVerdict::Passed("running".into()),
+        InstanceState::Stopped | InstanceState::Stopping if needs_it_running => Finding::failed(found),
+        InstanceState::Running => Finding::passed("running".into()),
         // Only a warning, because a node that is down is updated first.
-        InstanceState::Stopped | InstanceState::Pending | InstanceState::Stopping => CheckVerdict::Warned(found),
-        InstanceState::ShuttingDown | InstanceState::Terminated | InstanceState::Unrecognized => {
-            CheckVerdict::Failed(found)
-        }
+        InstanceState::Stopped | InstanceState::Pending | InstanceState::Stopping => Finding::warned(found),
+        InstanceState::ShuttingDown | InstanceState::Terminated | InstanceState::Unrecognized => Finding::failed(found),
     }
 }
 
-pub(super) fn instance_store_root(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn instance_store_root(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match node.instance.root_device.as_deref() {
         None => not_reported(format!("the root device type of {}", node.instance.id)),
-        Some("instance-store") => CheckVerdict::Failed(format!("{node} has an instance-store root")),
-        Some(other) => CheckVerdict::Passed(other.to_owned()),
+        Some("instance-store") => Finding::failed(format!("{node} has an instance-store root")),
+        Some(other) => Finding::passed(other.to_owned()),
     }
 }
 
-pub(super) fn instance_store_data(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn instance_store_data(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     match input.current_type(node.instance).and_then(|t| t.details.instance_storage) {
         None => not_reported(format!("whether {present} has instance store volumes")),
-        Some(false) => CheckVerdict::Passed("none".into()),
-        Some(true) => CheckVerdict::Failed(format!(
+        Some(false) => Finding::passed("none".into()),
+        Some(true) => Finding::failed(format!(
             "{present} of {} has instance store volumes, which are empty after a stop",
             node.name
-        )),
+        ))
+        .digested_as(format!("{present} of {} has disks of its own, which are empty after a stop", node.name)),
     }
 }
 
@@ -54,41 +54,39 @@ fn attribute<T>(
     input: &CheckInput<'_>,
     node: &NodeInput<'_>,
     pick: fn(&Attributes) -> &Ec2Answer<T>,
-    judge: impl FnOnce(&T) -> CheckVerdict,
-) -> CheckVerdict {
+    judge: impl FnOnce(&T) -> Finding,
+) -> Finding {
     let attributes = input.survey.inspection.attributes.get(&node.instance.id);
     input.with_response(attributes.map(pick), &format!("{} was", node.instance.id), judge)
 }
 
-pub(super) fn stop_protection(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn stop_protection(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let judge = |protected: &bool| {
-        CheckVerdict::unless(protected.then(|| format!("{node} has stop protection enabled")), "off")
+        Finding::unless(protected.then(|| format!("{node} has stop protection enabled")), "off")
+            .digested_as(format!("{node} is protected"))
     };
     attribute(input, node, |a| &a.stop_protected, judge)
 }
 
-pub(super) fn terminate_on_shutdown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn terminate_on_shutdown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let judge = |behavior: &String| {
-        CheckVerdict::unless((behavior != "stop").then(|| format!("{node} is set to {behavior}")), behavior)
+        Finding::unless((behavior != "stop").then(|| format!("{node} is set to {behavior}")), behavior)
     };
     attribute(input, node, |a| &a.shutdown_behavior, judge)
 }
 
-pub(super) fn spot_instance(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn spot_instance(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let lifecycle = node.instance.lifecycle.as_deref().unwrap_or("on-demand");
-    CheckVerdict::unless((lifecycle == "spot").then(|| format!("{node} is a Spot instance")), lifecycle)
+    Finding::unless((lifecycle == "spot").then(|| format!("{node} is a Spot instance")), lifecycle)
 }
 
-pub(super) fn hibernation(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn hibernation(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let found = node.instance.hibernation.then(|| format!("{node} has hibernation configured"));
-    CheckVerdict::unless(found, "not configured")
+    Finding::unless(found, "not configured")
 }
 
-pub(super) fn auto_scaling_group(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
-    CheckVerdict::unless(
-        node.instance.auto_scaling_group.as_ref().map(|group| format!("{node} belongs to {group}")),
-        "none",
-    )
+pub(super) fn auto_scaling_group(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    Finding::unless(node.instance.auto_scaling_group.as_ref().map(|group| format!("{node} belongs to {group}")), "none")
 }
 
 /// Prefixes of the tag keys that cluster managers put on their instances.
@@ -104,12 +102,14 @@ const MANAGER_TAGS: [(&str, &str); 9] = [
     ("spotinst:", "Spot by Flexera"),
 ];
 
-pub(super) fn cluster_manager(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn cluster_manager(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let manager = |key: &String| MANAGER_TAGS.iter().find(|(start, _)| key.starts_with(start)).map(|(_, by)| *by);
     let mut tags = node.instance.details.tags.keys();
-    let found =
-        tags.find_map(|key| Some(format!("{node} is managed by {}, according to its tag {key}", manager(key)?)));
-    CheckVerdict::unless(found, "no matching tag")
+    match tags.find_map(|key| Some((key, manager(key)?))) {
+        Some((key, manager)) => Finding::failed(format!("{node} is managed by {manager}, according to its tag {key}"))
+            .digested_as(format!("{node} is managed by {manager}, as its tag {key} says")),
+        None => Finding::passed("no matching tag".into()),
+    }
 }
 
 /// The latest expected end of the update. `None` if a maintenance window or approval gate can delay it indefinitely.
@@ -125,76 +125,80 @@ fn latest_end(input: &CheckInput<'_>) -> Option<jiff::Timestamp> {
 }
 
 /// Checks every member, because an event on another voter while the current node is down also costs the quorum.
-pub(super) fn scheduled_event(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn scheduled_event(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let is_alone = node.to_be_done && input.order.len() == 1;
     let judge = |e: &ScheduledEvent| {
-        let when = e.not_before.map_or("at an unspecified time".into(), |at| format!("not before {at}"));
-        let skipped = if node.to_be_done { "" } else { "; this node is not being updated" };
-        let found = format!("{node}: {} {when}{skipped}", e.code);
-        match (e.not_before, latest_end(input)) {
-            (Some(at), Some(until)) if at > until => CheckVerdict::Warned(found),
+        let describe = |undated: &str, skipped: &str| {
+            let when = e.not_before.map_or(undated.into(), |at| format!("not before {at}"));
+            format!("{node}: {} {when}{}", e.code, if node.to_be_done { "" } else { skipped })
+        };
+        let found = describe("at an unspecified time", "; this node is not being updated");
+        let finding = match (e.not_before, latest_end(input)) {
+            (Some(at), Some(until)) if at > until => Finding::warned(found),
             // The stop and start move the instance to another host before the event, and no other node is affected.
             (Some(at), Some(_)) if is_alone && at.duration_since(input.observed.wall) > MOVES_WITHIN => {
-                CheckVerdict::Warned(found)
+                Finding::warned(found)
             }
-            (Some(_) | None, _) => CheckVerdict::Failed(found),
-        }
+            (Some(_) | None, _) => Finding::failed(found),
+        };
+        finding.digested_as(describe("at a time not told", ", to which nothing is to be done"))
     };
     input.with_response(input.survey.inspection.events.as_ref(), &format!("{} was", node.instance.id), |events| {
         let live = events.get(&node.instance.id).into_iter().flatten().filter(|e| !e.is_over()).map(judge);
-        CheckVerdict::worst(live.chain([CheckVerdict::Passed("none".into())]))
+        Finding::worst(live.chain([Finding::passed("none".into())]))
     })
 }
 
-pub(super) fn fence(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn fence(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     if !input.observed.policy.fence {
-        return CheckVerdict::NotApplicable;
+        return Finding::NOT_APPLICABLE;
     }
     let other_update = node.instance.fence().filter(|_| node.instance.fenced_by_another(input.observed.update));
-    CheckVerdict::unless(other_update.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")), "none")
+    Finding::unless(other_update.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")), "none")
 }
 
-pub(super) fn hold_tag(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn hold_tag(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let (name, id) = (node.name, &node.instance.id);
     let stays = "so it will stay stopped for ten minutes, or until you remove the tag";
     let found = node.instance.is_held().then(|| format!("{name} ({id}) has the tag {HOLD_TAG}, {stays}"));
-    CheckVerdict::unless(found, "none")
+    Finding::unless(found, "none")
 }
 
-pub(super) fn placement_group(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn placement_group(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let group = node.instance.details.placement_group.as_ref();
-    CheckVerdict::unless(group.map(|group| format!("{node} is in {group}")), "none")
+    Finding::unless(group.map(|group| format!("{node} is in {group}")), "none")
 }
 
-pub(super) fn dedicated_host(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn dedicated_host(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match node.instance.details.tenancy.as_deref() {
-        Some("host") => CheckVerdict::Failed(format!("{node} runs on a dedicated host")),
-        Some(other) => CheckVerdict::Passed(other.to_owned()),
+        Some("host") => Finding::failed(format!("{node} runs on a dedicated host")),
+        Some(other) => Finding::passed(other.to_owned()),
         None => not_reported(format!("the tenancy of {}", node.instance.id)),
     }
 }
 
-pub(super) fn capacity_not_held(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn capacity_not_held(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let failed = [placement_group(input, node), dedicated_host(input, node)].into_iter();
-    let found = failed.filter(|verdict| matches!(verdict, CheckVerdict::Failed(_)));
-    CheckVerdict::worst(found.chain([CheckVerdict::Passed("no placement group and no dedicated host".into())]))
+    let found = failed.filter(|finding| matches!(finding.verdict, CheckVerdict::Failed(_)));
+    Finding::worst(found.chain([Finding::passed("no placement group and no dedicated host".into())]))
 }
 
-pub(super) fn capacity_reservation(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn capacity_reservation(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let target = node.instance.details.capacity_reservation.as_ref();
-    CheckVerdict::unless(target.map(|target| format!("{node} is bound to {target}")), "none")
+    Finding::unless(target.map(|target| format!("{node} is bound to {target}")), "none")
 }
 
 /// Only T2 instances lose their CPU credits at a stop. T3 and later keep them for a week.
-pub(super) fn credits_lost(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn credits_lost(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     let loses = present.as_str().starts_with("t2.");
     let found = loses.then(|| format!("{} is {present}: a stop discards its accrued CPU credits", node.name));
-    CheckVerdict::unless(found, "not a T2 instance")
+    Finding::unless(found, "not a T2 instance")
+        .digested_as(format!("{} is {present}: a stop takes the credits that it has earned", node.name))
 }
 
 /// A type change resets the CPU options to the new type's defaults, and so does a rollback.
-pub(super) fn cpu_options(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn cpu_options(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     let details = &node.instance.details;
     let usual = input.current_type(node.instance).map(|t| &t.details);
@@ -202,18 +206,16 @@ pub(super) fn cpu_options(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Check
     let threads = details.threads_per_core.zip(usual.and_then(|t| t.threads_per_core));
     match (cores, threads) {
         (Some((cores, usual_cores)), Some((threads, usual_threads))) => {
-            let found = format!(
-                "{} has {cores} cores with {threads} threads each, {present} defaults to {usual_cores} with \
-                 {usual_threads}",
-                node.name
-            );
-            CheckVerdict::failed_if((cores, threads) != (usual_cores, usual_threads), found)
+            let actual = format!("{} has {cores} cores with {threads} threads each", node.name);
+            let found = format!("{actual}, {present} defaults to {usual_cores} with {usual_threads}");
+            Finding::failed_if((cores, threads) != (usual_cores, usual_threads), found)
+                .digested_as(format!("{actual}, {present} by itself {usual_cores} with {usual_threads}"))
         }
         (None, _) | (_, None) => not_reported(format!("the CPU cores of {} and {present}", node.instance.id)),
     }
 }
 
-pub(super) fn encrypted_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn encrypted_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     input.volumes_of(node, |volumes| {
         let mut keys: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for v in volumes {
@@ -222,13 +224,9 @@ pub(super) fn encrypted_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) ->
             }
         }
         if keys.is_empty() {
-            return CheckVerdict::Passed("no encrypted volume".into());
+            return Finding::passed("no encrypted volume".into());
         }
         let by_key = keys.iter().map(|(key, volumes)| format!("{} with {key}", volumes.join(" and ")));
-        CheckVerdict::Unknown(format!(
-            "volumes of {} are encrypted: {}",
-            node.name,
-            by_key.collect::<Vec<_>>().join(", ")
-        ))
+        Finding::unknown(format!("volumes of {} are encrypted: {}", node.name, by_key.collect::<Vec<_>>().join(", ")))
     })
 }

@@ -1,46 +1,49 @@
 //! Preflight checks of the target types: whether each instance will start with them and perform as well as before.
 
-use super::check::{CheckInput, CheckVerdict, NodeInput, not_reported};
+use super::check::{CheckInput, NodeInput};
+use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::Volume;
 use crate::domain::instance::{TypeDetails, TypeInfo, UEFI_PREFERRED};
 
-pub(super) fn unknown_type(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn unknown_type(input: &CheckInput<'_>) -> Finding {
     let (known, unknown): (Vec<_>, Vec<_>) = input.survey.types.iter().partition(|(_, info)| info.is_some());
     let names =
         |of: &[(&InstanceType, &Option<TypeInfo>)]| of.iter().map(|(t, _)| t.as_str()).collect::<Vec<_>>().join(", ");
     match (known.is_empty(), unknown.is_empty()) {
-        (true, true) => CheckVerdict::NotApplicable,
-        (_, false) => CheckVerdict::Failed(format!("EC2 has no instance type {} in this region", names(&unknown))),
-        (false, true) => CheckVerdict::Passed(names(&known)),
+        (true, true) => Finding::NOT_APPLICABLE,
+        (_, false) => Finding::failed(format!("EC2 has no instance type {} in this region", names(&unknown))),
+        (false, true) => Finding::passed(names(&known)),
     }
 }
 
 /// Whether a type is offered in the zone of a node.
-fn offered(node: &NodeInput<'_>, t: &TypeInfo) -> CheckVerdict {
+fn offered(node: &NodeInput<'_>, t: &TypeInfo) -> Finding {
     let Some(zone) = &node.instance.zone else {
         return not_reported(format!("the Availability Zone of {}", node.name));
     };
     if t.zones.is_empty() {
         not_reported(format!("where {} is offered", t.instance_type))
     } else if t.zones.contains(zone) {
-        CheckVerdict::Passed(format!("{} in {zone}", t.instance_type))
+        Finding::passed(format!("{} in {zone}", t.instance_type))
     } else {
-        CheckVerdict::Failed(format!("{} is not offered in {zone}, where {} runs", t.instance_type, node.name))
+        Finding::failed(format!("{} is not offered in {zone}, where {} runs", t.instance_type, node.name))
+            .digested_as(format!("{} is not offered in {zone}, where {} is", t.instance_type, node.name))
     }
 }
 
-pub(super) fn not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     node.each_type(input, |t| offered(node, t))
 }
 
 /// The current type must still be offered: it is the last fallback of a resize, and the only type of a restart.
-pub(super) fn current_not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn current_not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     match input.current_type_response(node.instance) {
-        None => CheckVerdict::Unknown(format!("{present} of {} was not queried", node.name)),
+        None => Finding::unknown(format!("{present} of {} was not queried", node.name)),
         Some(Err(error)) => input.unanswered(error),
-        Some(Ok(None)) => CheckVerdict::Failed(format!("EC2 no longer offers {present}, which {} uses", node.name)),
+        Some(Ok(None)) => Finding::failed(format!("EC2 no longer offers {present}, which {} uses", node.name))
+            .digested_as(format!("EC2 offers no {present} any more, which {} has", node.name)),
         Some(Ok(Some(t))) => offered(node, t),
     }
 }
@@ -52,60 +55,59 @@ fn must_support(
     what: &str,
     has: Option<&str>,
     supported: impl Fn(&TypeInfo) -> &[String],
-) -> CheckVerdict {
+) -> Finding {
     node.each_type(input, |t| {
         let list = supported(t);
         match has {
             _ if list.is_empty() => not_reported(format!("the {what} of {}", t.instance_type)),
             None => not_reported(format!("the {what} of {}", node.instance.id)),
-            Some(has) if list.iter().any(|s| s == has) => CheckVerdict::Passed(has.to_owned()),
-            Some(has) => {
-                CheckVerdict::Failed(format!("{} is {}, {} is {has}", t.instance_type, list.join("/"), node.name))
-            }
+            Some(has) if list.iter().any(|s| s == has) => Finding::passed(has.to_owned()),
+            Some(has) => Finding::failed(format!("{} is {}, {} is {has}", t.instance_type, list.join("/"), node.name)),
         }
     })
 }
 
-pub(super) fn architecture(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn architecture(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     must_support(input, node, "architecture", node.instance.architecture.as_deref(), |t| &t.architectures)
 }
 
-pub(super) fn virtualization(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn virtualization(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     must_support(input, node, "virtualization", node.instance.details.virtualization.as_deref(), |t| {
         &t.details.virtualization
     })
 }
 
-pub(super) fn boot_mode(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn boot_mode(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let mode = node.instance.details.boot_mode.as_deref();
     // A `uefi-preferred` image boots in either mode. Without a boot mode, the architecture's default applies.
     if mode == Some(UEFI_PREFERRED) {
-        return node.each_type(input, |_| CheckVerdict::Passed(UEFI_PREFERRED.into()));
+        return node.each_type(input, |_| Finding::passed(UEFI_PREFERRED.into()));
     }
     let arm = node.instance.architecture.as_deref() == Some("arm64");
     let mode = mode.or(Some(if arm { "uefi" } else { "legacy-bios" }));
     must_support(input, node, "boot modes", mode, |t| &t.details.boot_modes)
 }
 
-pub(super) fn ena(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn ena(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     node.each_type(input, |t| match (t.details.ena.as_deref(), node.instance.details.ena) {
         (None, _) => not_reported(format!("whether {} requires ENA", t.instance_type)),
-        (Some("required"), Some(true)) => CheckVerdict::Passed("enabled".into()),
+        (Some("required"), Some(true)) => Finding::passed("enabled".into()),
         (Some("required"), Some(false)) => {
-            CheckVerdict::Failed(format!("{} requires ENA, but {node} does not have it enabled", t.instance_type))
+            Finding::failed(format!("{} requires ENA, but {node} does not have it enabled", t.instance_type))
+                .digested_as(format!("{} needs ENA, {node} has it not", t.instance_type))
         }
         (Some("required"), None) => not_reported(format!("whether ENA is enabled for {}", node.instance.id)),
-        (Some(_), _) => CheckVerdict::Passed(format!("not required by {}", t.instance_type)),
+        (Some(_), _) => Finding::passed(format!("not required by {}", t.instance_type)),
     })
 }
 
-pub(super) fn ebs_optimized(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn ebs_optimized(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     node.each_type(input, |t| match (node.instance.details.ebs_optimized, t.details.ebs_optimized.as_deref()) {
-        (Some(false), _) => CheckVerdict::Passed("not set".into()),
+        (Some(false), _) => Finding::passed("not set".into()),
         (Some(true), Some("unsupported")) => {
-            CheckVerdict::Failed(format!("{node} is set to be EBS-optimized, {} does not support it", t.instance_type))
+            Finding::failed(format!("{node} is set to be EBS-optimized, {} does not support it", t.instance_type))
         }
-        (_, Some(support)) if support != "unsupported" => CheckVerdict::Passed(support.to_owned()),
+        (_, Some(support)) if support != "unsupported" => Finding::passed(support.to_owned()),
         (Some(true) | None, _) => not_reported(format!(
             "whether {} is set to be EBS-optimized, or whether {} supports it",
             node.instance.id, t.instance_type
@@ -120,22 +122,27 @@ fn device_naming(t: &TypeInfo) -> Option<&str> {
 }
 
 /// Device names change with the hypervisor, and when instance store volumes are added or removed.
-pub(super) fn hypervisor(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn hypervisor(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = input.current_type(node.instance);
     node.each_type(input, |t| {
         let types = format!("{} and {}", node.instance.instance_type, t.instance_type);
         let instance_store = |t: &TypeInfo| t.details.instance_storage;
         match (present.and_then(device_naming), device_naming(t)) {
-            (Some(from), Some(to)) if from != to => CheckVerdict::Failed(format!(
+            (Some(from), Some(to)) if from != to => Finding::failed(format!(
                 "{types} name disks as {from} and {to}: the device names on {} will change",
                 node.name
-            )),
+            ))
+            .digested_as(format!("{types} name disks as {from} and {to}: those of {} change their names", node.name)),
             (Some(_), Some(to)) => match (present.and_then(instance_store), instance_store(t)) {
-                (Some(before), Some(after)) if before != after => CheckVerdict::Failed(format!(
+                (Some(before), Some(after)) if before != after => Finding::failed(format!(
                     "one of {types} has instance store volumes: the device names on {} may change",
                     node.name
+                ))
+                .digested_as(format!(
+                    "one of {types} has disks of its own: names of those of {} may change",
+                    node.name
                 )),
-                (Some(_), Some(_)) => CheckVerdict::Passed(to.to_owned()),
+                (Some(_), Some(_)) => Finding::passed(to.to_owned()),
                 (None, _) | (_, None) => not_reported(format!("which of {types} has instance store volumes")),
             },
             (None, _) | (_, None) => not_reported(format!("the hypervisors of {types}")),
@@ -145,16 +152,16 @@ pub(super) fn hypervisor(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckV
 
 /// NVMe assigns device names in the order in which devices respond, at every boot. If the current type already uses
 /// NVMe, earlier boots have shown that the mounts tolerate this.
-pub(super) fn disk_names(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn disk_names(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let disks = node.instance.details.volumes.len();
     let present = input.current_type(node.instance);
     let judge = |t: &TypeInfo| match (device_naming(t), present.and_then(device_naming)) {
-        _ if disks < 2 => CheckVerdict::Passed("single volume".into()),
-        (Some("xen"), _) => CheckVerdict::Passed("names follow the attachments".into()),
+        _ if disks < 2 => Finding::passed("single volume".into()),
+        (Some("xen"), _) => Finding::passed("names follow the attachments".into()),
         (Some(as_nvme), Some(now)) if as_nvme == now => {
-            CheckVerdict::Passed("names can already swap at any boot; mount volumes by UUID or label".into())
+            Finding::passed("names can already swap at any boot; mount volumes by UUID or label".into())
         }
-        (Some(_), _) => CheckVerdict::Unknown(format!(
+        (Some(_), _) => Finding::unknown(format!(
             "{} has {disks} volumes whose device names may swap at any boot after the update; their mounts cannot \
              be checked remotely",
             node.name
@@ -168,23 +175,24 @@ pub(super) fn disk_names(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckV
 }
 
 /// Checks an attachment limit of a type. `what` names the limit, and `has` is the node's count and its unit.
-fn within_limit(node: &NodeInput<'_>, t: &TypeInfo, limit: Option<u32>, what: &str, has: (u32, &str)) -> CheckVerdict {
+fn within_limit(node: &NodeInput<'_>, t: &TypeInfo, limit: Option<u32>, what: &str, has: (u32, &str)) -> Finding {
     let (has, attached) = has;
     match limit {
         None => not_reported(format!("how many {what} {} supports", t.instance_type)),
         Some(limit) => {
             let found = || format!("{} has {has} {attached}, but {} supports {limit}", node.name, t.instance_type);
-            CheckVerdict::unless((has > limit).then(found), &format!("{has} of {limit}"))
+            Finding::unless((has > limit).then(found), &format!("{has} of {limit}"))
+                .digested_as(format!("{} has {has} {attached}, {} takes {limit}", node.name, t.instance_type))
         }
     }
 }
 
-pub(super) fn too_many_interfaces(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn too_many_interfaces(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let has = (node.instance.details.interfaces, "network interfaces");
     node.each_type(input, |t| within_limit(node, t, t.details.max_interfaces, "interfaces", has))
 }
 
-pub(super) fn too_many_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn too_many_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let details = &node.instance.details;
     let volumes = u32::try_from(details.volumes.len()).unwrap_or(u32::MAX);
     node.each_type(input, |t| {
@@ -194,12 +202,12 @@ pub(super) fn too_many_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> 
     })
 }
 
-pub(super) fn ebs_iops(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn ebs_iops(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     input.volumes_of(node, |volumes| {
         let sum = |of: fn(&Volume) -> Option<u32>| volumes.iter().filter_map(|v| of(v)).fold(0, u32::saturating_add);
         let (iops, throughput) = (sum(|v| v.iops), sum(|v| v.throughput));
         node.each_type(input, |t| {
-            CheckVerdict::worst([
+            Finding::worst([
                 sustained(input, node, t, "IOPS", iops, |t| t.baseline_iops),
                 sustained(input, node, t, "MB/s", throughput, |t| t.baseline_throughput),
             ])
@@ -215,38 +223,39 @@ fn sustained(
     unit: &str,
     provisioned: u32,
     of: fn(&TypeDetails) -> Option<u32>,
-) -> CheckVerdict {
+) -> Finding {
     let present = &node.instance.instance_type;
     let unknown = |t: &InstanceType| not_reported(format!("how many {unit} {t} sustains"));
     match (of(&t.details), input.current_type(node.instance).and_then(|p| of(&p.details))) {
-        _ if provisioned == 0 => CheckVerdict::Passed(format!("no {unit} are provisioned")),
+        _ if provisioned == 0 => Finding::passed(format!("no {unit} are provisioned")),
         (None, _) => unknown(&t.instance_type),
-        (Some(after), _) if after >= provisioned => CheckVerdict::Passed(format!("{provisioned} of {after} {unit}")),
+        (Some(after), _) if after >= provisioned => Finding::passed(format!("{provisioned} of {after} {unit}")),
         (Some(_), None) => unknown(present),
         (Some(after), Some(before)) => {
             let found = format!(
                 "the volumes of {} are provisioned with {provisioned} {unit}, {present} sustains {before}, {} {after}",
                 node.name, t.instance_type
             );
-            CheckVerdict::failed_if(after < before, found)
+            Finding::failed_if(after < before, found)
         }
     }
 }
 
-pub(super) fn burstable(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn burstable(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     node.each_type(input, |t| match t.details.burstable {
         None => not_reported(format!("whether {} is burstable", t.instance_type)),
-        Some(true) => CheckVerdict::Failed(format!("{} is burstable and depends on CPU credits", t.instance_type)),
-        Some(false) => CheckVerdict::Passed("fixed performance".into()),
+        Some(true) => Finding::failed(format!("{} is burstable and depends on CPU credits", t.instance_type))
+            .digested_as(format!("{} earns and spends processor credits", t.instance_type)),
+        Some(false) => Finding::passed("fixed performance".into()),
     })
 }
 
-pub(super) fn memory_shrinks(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn memory_shrinks(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let before = input.current_type(node.instance).and_then(|t| t.details.memory_mib);
     node.each_type(input, |t| match (before, t.details.memory_mib) {
         (Some(before), Some(after)) => {
             let found = format!("{before} MiB to {after} MiB");
-            CheckVerdict::failed_if(after < before, found)
+            Finding::failed_if(after < before, found)
         }
         (None, _) | (_, None) => {
             not_reported(format!("the memory of {} and {}", node.instance.instance_type, t.instance_type))

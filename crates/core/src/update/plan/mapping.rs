@@ -1,46 +1,45 @@
 //! Preflight checks of the mapping of nodes to instances, and of whether a node keeps its address after a stop.
 
-use super::check::{CheckInput, CheckVerdict, NodeInput};
+use super::check::{CheckInput, NodeInput};
+use super::finding::Finding;
 
-pub(super) fn own_machine(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn own_machine(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match node.member.is_own_machine {
-        Some(true) => CheckVerdict::Failed(format!(
-            "{} runs on {}, the same instance as this worker",
-            node.name, node.instance.id
-        )),
-        Some(false) => CheckVerdict::Passed("a different instance".into()),
-        None => CheckVerdict::Unknown(format!(
+        Some(true) => {
+            Finding::failed(format!("{} runs on {}, the same instance as this worker", node.name, node.instance.id))
+        }
+        Some(false) => Finding::passed("a different instance".into()),
+        None => Finding::unknown(format!(
             "this worker runs on EC2, and it is unknown whether it runs on {node}; set `worker --own-instance`"
         )),
     }
 }
 
 /// A stop releases a public IP address unless it is an Elastic IP. A node that advertises it becomes unreachable.
-pub(super) fn public_address(_: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn public_address(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let host = &node.member.address.host;
     match node.instance.details.public_ip {
-        None => CheckVerdict::Passed("no public address".into()),
-        Some(ip) if node.instance.details.elastic_ip => CheckVerdict::Passed(format!("{ip} is an Elastic IP")),
+        None => Finding::passed("no public address".into()),
+        Some(ip) if node.instance.details.elastic_ip => Finding::passed(format!("{ip} is an Elastic IP")),
         // Inside the VPC the name resolves to the private address, so the name itself is compared.
         Some(ip) if node.instance.details.public_dns.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(host)) => {
-            CheckVerdict::Failed(format!(
-                "{} gossips {host}, the name of the public address {ip}: a stop releases both",
-                node.name
-            ))
+            let gossips = format!("{} gossips {host}, the name of the public address {ip}", node.name);
+            Finding::failed(format!("{gossips}: a stop releases both"))
+                .digested_as(format!("{gossips}: a stop takes both away"))
         }
-        Some(ip) if node.member.resolved.is_empty() => CheckVerdict::Unknown(format!(
+        Some(ip) if node.member.resolved.is_empty() => Finding::unknown(format!(
             "{} has the public address {ip}, and {host} cannot be resolved from here",
             node.name
         )),
         Some(ip) => {
             if node.member.resolved.contains(&ip) {
-                CheckVerdict::Failed(format!(
-                    "{} gossips {host}, the public address {ip} that a stop releases",
-                    node.name
-                ))
+                let gossips = format!("{} gossips {host}, the public address {ip}", node.name);
+                Finding::failed(format!("{gossips} that a stop releases"))
+                    .digested_as(format!("{gossips} that a stop takes away"))
             } else {
                 // Gossip is unaffected, but clients may use the public address.
-                CheckVerdict::Warned(format!("a stop releases the public address {ip} of {}", node.name))
+                Finding::warned(format!("a stop releases the public address {ip} of {}", node.name))
+                    .digested_as(format!("a stop takes the public address {ip} away from {}", node.name))
             }
         }
     }

@@ -8,8 +8,9 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::{PlannedMember, Role, UpdateRequested};
-use crate::update::limits::{RESTART_REST, SILENT_FOR};
+use crate::update::limits::SILENT_FOR;
 use crate::update::observed::Observed;
+use crate::update::safety::recent_external_restart;
 
 /// A role's position in the update order. Replicas come first because they cannot endanger the quorum. The leader comes
 /// last because it costs an election.
@@ -35,12 +36,11 @@ impl Standing {
         let Some(track) = watch.node(node) else {
             return Self { role, level: Err(NotCaughtUp::Silent), restarted: false, is_down: false };
         };
-        let recently_started = track.runs_for(now).is_some_and(|age| age < RESTART_REST);
         Self {
             role,
             level: level(track, watch.samples(), max_delay, now),
-            // Leaders are excluded: one that restarted no longer leads, and one elected since still costs an election.
-            restarted: role == Role::Follower && recently_started && !track.is_begun_by_the_update(),
+            // The leader does not move up in the order after a restart, because updating it still costs an election.
+            restarted: role == Role::Follower && recent_external_restart(track, now).is_some(),
             is_down: watch.polls_failed_for(node, now) >= SILENT_FOR,
         }
     }
@@ -54,7 +54,7 @@ impl Standing {
 
     /// Nodes are updated in ascending order of this key, then by name.
     pub fn sort_key(&self) -> (bool, bool, u8, bool) {
-        // A replica that is down would block the other replicas.
+        // Within a role, nodes that are down come first, because a replica that is down would block the other replicas.
         (!self.is_ill(), !self.is_ill() && !self.restarted, rank(self.role), !self.is_down)
     }
 }

@@ -3,7 +3,8 @@
 //! worker then never stops that instance.
 
 use super::catalogue::CATALOGUE;
-use super::check::{CheckInput, CheckVerdict, Evaluation, NodeInput};
+use super::check::{CheckInput, Evaluation, NodeInput};
+use super::finding::{CheckVerdict, Finding};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Severity, UpdatePlanned};
 
@@ -11,19 +12,19 @@ pub(super) const STOP_UNSAFE: &str = "recoveryStopUnsafe";
 
 /// Runs the checks that would refuse a restart but do not apply to this operation. Waivers are ignored, and an unknown
 /// result counts as unsafe.
-pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> CheckVerdict {
+pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let skipped = CATALOGUE.iter().filter(|check| check.severity == Severity::Refuse && !check.applies.to(input.spec));
-    let mut verdicts = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
+    let mut findings = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
         Evaluation::Node(find) => Some(find(input, node)),
         Evaluation::Cluster(find) => Some(find(input)),
         Evaluation::Changed(_) | Evaluation::Member(_) | Evaluation::Survey | Evaluation::External => None,
     });
-    let first = verdicts.find_map(|verdict| match verdict {
-        CheckVerdict::Failed(found) => Some(CheckVerdict::Failed(found)),
-        CheckVerdict::Unknown(why) | CheckVerdict::Pending(why) => Some(CheckVerdict::Unknown(why)),
+    let first = findings.find_map(|finding| match finding.verdict {
+        CheckVerdict::Failed(found) => Some(Finding::failed(found)),
+        CheckVerdict::Unknown(why) | CheckVerdict::Pending(why) => Some(Finding::unknown(why)),
         CheckVerdict::NotApplicable | CheckVerdict::Passed(_) | CheckVerdict::Warned(_) => None,
     });
-    first.unwrap_or_else(|| CheckVerdict::Passed("can be stopped and started".into()))
+    first.unwrap_or_else(|| Finding::passed("can be stopped and started".into()))
 }
 
 /// Whether the plan allows the node's instance to be stopped.

@@ -1,7 +1,8 @@
 //! Validation of a request, independent of the cluster's state.
 
 use super::catalogue::reason;
-use super::check::{CheckInput, CheckVerdict};
+use super::check::CheckInput;
+use super::finding::Finding;
 use crate::update::event::*;
 use crate::update::spec::Operation;
 use crate::update::window;
@@ -37,15 +38,15 @@ pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec
     reasons
 }
 
-pub(super) fn command_not_checked(input: &CheckInput<'_>) -> CheckVerdict {
+pub(super) fn command_not_checked(input: &CheckInput<'_>) -> Finding {
     match input.spec.operation() {
-        Operation::Run(run) if input.spec.is_unchecked() => CheckVerdict::Unknown(format!(
+        Operation::Run(run) if input.spec.is_unchecked() => Finding::unknown(format!(
             "command `{}` and its arguments could not be checked, because this configuration has no [commands]; it is planned as if it restarts the machine",
             run.command
         )),
         // `ResolvedSpec::validate` reports a command that the configuration does not allow.
         Operation::Resize | Operation::Restart | Operation::Reboot | Operation::Run(_) | Operation::Scavenge(_) => {
-            CheckVerdict::NotApplicable
+            Finding::NOT_APPLICABLE
         }
     }
 }
