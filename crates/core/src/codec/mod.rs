@@ -206,7 +206,7 @@ pub fn encode_supersession(
     let id = Uuid::new_v5(&NAMESPACE, format!("{stream}\n{}\n{new}", command.type_name()).as_bytes());
     let mut metadata = metadata(Some(old), cause, writer, at);
     if let Value::Object(map) = &mut metadata {
-        // This key marks an event as a worker's fact.
+        // The `incarnation` key would mark the event as a worker's fact, but this event is a command.
         map.remove("incarnation");
     }
     encode_command(&command, id, metadata)
@@ -232,8 +232,8 @@ pub fn written_at(stored: &StoredEvent) -> jiff::Timestamp {
 /// The most characters of untrusted text that a message quotes.
 const QUOTED_MAX: usize = 300;
 
-/// The most characters kept of a command's `by` and `why`. The response repeats them, and must fit the store's size
-/// limit.
+/// The most characters kept of a command's `by` and `why`. The worker's response event repeats both, and must fit the
+/// store's size limit.
 const FREE_TEXT_MAX: usize = 2_000;
 
 /// The size limit of a request, in bytes of JSON without `by` and `why`. A request for 100 nodes needs a tenth of it.

@@ -40,7 +40,7 @@ pub enum Doubt {
     SecondRefreshAwaited(NodeName),
     /// No longer produced. Kept for API compatibility.
     LeaderNotExpected(ProcessId),
-    /// No voter claims to be the leader, and this one reports that it is a follower.
+    /// No voter claims to be the leader, and the named voter reports that it is a follower.
     LeaderDenies(NodeName),
 }
 

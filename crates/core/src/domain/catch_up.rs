@@ -23,8 +23,8 @@ const SAMPLES_KEPT: usize = 450;
 /// another node.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// The number of consecutive gossip refreshes within the lag limit that count as caught up. One may be luck, and two
-/// may come from the same gossip round.
+/// The number of consecutive gossip refreshes within the lag limit that count as caught up. A single refresh may be
+/// within the limit by chance, and two may come from the same gossip round.
 pub const REFRESHES_NEEDED: usize = 3;
 
 /// The minimum time that those refreshes must span. A starting node gossips every 100 ms, so three refreshes alone
@@ -140,11 +140,11 @@ impl LeaderSamples {
             let last_seen = before.writer.back().map(|s| s.until);
             // The epoch started after the previous leader was last observed.
             if let Some(last_seen) = last_seen.filter(|_| before.of.is_some_and(|(_, epoch)| epoch < own.epoch)) {
-                // At that time, no log extended beyond the start of the new epoch.
+                // When the previous leader was last observed, no log extended beyond the start of the new epoch.
                 if (0..=own.writer).contains(&own.epoch_position) {
                     push(&mut self.writer, own.epoch_position, last_seen);
                 }
-                // Committed positions survive an election, so the previous leader's samples still date a node's index.
+                // Committed positions survive an election, so the previous leader's samples still measure index lag.
                 self.commit = before.commit;
             }
         }
@@ -451,7 +451,7 @@ mod tests {
     }
 
     /// A follower that had caught up passes as soon as it is measured against the new leader, whatever states it went
-    /// through. One that lagged before or lags now does not.
+    /// through. A follower that lagged before the change, or lags now, does not pass.
     #[test]
     fn a_leader_change_does_not_reset_the_count() {
         let max = Duration::from_secs(5);
@@ -476,8 +476,8 @@ mod tests {
         assert!(matches!(after(8, 20_100), Err(NotCaughtUp::Confirming { refreshes: 1, .. })));
     }
 
-    /// Under load, a follower's index position is slightly older than the new leader's first sample. The previous
-    /// leader's samples date it.
+    /// Under load, a follower's index position is slightly older than the new leader's first sample. Its lag is then
+    /// measured against the previous leader's samples.
     #[test]
     fn index_lag_is_measured_across_a_leader_change() {
         let max = Duration::from_secs(5);
@@ -489,7 +489,7 @@ mod tests {
                 watch.absorb(&name.into(), at, Answer::View { view, live: Some(true) });
                 level(watch.node(&node).unwrap(), watch.samples(), max, at)
             };
-            // Its epoch begins at 20,000, and it has yet to index that.
+            // The new leader's epoch starts at 20,000, and the leader has not indexed up to that position yet.
             let leader = entry(3, NodeState::Leader, 6, 20_500, 100);
             let leader = MemberEntry { epoch_position: 20_000, last_commit: 19_900, ..leader };
             _ = see("leader", leader, 500);
@@ -656,8 +656,8 @@ mod tests {
         // For a small log the leader may send at most half, because a node that lost its data receives all of it.
         let small =
             Baseline { node_writer: 4 * MIB, node_commit: 4 * MIB, leader_writer: 4 * MIB, leader_commit: 4 * MIB };
-        // At most half may be missing, because the node may have been refilled and restarted before it was first
-        // polled.
+        // At most half of a small log may be missing. A tighter limit is needed here, because a node that lost its data
+        // may have replicated part of it and restarted before it was first polled.
         for (mib, kept) in [(2, DataKept::Yes), (1, DataKept::No), (0, DataKept::No)] {
             let result = judge_data(Some(&small), Some(&first(mib * MIB, false)), Some(&sent(0, true)), Some(4 * MIB));
             assert_eq!(result.kept, kept, "{mib} MiB left: {}", result.how);

@@ -1,7 +1,8 @@
 //! One observer's record of a cluster: each node's own gossip entry, its view of the others, and their history.
 //!
 //! [`ClusterWatch::absorb`] records poll results in arrival order, and everything else is computed from that state.
-//! Memory is bounded, because only a fixed number of gossip refreshes is kept per node.
+//! A *refresh* is a new version of a node's own gossip entry, recognised by its timestamp. Memory is bounded, because
+//! only a fixed number of refreshes is kept per node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -132,7 +133,7 @@ pub struct NodeTrack {
     disk_before: Option<Disk>,
     /// The error of the last poll, if it failed.
     pub silent_why: Option<String>,
-    /// Whether that was a TLS error.
+    /// Whether the last poll failed with a TLS error.
     tls_failed: bool,
 }
 
@@ -213,9 +214,11 @@ impl NodeTrack {
         self.fresh_view(now).and_then(View::own)
     }
 
-    /// The first entry of the first process observed after `moment`, with the worst values of all such processes,
-    /// because a node that lost its data may restart between two polls. Excludes the process `before`, however late it
-    /// was first observed, and earlier processes that ran without their volume.
+    /// Combines the processes first observed after `moment`: returns the first entry of the earliest, with the worst
+    /// values of all of them. All count, because a node that lost its data may restart between two polls.
+    ///
+    /// The process `before` is excluded, however late it was first observed. So is any process that ran without its
+    /// volume, unless it is the current process.
     pub fn first_after(&self, moment: Moment, before: Option<ProcessId>) -> Option<FirstSeen> {
         let present = self.firsts.back().map(|f| f.process);
         let counts = |f: &&FirstSeen| Some(f.process) == present || !self.missed_its_volume(f.process);
@@ -241,7 +244,7 @@ impl NodeTrack {
 }
 
 impl FirstSeen {
-    /// Combines two records, keeping this one's identity and the worst values of both.
+    /// Combines two records, keeping the identity of `self` and the worst values of both.
     pub fn or_worse(self, other: Self) -> Self {
         let epoch_missing_seen = self.epoch_missing_seen || other.epoch_missing_seen;
         let (writer, commit) = (self.writer.min(other.writer), self.commit.min(other.commit));
@@ -291,7 +294,7 @@ impl ClusterWatch {
         Self { nodes: nodes.into_iter().map(|n| (n, NodeTrack::default())).collect(), ..Self::default() }
     }
 
-    /// Sets the current node, whose restarts are expected.
+    /// Sets the node that is being updated. Its restarts are attributed to the update.
     pub fn set_in_hand(&mut self, node: Option<&NodeName>) {
         if self.current_node.as_ref() == node {
             return;

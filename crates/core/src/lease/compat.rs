@@ -27,7 +27,7 @@ impl StoreTime {
         self.last = at;
     }
 
-    /// Records the store's timestamp of that heartbeat.
+    /// Records the store's timestamp of the heartbeat that was acknowledged at `acknowledged`.
     pub fn written(&mut self, written: Timestamp, acknowledged: Moment) {
         let steady = |first: &(Timestamp, Moment)| {
             first.0 <= written && between(first.0, written) <= acknowledged.since(first.1) + STEP_MAX
@@ -35,14 +35,14 @@ impl StoreTime {
         self.first = self.first.filter(steady).or(Some((written, acknowledged)));
     }
 
-    /// The age of an event with that store timestamp. Unknown until a second heartbeat has confirmed the first.
+    /// The age of an event that the store wrote at `written`. Unknown until a second heartbeat has confirmed the first.
     pub fn age(&self, written: Timestamp, now: Moment) -> Option<Duration> {
         let first = self.first.filter(|first| self.last > first.1)?;
         Some(between(written, first.0) + now.since(first.1))
     }
 
-    /// The time from another worker's last heartbeat to this process's first. Unknown until a live worker would have
-    /// sent its next one.
+    /// The time from another worker's last heartbeat to this process's first. Unknown until the other worker, if alive,
+    /// would have sent its next heartbeat.
     pub fn silent_before(&self, last_beat: Timestamp) -> Option<Duration> {
         let first = self.first.filter(|first| self.last.since(first.1) >= HEARTBEAT_EVERY)?;
         Some(between(last_beat, first.0))

@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::READS_APART_MAX;
 use crate::domain::ids::Incarnation;
 
-/// The number of incarnations remembered. A worker that restarts every second needs twenty to see the first one's lease
-/// expire.
+/// The number of incarnations remembered. If a worker restarts every second, twenty incarnations pass before the lease
+/// of the first expires.
 const INCARNATIONS_MAX: usize = 50;
 
 /// The previous incarnations of a worker, with the time since each one's last heartbeat.
 ///
 /// Every heartbeat includes this list, and the next incarnation continues from it. Two consecutive heartbeats in the
-/// stream prove that no other incarnation sent one in between. The time between them, by the event store's clock,
-/// counts for at most 10 s, because the store may have been unavailable during a longer gap.
+/// stream prove that no other incarnation sent a heartbeat in between. The time between the two, by the event store's
+/// clock, counts for at most 10 s, because the store may have been unavailable during a longer gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Elders(BTreeMap<Incarnation, Duration>);
 
@@ -33,12 +33,12 @@ impl Elders {
         }
     }
 
-    /// Records the time between two consecutive heartbeats, in which none of these incarnations sent one.
+    /// Records the time between two consecutive heartbeats, during which the listed incarnations sent no heartbeat.
     pub fn passed(&mut self, between: Duration) {
         self.0.values_mut().for_each(|silent| *silent += between.min(READS_APART_MAX));
     }
 
-    /// The time since that incarnation's last heartbeat, if it is in the list.
+    /// The time since the last heartbeat of `incarnation`, if it is in the list.
     pub fn silent_for(&self, incarnation: Incarnation) -> Option<Duration> {
         self.0.get(&incarnation).copied()
     }

@@ -23,9 +23,9 @@ pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(5);
 /// heartbeats and a 2 s leader election.
 pub const LEASE: Duration = Duration::from_secs(20);
 
-/// The longest interval between two reads that counts towards lease expiry. During a longer one, the event store may
-/// have been unavailable or this process suspended. It is also the most time that one acknowledged heartbeat of this
-/// process proves the store to have been writable.
+/// The longest interval between two reads that counts towards lease expiry. During a longer interval, the event store
+/// may have been unavailable or this process suspended. For the same reason, each acknowledged heartbeat of this
+/// process adds at most this much time to another worker's expiry timer.
 const READS_APART_MAX: Duration = Duration::from_secs(10);
 
 /// The lease expiry timer for one incarnation of a worker.
@@ -35,7 +35,7 @@ const READS_APART_MAX: Duration = Duration::from_secs(10);
 ///
 /// A failed read in between does not matter: the two reads show that the holder sent no heartbeat, and this process's
 /// own heartbeat shows that the store was accepting them. If the holder is alive anyway, its next heartbeat resets the
-/// timer. If that arrives too late, expected revisions still prevent both workers from acting.
+/// timer. If that heartbeat arrives too late, expected revisions still let only one of the two workers act.
 #[derive(Clone, Debug, Default)]
 pub struct Silence {
     watched: Option<Incarnation>,
@@ -47,8 +47,8 @@ pub struct Silence {
 }
 
 impl Silence {
-    /// Records a successful read of the worker's heartbeat stream. `last` is its last event, which counts only if it is
-    /// from `watched`. `own_beats` is the number of this process's acknowledged heartbeats.
+    /// Records a successful read of the worker's heartbeat stream. `last` is the stream's last event, which counts only
+    /// if it is from `watched`. `own_beats` is the number of this process's acknowledged heartbeats.
     pub fn read(&mut self, watched: Incarnation, last: Option<(Incarnation, Revision)>, own_beats: u64, now: Moment) {
         if self.watched != Some(watched) {
             // Time counted for another incarnation does not apply to this one.

@@ -79,7 +79,7 @@ pub enum AppendError {
     /// The store has no leader or does not respond. Nothing was written, and a retry may succeed.
     #[error("the event store is unavailable for the append to {stream}: {found}")]
     Unavailable { stream: StreamName, found: String },
-    /// The events may or may not have been written. Retrying the same append is safe and resolves this.
+    /// The events may or may not have been written. Retrying the same append is safe, and shows the outcome.
     #[error("the outcome of the append to {stream} is unknown: {found}")]
     Unknown { stream: StreamName, found: String },
     /// The user lacks permission. This may be temporary: permissions change, and a starting node denies access until it
