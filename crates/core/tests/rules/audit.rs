@@ -447,7 +447,7 @@ fn node_recovery_comes_before_acknowledging_commands() {
     assert!(matches!(s.next(), Next::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
 }
 
-/// Marks cases that only the pre-stop checks reject, because the audit is deliberately short.
+/// Marks cases that the pre-stop checks reject but the audit does not. The audit deliberately checks fewer conditions.
 const SAFETY: &str = "safety";
 
 #[test]
@@ -584,7 +584,7 @@ fn a_slow_catch_up_parks_after_the_node_timeout() {
     }
 }
 
-/// Otherwise it would block the stop of the other replica.
+/// A replica that stays down would otherwise block the stop of the other replica.
 #[test]
 fn a_replica_that_is_down_is_selected_first() {
     let mut scenario = valid();

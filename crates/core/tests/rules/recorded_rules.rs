@@ -477,8 +477,8 @@ fn lag_in_seconds_distinguishes_a_healthy_node_from_one_with_a_backlog() {
     }
 }
 
-/// A follower's first index position under a new leader is slightly older than that leader's. The previous leader's
-/// index position shows that it has caught up. Without that, every resignation would be followed by a wait of several
+/// After a leader change, a follower's index position is slightly behind the new leader's. The rule therefore also
+/// accepts the previous leader's index position. Otherwise every resignation would be followed by a wait of several
 /// seconds.
 #[test]
 fn a_leader_change_causes_no_index_lag() {

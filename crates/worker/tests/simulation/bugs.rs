@@ -204,7 +204,8 @@ impl Bug {
                 let mut s = Scenario::calm(seed);
                 s.workers = 2;
                 s.worker_starts = vec![Duration::ZERO; 2];
-                // Reads must be stale, or else one worker leaves the update to the other.
+                // Without stale reads, the second worker would see the first one's lease and not compete for the
+                // update.
                 s.wire.slow_ms = 3_000;
                 s
             }
@@ -237,7 +238,8 @@ impl Bug {
                 s
             }
             Bug::OverlooksALaggingVoter => {
-                // By the time of the next node, it has lagged for longer than the checker allows.
+                // The dwell time lets the hung voter lag for longer than the checker allows before the next node is
+                // stopped.
                 let mut s = asked(seed, json!({ "dwellSeconds": 20 }));
                 s.acts = vec![(Duration::from_secs(1), Act::HangVolume(2))];
                 s
@@ -434,8 +436,8 @@ impl Bug {
                 for (i, event) in v.iter_mut().enumerate() {
                     let text = format!("{s} {e:?} {i} {}", event.event_type);
                     let id = Uuid::new_v5(&Uuid::NAMESPACE_URL, text.as_bytes());
-                    // A product with this bug would recognise the id when it reads the event back, so map it to the
-                    // original.
+                    // A product with this bug would recognise its own id when it reads the event back. To imitate that,
+                    // reads translate the substituted id back to the original.
                     ports.own_ids.lock().unwrap().insert(id, event.id);
                     event.id = id;
                 }
@@ -468,7 +470,7 @@ impl Bug {
                         data: json!({ "update": update }),
                         metadata: json!({}),
                     };
-                    // The checker sees whether it was committed.
+                    // The result is not needed, because the checker reads the committed events itself.
                     drop(ports.log.append(&admissions, Expected::Exact(last.revision), vec![event]).await);
                 }
             }

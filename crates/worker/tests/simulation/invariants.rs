@@ -74,8 +74,8 @@ const TAKEOVER_WITHIN: Duration = Duration::from_secs(60);
 /// If the event store has a leader, a recovery start is allowed once no append was acknowledged in time for this long.
 const RECOVERY_AFTER_WITH_LEADER: Duration = Duration::from_secs(60);
 
-/// Limits that detect a busy loop. In 300 seeds, no minute had more than 70 events of an update or 22 calls. They are
-/// checked in batches of this size, which is cheap and catches a loop after at most twice as many.
+/// Limits that detect a busy loop. In 300 seeds, no minute had more than 70 events of an update or 22 calls. The
+/// checker measures how long each batch of this many events or calls took, so it detects a loop within two batches.
 const ENTRIES_A_MINUTE: usize = 150;
 const CALLS_A_MINUTE: u64 = 50;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -222,8 +222,8 @@ impl NodeTruth {
     }
 }
 
-/// When the event store last responded to a worker about an update, and when the last outage ended that was long enough
-/// to allow a recovery start.
+/// Two times for one worker: its last response from the event store about an update, and the end of its last outage
+/// that was long enough to allow a recovery start.
 #[derive(Clone, Copy, Debug)]
 struct StoreContact {
     last: Duration,
@@ -238,7 +238,8 @@ impl StoreContact {
         self.last = at;
     }
 
-    /// Whether there is such an outage now or was one a moment ago. A worker decides on slightly old information.
+    /// Whether an outage that allows a recovery start is in progress or has just ended. The latter counts because a
+    /// worker decides on slightly old information.
     fn was_unavailable(&self, now: Duration, opens: Duration) -> bool {
         let just_now = self.outage_ended.is_some_and(|until| now.saturating_sub(until) < NOTICED_WITHIN);
         now.saturating_sub(self.last) >= opens || just_now
@@ -310,7 +311,8 @@ pub struct Checker {
     counted_at: Duration,
     /// When an operator last requested a retry. Frequent retries cause frequent calls, which is not a busy loop.
     retried_at: Option<Duration>,
-    /// For each `CaughtUp` event id, when each node had last been caught up at the time the event was first sent.
+    /// Keyed by the id of a `CaughtUp` event: when each node was last caught up, as of the first attempt to append that
+    /// event.
     caught_up_when_sent: BTreeMap<Uuid, Vec<Option<Duration>>>,
     /// Recent samples of the current leader's writer checkpoint.
     leader_writer: Vec<(Duration, i64)>,
@@ -675,8 +677,9 @@ impl Checker {
             if truth.ours && level && !stops {
                 truth.ours = false;
             }
-            // A recovery start never starts an instance with another update's tag, and it is not known here whether the
-            // event store would accept an intent.
+            // The time limit for a start is suspended while the instance has another update's tag. A recovery start
+            // would skip that instance, and the checker does not know here whether the event store would accept a start
+            // intent.
             let fenced_off = truth.other_tag_since.is_some();
             let startable =
                 truth.ours && !truth.stopped_externally && !fenced_off && instance == InstanceState::Stopped;
@@ -1174,8 +1177,8 @@ impl Checker {
             if quiet && !returns {
                 self.violation("S4", now, format!("{call}: too soon after a takeover"));
             }
-            // If a recovery start is also allowed, this may be one, so it does not prove that the event store is
-            // available.
+            // A start normally proves that the event store accepted its intent. It proves nothing while a recovery
+            // start is allowed, because that needs no intent.
             if let (Call::StartInstance { .. }, Some(update)) = (call, self.active)
                 && !self.may_recovery_start(me, now)
             {
@@ -1225,7 +1228,8 @@ impl Checker {
     fn check_service(&mut self, w: &World, n: usize, me: Incarnation, call: &Call) {
         let now = w.now();
         let takes = matches!(call, Call::StopInstance { .. } | Call::Resign { .. });
-        // A worker that cannot reach the only node has no other node to ask whether it is serving (docs/faults.md).
+        // A worker normally asks other nodes whether an unreachable node is serving. A single-node cluster has none to
+        // ask (docs/faults.md).
         let can_know = self.nodes.len() > 1 || self.noticed_within == NOTICED_WITHIN_RELIABLY;
         if let Call::RebootInstance { .. } = call
             && can_know
@@ -1284,7 +1288,8 @@ impl Checker {
         if takes && n < self.voters && self.voters > 2 && !self.nodes[n].ours {
             self.check_recent_restarts(w, n, call);
         }
-        // With two voters, the other one cannot serve while ours is down, and only bringing ours back restores it.
+        // With two voters, the other voter cannot serve while the current node is down. A second stop of the current
+        // node is then allowed, because it is part of restoring the quorum.
         let halved = self.voters == 2 && self.nodes[n].ours && matches!(call, Call::StopInstance { .. });
         if takes && n < self.voters && !halved {
             for m in (0..self.voters).filter(|m| *m != n) {
@@ -1432,8 +1437,8 @@ impl Checker {
             // A later update may have changed the type again.
             let again = self.histories.iter().filter(|(other, _)| **other != update).flat_map(|(_, h)| h);
             let mut again = again.filter(|f| f.text("node") == e.text("node"));
-            // A type change during a recovery start has no `TypeModified` event, but that update's node result shows
-            // it.
+            // A type change during a recovery start has no `TypeModified` event, so also check the later update's node
+            // results.
             let again = again.any(|f| match f.kind.as_str() {
                 "TypeModified" => true,
                 "NodeUpdated" | "NodeRolledBack" => f.text("type") == is,

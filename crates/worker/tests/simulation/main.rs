@@ -187,7 +187,8 @@ fn a_node_that_is_stopped_and_resized_externally_during_its_task_keeps_the_new_t
     let acts = [
         (3, unseen),
         (3, Act::OperatorStops(3)),
-        // With a voter down, the previous type is preferred, but no stop intent has listed it.
+        // With a voter down, the worker prefers to start the node with its previous type, although no stop intent lists
+        // that type.
         (10, Act::OperatorStops(2)),
         (15, Act::OperatorModifies(3, "m6i.2xlarge")),
     ];

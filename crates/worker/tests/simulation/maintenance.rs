@@ -124,7 +124,8 @@ fn script(r: &mut Random) -> Script {
         Declared::Machine => (50, 75),
     };
     let restarts_service = r.percent(at_once);
-    // A service is restarted once: only `machine` promises to wait for a second restart.
+    // A command that declares `service` restarts it only once. The worker waits for a second restart only with
+    // `machine`.
     let is_late = r.percent(later) && !(declared == Declared::Service && restarts_service);
     let latest = if r.percent(30) { 3_000 } else { RESTART_WAIT.as_millis() as u64 - 10_000 };
     Script {

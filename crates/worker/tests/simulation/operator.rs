@@ -120,7 +120,7 @@ fn commands(r: &mut Random, s: &mut Scenario) {
             let act = match kind {
                 0 => Command::Rollback,
                 1 => Command::Approve(r.below(40)),
-                // Before the plan as well as after it.
+                // Waivers are sent both before and after the plan.
                 2 => Command::Waive(checks[r.below(4) as usize]),
                 _ => Command::RetryOf(r.below(60)),
             };

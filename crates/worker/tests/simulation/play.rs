@@ -285,7 +285,7 @@ impl Play {
     }
 
     /// Reports to the checker whether some worker can act, and whether the lease holder is alive. A lease holder that
-    /// cannot reach EC2 hands the update over only once, and its successor may not reach EC2 either.
+    /// cannot reach EC2 hands the update over only once. Its successor may be unable to reach EC2 too.
     fn report_worker_availability(&self) {
         let lives = || self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life).filter(|l| !l.is_dead());
         let free = lives().any(|l| !l.is_paused() && !l.is_cut(Side::Store) && !l.is_cut(Side::Ec2));

@@ -748,8 +748,8 @@ impl EventLog for FaultyPorts {
             return self.deliver(failed).await;
         }
         let mut answer = self.log.read(s, from, max).await;
-        // The driver reads incrementally. A read from the beginning is for a command, and the driver does not learn of
-        // it.
+        // Only the driver's reads count, and those are incremental. A read from revision 0 comes from the handling of a
+        // command.
         if answer.is_ok() && from > Revision(0) {
             self.acknowledged(s);
         }

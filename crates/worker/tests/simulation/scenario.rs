@@ -44,7 +44,7 @@ pub enum Act {
     StoreIsQuick,
     /// If the instance is stopped, its volume loses all but this percentage of its data.
     LoseData(usize, u32),
-    /// This act and the next two apply to a separate event store.
+    /// The three `Store` acts apply only if the event store is a separate cluster.
     StoreLeaderDies,
     StoreFreezes,
     StoreThaws,

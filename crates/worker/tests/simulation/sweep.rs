@@ -73,8 +73,8 @@ struct Setup {
     capacity: bool,
 }
 
-/// An operator's command and its cue: while the worker is dead, or during the second node, so that crashes also hit the
-/// command's consequences.
+/// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
+/// update. In the second case, crashes also occur while the worker carries out the command.
 type Steering = Option<(Command, Cue)>;
 
 const STEERINGS: [Steering; 7] = [

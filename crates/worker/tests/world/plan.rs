@@ -318,7 +318,8 @@ const TABLE: &[Row] = &[
     ("clusterManager", Failed, Refuse, |s| s.world = |w| tag(w, "karpenter.sh/nodepool", "default")),
     ("scheduledEvent", Failed, Refuse, |s| s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]),
     ("scheduledEvent", Failed, Warn, |s| s.world = |w| instance(w).events = vec![event("2026-01-09T00:00:00Z", "")]),
-    // An update of only that node moves it to another host before the event.
+    // The event is only a warning if the update is limited to this node, because the stop moves it to another host in
+    // time.
     ("scheduledEvent", Failed, Warn, |s| {
         s.request.nodes = Some(vec!["esdb-4".into()]);
         s.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")];
@@ -327,8 +328,8 @@ const TABLE: &[Row] = &[
         s.request.nodes = Some(vec!["esdb-4".into()]);
         s.world = |w| instance(w).events = vec![event("2026-01-01T00:50:00Z", "")];
     }),
-    // An event on a voter other than the current node would cost the quorum, whether that voter is excluded from the
-    // request or already updated.
+    // A scheduled event that takes down a second voter during a node update would cost the quorum. It does not matter
+    // whether that voter is excluded from the request or already updated.
     ("scheduledEvent", Failed, Refuse, |s| {
         s.request.nodes = Some(vec!["esdb-1".into()]);
         s.world = |w| w.facts_mut().instances[1].events = vec![event("2026-01-01T20:00:00Z", "")];

@@ -396,7 +396,8 @@ async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged()
         until_state(&rig, 3, InstanceState::Stopped).await;
         let stopped_at = rig.clock.now();
         until_state(&rig, 3, InstanceState::Running).await;
-        // The minute begins with the stop, which takes 20 s. The start takes 10 s.
+        // The one-minute delay of a recovery start is measured from the stop call. The stop takes 20 s, and the start
+        // 10 s.
         let down = rig.clock.now().since(stopped_at).as_secs();
         assert!((45..75).contains(&down), "{down} s");
         slow(&faults).store(false, Ordering::Relaxed);

@@ -111,8 +111,8 @@ async fn ends(worker: JoinHandle<Result<(), WorkerError>>, within: u64) -> Strin
     why
 }
 
-/// If the worker kept running, it would miss requests made before the log regained its length, and move the checkpoint
-/// past them. An update that was waiting in the old event store would also keep its cluster locked.
+/// The worker must exit. Otherwise it would miss requests made before the new log reached the old log's length, and
+/// move the checkpoint past them. An update that was waiting in the old event store would also keep its cluster locked.
 #[tokio::test(start_paused = true)]
 async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_new_requests() {
     for (n, length, waits) in [(0, 1_000_000, false), (1, 1_000_000, true), (2, 300_000_000, true)] {

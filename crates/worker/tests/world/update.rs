@@ -177,7 +177,8 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     assert!(outline(&history).contains("NodeSkipped esdb-4"), "{}", lines(&history));
     assert_eq!(truth.check(), [1, 1, 1, 1]);
 
-    // The type can be verified, so a node that wrongly claims it is updated again. Unlisted nodes are not touched.
+    // The worker can verify a type. If the document wrongly lists a node as resized, the worker resizes it. Nodes that
+    // the document omits are not changed.
     document["UpdateStrategy"] = "Ec2InstanceTypeUpdate".into();
     document["TargetInstanceType"] = "m6i.xlarge".into();
     document["EventStoreNodeUpdates"].as_array_mut().unwrap().truncate(1);

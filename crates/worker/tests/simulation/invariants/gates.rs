@@ -43,7 +43,8 @@ impl Checker {
             return;
         }
         let (node, sent) = (entry.text("node"), self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at));
-        // It is a violation only if every freeze event that the worker could have read says that the cluster is frozen.
+        // The worker may have read an older freeze event. Report a violation only if the cluster is frozen according to
+        // every event that it could have read.
         let known = self.freezes.iter().rposition(|(at, _)| *at + NOTICED_WITHIN < sent);
         let walls = [sent, sent.saturating_sub(NOTICED_WITHIN)].map(|at| self.wall(at));
         let holds = |until: &Option<Timestamp>| walls.iter().all(|wall| wall.is_some() && wall < until);

@@ -72,8 +72,8 @@ impl Checker {
         self.begins(now, hook, n, id)
     }
 
-    /// Whether `before_node` has started for a node in this update, and `after_node` has since neither succeeded nor
-    /// been recorded as skipped.
+    /// Whether the node is drained: `before_node` has started for it, and no later `after_node` has succeeded or been
+    /// skipped.
     fn stays_drained(&self, n: usize) -> bool {
         let planned = self.history().iter().find(|e| e.kind == "UpdatePlanned").map(|e| e.at);
         let of_node = self.runs.iter().filter(|run| run.node == n && Some(run.began) >= planned);

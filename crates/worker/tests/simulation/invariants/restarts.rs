@@ -72,8 +72,8 @@ impl Checker {
         restarts.scheduled.is_some_and(|scheduled| restarts.process_ended <= Some(scheduled.mistakable_after))
     }
 
-    /// Records the scheduled restart. If a worker had to mistake an earlier restart for it, it counts as an ordinary
-    /// fault.
+    /// Records that the scheduled restart happens now. If an earlier restart was indistinguishable from it, the worker
+    /// has already stopped waiting, and this restart counts as an external fault.
     pub fn scheduled_restart_happens(&mut self, w: &World, n: usize) {
         if self.restart_is_outstanding(n) {
             self.restarted_by_us(w, n);

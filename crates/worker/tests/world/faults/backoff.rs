@@ -91,7 +91,7 @@ async fn an_instance_whose_old_type_cannot_be_restored_is_started_with_the_new_t
     assert_eq!(ended_as(&found), "completed", "{shown}");
     let count = |fact: &str, of: &str| shown.lines().filter(|l| l.contains(fact) && l.contains(of)).count();
     assert_ne!(count("UpdateParked", "instanceWillNotStart"), 0, "{shown}");
-    // Three starts fail for lack of capacity, then two more, each between two attempts to change the type. Capacity is
-    // available before the third.
+    // The new type fails to start five times for lack of capacity: three times at first, and twice between the denied
+    // attempts to restore the old type. The next start succeeds.
     assert_eq!((count("InstanceStartFailed", TARGET), count("InstanceStartFailed", "m6i.large")), (5, 5), "{shown}");
 }

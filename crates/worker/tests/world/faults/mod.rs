@@ -475,7 +475,7 @@ async fn no_node_is_stopped_once_the_history_is_illegal() {
     rig.append(request(TARGET).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("InstanceStopRequested", 1).await;
-    // The stop had no effect, so the event appended here is impossible.
+    // The instance has not stopped, so a `TypeModified` event makes the history illegal.
     let claimed = TypeModified {
         node: "esdb-4".into(),
         attempt: 1,

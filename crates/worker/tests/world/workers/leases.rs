@@ -179,8 +179,8 @@ async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exi
         assert_eq!(states, [InstanceState::Running; 4], "{left:?}\n{}", lines(&history));
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
         assert_eq!(outline(&history).matches("CaughtUp").count(), nodes, "{}", lines(&history));
-        // A worker with the same name takes nothing over: without its own heartbeat it cannot prove that a lease has
-        // expired.
+        // A second worker with the same name is also denied its heartbeat stream. Without a heartbeat it cannot prove
+        // that a lease has expired, so it takes over no update.
         let (same_name, _stop) = denied.spawn(1);
         let left = tokio::time::timeout(LIMIT, same_name).await.expect("the worker exits").unwrap();
         assert!(matches!(left, Err(WorkerError::NoHeartbeat(_))), "{left:?}");
