@@ -282,7 +282,7 @@ fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Result<(), Con
     let [user, password] =
         [&overrides.store_user, &overrides.store_password].map(|v| v.as_deref().filter(|v| !v.is_empty()));
     let login = match (user, password) {
-        // A password may really contain quotes, but a user name cannot. If the user name is quoted, both values
+        // A password can contain quotes, but a user name cannot. A quoted user name therefore shows that both values
         // come from an environment file whose quotes were not stripped.
         (Some(user), Some(password)) if text::unquoted(user) != user.trim() => {
             Login { user: text::unquoted(user).to_owned(), password: text::unquoted(password).to_owned() }

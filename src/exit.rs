@@ -15,7 +15,7 @@ pub enum Exit {
     Other = 1,
     /// The command line or the configuration is invalid.
     Usage = 2,
-    /// The plan, the request or the command was refused.
+    /// A check refused the plan, or the request or command was rejected.
     Refused = 3,
     /// The update failed; all nodes are running.
     Failed = 4,
@@ -49,9 +49,9 @@ impl Exit {
         self as u8
     }
 
-    /// Returns the exit code for an update's state, or `None` while the update needs no operator to continue.
+    /// Returns the exit code for an update's state, or `None` while the update is in progress and needs no attention.
     ///
-    /// A node that is not running takes precedence over the outcome, because it is the most urgent fact for on-call.
+    /// A node that is not running takes precedence over the outcome, because it is the more urgent fact.
     pub fn of(state: &State) -> Option<Exit> {
         let unless_down = |exit: Exit, down: &[NodeName]| if down.is_empty() { exit } else { Exit::NodeNotRunning };
         match &state.end {

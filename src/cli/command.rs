@@ -274,7 +274,7 @@ pub async fn rollback_when(
     steer(&tracked, SteeringCommand::Rollback, None, args.asked, log, clock).await
 }
 
-/// Writes the event or the new request that `command` amounts to, and reports the result.
+/// Applies `command`, by appending an event or by requesting a follow-up update, and reports the result.
 async fn steer(
     tracked: &Tracked,
     command: SteeringCommand,
@@ -386,8 +386,8 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
     }
 }
 
-/// Whether a command has taken effect. A worker responds to a rollback only when the update ends, so for a rollback
-/// this checks whether it has started.
+/// Whether a command has taken effect. A rollback gets its response only when the update ends, so it counts as
+/// effective as soon as it starts.
 fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool {
     match command {
         Event::RollbackRequested(asked) => state.rollback.as_ref() == Some(asked),

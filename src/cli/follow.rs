@@ -31,8 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a worker to pick up the update before printing a warning.
 const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
 
-/// How long the event store may be unavailable. It may be the cluster being updated, and so briefly have no leader, but
-/// no election takes this long.
+/// How long to keep following while the event store is unavailable. The store may be the cluster that is being updated,
+/// so it can briefly have no leader, but no election takes this long.
 const STORE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options of [`follow`].
@@ -193,7 +193,7 @@ impl HolderMonitor {
     }
 }
 
-/// Tracks how long there has been no sign of a worker. A worker that is ending the superseded update counts as a sign.
+/// Tracks how long no worker has been active for the update. Ending the superseded update counts as activity.
 struct NoWorkerWarning {
     since: Moment,
     reported: bool,
@@ -217,7 +217,7 @@ struct SupersedeWait {
     seen: Option<Why>,
     /// Whether the last read failed.
     is_unknown: bool,
-    /// The last printed message without its numbers, which change on every poll.
+    /// The words of the last printed message, without those that contain numbers, which change on every poll.
     reported: Vec<String>,
 }
 

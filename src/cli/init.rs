@@ -15,7 +15,7 @@ use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
 use crate::views::columns;
 use crate::worker::checkpoint;
 
-/// How many write conflicts `init` retries. Only another `init`, or a worker that found a checkpoint, can cause one.
+/// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
 const MAX_CONFLICTS: u32 = 5;
 
 /// Options of `init`.

@@ -31,7 +31,7 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
         })?,
         None => EnvFilter::new(default),
     };
-    // The target is only useful to users who filter by it.
+    // The target (the module path) is shown only to users who set `RUST_LOG`, because they filter by it.
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(from_env.is_some());
     let set = match format {
         LogFormat::Json => lines.json().with_target(true).with_writer(io::stderr).try_init(),

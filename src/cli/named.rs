@@ -24,8 +24,8 @@ use crate::views::trouble::Heard;
 const COMMANDS_WITH_ID: [&str; 10] =
     ["status", "watch", "history", "report", "pause", "resume", "cancel", "retry", "rollback", "approve"];
 
-/// The subcommands that default to the latest update if none is in progress. `rollback` is not one of them, because
-/// running it twice would then undo the rollback.
+/// The subcommands that default to the latest update if none is in progress. `rollback` is excluded: after one
+/// rollback, the latest update is that rollback, so repeating the command would undo it.
 const DEFAULT_TO_LATEST: [&str; 4] = ["watch", "history", "report", "retry"];
 
 /// The placeholder that clap uses as the default value of an omitted id.

@@ -87,10 +87,10 @@ fn find_operation(name: &str) -> Option<Operation> {
     selectable_operations().into_iter().find(matches)
 }
 
-/// Parses `--strategy` into a released field, which has only two values.
+/// Parses `--strategy` into a released type that has only two values: `resize`, and `other` for a restart.
 ///
-/// A reboot or scavenge parses as `other`, the strategy that the node lifecycle follows for it. [`named_operation`]
-/// then takes precedence.
+/// A reboot or scavenge also parses as `other`, because it follows the node lifecycle of a restart. The caller gets
+/// the actual operation from [`named_operation`].
 pub(super) fn strategy_parser<T: Clone + Send + Sync + 'static>(
     resize: T,
     other: T,

@@ -94,8 +94,8 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     ),
 ];
 
-/// Replaces clap's suggestion for an unknown subcommand with a hint by meaning, because a subcommand with a similar
-/// spelling may do the opposite.
+/// Replaces clap's suggestion for an unknown subcommand with a hint from [`SUBCOMMAND_HINTS`]. clap suggests by
+/// spelling, and a similarly spelled subcommand may do the opposite of what the user wants.
 pub(super) fn with_subcommand_hint(command: &clap::Command, mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let typed = typed.trim().to_lowercase();

@@ -124,7 +124,7 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
     let Some(found) = leader.text(name).await? else {
         leader.create(name, text).await?;
         if emit {
-            // A new projection is not allowed to emit, and would fault on the first event for which it tries to.
+            // A new projection has emitting disabled, and would fault the first time it tried to emit.
             leader.update(name, text, true).await?;
             leader.enable(name).await?;
         }

@@ -124,8 +124,8 @@ pub struct RehearsalExtras {
 
 /// The options that `rehearse` shares with `start`.
 ///
-/// Their declarations are taken from [`TaskArgs`]. That struct cannot be flattened here, because the simulator does not
-/// support its other options, and it cannot be split, because its fields are public.
+/// Their declarations are copied from [`TaskArgs`] at run time. Flattening `TaskArgs` would add options that the
+/// simulator does not support, and splitting it would change its public fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct SharedOptions {
     run: Option<String>,

@@ -34,7 +34,7 @@ corresponding field.
 document has UpdateStrategy, TargetInstanceType and MaxNumberOfIterationsPerNodeUpdate (5 s per iteration). The status
 document is what `status --output article` prints; an update started from it continues where the previous one stopped.";
 
-/// Size limit of a request document, in MiB. A real one, even a status document, has a few KiB.
+/// The size limit of a request document, in MiB. Real documents, including status documents, are a few KiB.
 const MAX_DOCUMENT_MIB: usize = 1;
 
 /// Headings of option groups in the help.

@@ -9,7 +9,7 @@ use crate::update::event::Reason;
 
 /// Returns the reason why no worker would pick up a request for `cluster` now.
 ///
-/// Returns `None` if a worker that has the cluster sends a heartbeat, or if heartbeats cannot be read.
+/// Returns `None` if a worker for `cluster` is sending heartbeats, or if heartbeats cannot be read.
 pub async fn unattended(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Option<Reason> {
     missing_worker(log, clock, cluster, note).await
 }

@@ -294,8 +294,8 @@ async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     .await
 }
 
-/// Converts a failure to create the EC2 client. Only a permanent error is a usage error, after which systemd does not
-/// restart the worker: while a machine boots, its metadata service may simply respond too late.
+/// Converts a failure to create the EC2 client. systemd does not restart a worker after a usage error, so only a
+/// permanent error becomes one. Other errors can be temporary, such as a slow metadata service during boot.
 fn fleet_failure(error: FleetError) -> Failure {
     if error.class == CallClass::Terminal { Failure::usage(error.message) } else { Failure::unreachable(error.message) }
 }

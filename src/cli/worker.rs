@@ -203,8 +203,8 @@ impl ShutdownReporter {
         }
     }
 
-    /// Warns about the nodes that are still busy. Their lease holder may have died, and this worker may have been the
-    /// last one that could recover them.
+    /// Warns about the nodes that are still busy in other workers' updates. If such a worker has died, no worker may be
+    /// left to recover its node once this process exits.
     async fn warn_of_busy_nodes(&self) {
         for BusyNode { cluster, holder, node, step, in_service } in self.busy_nodes().await {
             if in_service {

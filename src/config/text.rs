@@ -50,7 +50,7 @@ pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
     match bytes.as_slice() {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // Some tools omit the byte-order mark. These files start with an ASCII character, which shows the byte order.
+        // UTF-16 without a byte-order mark. The first character is ASCII, so its zero byte shows the byte order.
         [1..=u8::MAX, 0, ..] => utf16(&bytes, u16::from_le_bytes),
         [0, 1..=u8::MAX, ..] => utf16(&bytes, u16::from_be_bytes),
         _ => match String::from_utf8(bytes) {
