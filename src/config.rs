@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -74,8 +75,10 @@ impl LoginSource {
                 remedy: remedy.into(),
             })
         };
-        let bytes = text::read(path)
-            .map_err(|e| bad(e.to_string(), "correct `credentials_file`, or create the file with mode 0600"))?;
+        let bytes = text::read(path).map_err(|error| match error.kind() {
+            ErrorKind::FileTooLarge => bad(format!("more than {} MiB", text::MAX_FILE_MIB), "correct the path"),
+            _ => bad(error.to_string(), "correct `credentials_file`, or create the file with mode 0600"),
+        })?;
         let text = text::decode(bytes).map_err(|found| bad(found, text::REMEDY))?;
         let line = text.trim_end_matches(['\r', '\n']);
         // A user name never starts with a quote, so these quotes enclose the whole line.
@@ -221,6 +224,15 @@ pub struct ConfigError {
 impl ConfigError {
     fn one(problem: Problem) -> Self {
         Self { problems: vec![problem] }
+    }
+
+    /// An error for a failed read of a configuration file. `remedy` applies unless the file is too large.
+    fn read_failed(file: &Path, error: &io::Error, remedy: &str) -> Self {
+        if error.kind() != ErrorKind::FileTooLarge {
+            return Self::unreadable_file(file, "a readable file", error.to_string(), remedy);
+        }
+        let limit = text::MAX_FILE_MIB;
+        Self::unreadable_file(file, &format!("at most {limit} MiB"), format!("more than {limit} MiB"), "check the path")
     }
 
     /// An error for a configuration file that cannot be read or decoded.
@@ -900,7 +912,7 @@ nodes.n.instance_id = "I-0ABC"
                 commands::load(Some(path)).unwrap_err(),
                 LoginSource::File(path.to_owned()).load().unwrap_err(),
             ] {
-                assert!(error.to_string().contains("found a file larger than the limit of 4 MiB"), "{error}");
+                assert!(error.to_string().contains("found more than 4 MiB"), "{error}");
             }
         }
     }

@@ -57,7 +57,7 @@ pub struct ByAndWhy {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
-refuses the command.
+rejects the command.
 
 Example:
   esdb-rollout pause ID --why 'month-end run'")]
@@ -94,7 +94,7 @@ pub struct CancelArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
-refuses the command.
+rejects the command.
 
 --after-failures takes no ID. Workers that run with --stop-after-failures start no new updates after that many
 consecutive failures. Use this option to confirm that you have reviewed the failures.
@@ -122,7 +122,7 @@ revision, so that you approve only what you have reviewed. Without --answers, no
 printed, and the exit code is 2.
 
 Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
-refuses the command.
+rejects the command.
 
 Example:
   esdb-rollout approve ID --answers 42")]
@@ -169,8 +169,8 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
     ));
     match Tracked::read(log, clock, update).await {
         Ok(tracked) => {
-            if let Some(left) = unfinished_rollback(update, tracked.state()) {
-                note(&left);
+            if let Some(warning) = unfinished_rollback(update, tracked.state()) {
+                note(&warning);
             }
             let mut progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
             progress.worker_silent_seconds = silence(log, clock, tracked.state()).await;
@@ -188,7 +188,7 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
 pub(super) const RETRY_HELP: &str = "\
 If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
 failed node is updated again. Prints the revision of the command, and waits up to 10 s for the worker's response.
-Exits with code 3 if the worker refuses the command.
+Exits with code 3 if the worker rejects the command.
 
 If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
 are skipped.
@@ -200,7 +200,7 @@ Example:
 pub(super) const ROLLBACK_HELP: &str = "\
 If the update is running, each updated node returns to its previous type, one at a time and with the same safety
 checks. The update then ends as cancelled. Prints the revision of the command, and waits up to 10 s for the worker's
-response. Exits with code 3 if the worker refuses the command.
+response. Exits with code 3 if the worker rejects the command.
 
 The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
 the update instead ends with every node running, and a new update rolls the nodes back during the same window. The new
@@ -323,14 +323,14 @@ async fn start_follow_up(
 ) -> Result<Exit, Failure> {
     let (submission, spec) = follow_up.into_parts();
     let request = &submission.request;
-    let before = match request.supersedes {
+    let summary = match request.supersedes {
         Some(_) => format!("update {of} ends first, with every node running; the new update then replaces it"),
         None => format!("update {of} has ended, so a new update was requested"),
     };
     let later = not_yet(request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
     let update = submit(&submission, &spec, log, clock).await?;
     ignore_broken_pipe(print(&update.to_string()))?;
-    note(&format!("{before}{later}"));
+    note(&format!("{summary}{later}"));
     report_response(log, clock, &Config::default(), update).await?;
     Ok(Exit::Completed)
 }
@@ -348,10 +348,10 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
     let started = clock.now();
     let mut tracked = Tracked::read(log, clock, update).await?;
     loop {
-        if let Some(reasons) = refusal(&tracked, revision) {
+        if let Some(reasons) = rejection_reasons(&tracked, revision) {
             let describe = |r: &Reason| format!("{} ({}); {}", r.found, r.code, r.remedy);
             let reasons: Vec<String> = reasons.iter().map(describe).collect();
-            return Err(Failure::refused(format!("refused: {}", reasons.join("; "))));
+            return Err(Failure::refused(format!("the command was rejected: {}", reasons.join("; "))));
         }
         if has_taken_effect(tracked.state(), revision, &command) {
             let blocked = still_blocked(update, tracked.state(), &command);
@@ -390,7 +390,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
 /// effective as soon as it starts.
 fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool {
     match command {
-        Event::RollbackRequested(asked) => state.rollback.as_ref() == Some(asked),
+        Event::RollbackRequested(requested) => state.rollback.as_ref() == Some(requested),
         _ => !state.unanswered.iter().any(|u| u.revision == revision),
     }
 }
@@ -407,7 +407,7 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
         }
         Event::RetryRequested(_)
             if folded.spec().operation.is_reversible()
-                && state.in_hand.as_ref().is_some_and(|h| h.step == Step::Started) =>
+                && state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started) =>
         {
             format!(
                 "waiting for the node again. If it stays unresponsive, start it with its previous type: esdb-rollout \
@@ -452,9 +452,9 @@ fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<Str
 
 /// Lists the nodes that keep the new type because a cancellation interrupts their rollback.
 fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
-    let left: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
-    let nodes = left.join(", ");
-    (!left.is_empty()).then(|| {
+    let remaining: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
+    let nodes = remaining.join(", ");
+    (!remaining.is_empty()).then(|| {
         format!(
             "the rollback stops, which leaves {nodes} on the new type. To roll back after the update has ended: \
              esdb-rollout rollback {update}"
@@ -462,7 +462,7 @@ fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
     })
 }
 
-fn refusal(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
+fn rejection_reasons(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
     tracked.history.recorded().iter().find_map(|recorded| {
         let Body::Event(event) = &recorded.body else { return None };
         let Event::CommandRefused(refused) = &**event else { return None };

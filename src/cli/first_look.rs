@@ -17,7 +17,7 @@ const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulate
 pub struct FirstLook {
     /// The subcommand.
     #[command(subcommand)]
-    verb: RehearseOnlyCommand,
+    command: RehearseOnlyCommand,
 }
 
 #[derive(Debug, Subcommand)]
@@ -39,7 +39,7 @@ impl FirstLook {
         let matches = command.get_matches_mut();
         let mut line = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
         if let (RehearseOnlyCommand::Rehearse { extras, .. }, Some((_, options))) =
-            (&mut line.verb, matches.subcommand())
+            (&mut line.command, matches.subcommand())
         {
             extras.read_strategy(options);
         }
@@ -51,7 +51,7 @@ impl FirstLook {
     /// # Errors
     /// Fails if an option is invalid or the rehearsal cannot produce a report.
     pub async fn run(self) -> Result<Exit, Failure> {
-        let RehearseOnlyCommand::Rehearse { args, extras } = self.verb;
+        let RehearseOnlyCommand::Rehearse { args, extras } = self.command;
         note(WITHOUT_AWS_NOTE);
         log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
         rehearse::execute(&args, &extras).await

@@ -71,9 +71,9 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         if let Some(why) = held_back.as_ref().filter(|why| supersede.should_report(why)) {
             display.note(&plain(&why.line()));
         }
-        let mut heard = monitor.poll(log, clock, &tracked).await;
-        heard.held_back = held_back;
-        let account = tracked.account(&heard, clock);
+        let mut observed = monitor.poll(log, clock, &tracked).await;
+        observed.held_back = held_back;
+        let account = tracked.account(&observed, clock);
         if let Some(message) = monitor.status_change(&account) {
             display.note(&message);
         }
@@ -110,9 +110,9 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
             Err(error) => {
                 outage.record(error, read_at, clock.now(), &display)?;
                 // Without a leader, the nodes that still respond can report which nodes are down.
-                let heard = read_without_leader(log, clock, how.update, outage.duration(clock.now())).await;
-                if let Some((.., heard)) = heard {
-                    let account = tracked.account(&heard, clock);
+                let read = read_without_leader(log, clock, how.update, outage.duration(clock.now())).await;
+                if let Some((.., observed)) = read {
+                    let account = tracked.account(&observed, clock);
                     monitor.status_change(&account).iter().for_each(|message| display.note(message));
                     display.account(&account);
                 }
@@ -120,9 +120,9 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         }
     };
     display.finish();
-    let mut heard = monitor.poll(log, clock, &tracked).await;
-    heard.held_back = supersede.held_back(log, clock, &tracked).await;
-    ignore_broken_pipe(show_account(&tracked.account(&heard, clock), how.output))?;
+    let mut observed = monitor.poll(log, clock, &tracked).await;
+    observed.held_back = supersede.held_back(log, clock, &tracked).await;
+    ignore_broken_pipe(show_account(&tracked.account(&observed, clock), how.output))?;
     if exit == Exit::Interrupted {
         note(&format!("the update continues; to watch it again: esdb-rollout watch {}", how.update));
     } else if exit == Exit::TimedOut {
@@ -173,17 +173,17 @@ impl HolderMonitor {
             self.polled = Some(now);
             pulse.look(log, clock).await;
         }
-        let heard = pulse.heard(clock.now());
+        let liveness = pulse.heard(clock.now());
         self.pulse = Some(pulse);
-        heard
+        liveness
     }
 
     /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
     /// the problem appears, and one when the worker responds again or another worker takes over.
     fn status_change(&mut self, account: &Account) -> Option<String> {
-        let heard = account.trouble.as_ref().filter(|trouble| trouble.is_heard());
-        let was = std::mem::replace(&mut self.reported, heard.map(|trouble| trouble.why.code.clone()));
-        match (heard, was) {
+        let problem = account.trouble.as_ref().filter(|trouble| trouble.is_heard());
+        let was = std::mem::replace(&mut self.reported, problem.map(|trouble| trouble.why.code.clone()));
+        match (problem, was) {
             (Some(trouble), was) if was.as_ref() != Some(&trouble.why.code) => Some(plain(&trouble.line())),
             (None, Some(was)) if was != STORE_AWAY && account.progress.verdict == "running" => {
                 Some("the worker is responding again".to_owned())
@@ -205,9 +205,9 @@ impl NoWorkerWarning {
         if has_worker {
             self.since = now;
         }
-        let message = !self.reported && now.since(self.since) >= NO_WORKER_WARNING_DELAY;
-        self.reported |= message;
-        message
+        let is_due = !self.reported && now.since(self.since) >= NO_WORKER_WARNING_DELAY;
+        self.reported |= is_due;
+        is_due
     }
 }
 
@@ -241,11 +241,11 @@ impl SupersedeWait {
         let line = why.line();
         let words = line.split(' ').filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
         let words: Vec<String> = words.map(str::to_owned).collect();
-        let message = why.code != NO_WORKER && words != self.reported;
-        if message {
+        let is_new = why.code != NO_WORKER && words != self.reported;
+        if is_new {
             self.reported = words;
         }
-        message
+        is_new
     }
 }
 

@@ -31,6 +31,7 @@ Examples:
   esdb-rollout freeze --until 2026-12-28T08:00:00Z --why 'Christmas sales'
   esdb-rollout freeze --until 2h --why 'incident 4711'
   esdb-rollout thaw --cluster prod")]
+#[command(mut_arg("why", |why| why.help("Reason for the freeze, shown with every update that it blocks")))]
 pub struct FreezeArgs {
     /// Cluster to freeze [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
@@ -45,6 +46,7 @@ pub struct FreezeArgs {
 
 /// Options of `thaw`.
 #[derive(Args, Debug)]
+#[command(mut_arg("why", |why| why.help("Reason to record for ending the freeze")))]
 pub struct ThawArgs {
     /// Cluster to thaw [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]

@@ -109,12 +109,12 @@ pub async fn told(
             result => return result,
         };
         let outage = clock.now().since(started);
-        let Some((history, heard)) = read_without_leader(log, clock, update, outage).await else {
+        let Some((history, observed)) = read_without_leader(log, clock, update, outage).await else {
             return Err(failure);
         };
-        if heard.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
+        if observed.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
             let tracked = Tracked { update, history };
-            return Ok(HeardUpdate { followed: (&tracked).into(), heard, is_led: false, tracked });
+            return Ok(HeardUpdate { followed: (&tracked).into(), heard: observed, is_led: false, tracked });
         }
     }
 }
@@ -134,9 +134,9 @@ async fn read_from_leader(
     if blocked.is_none() {
         blocked = supersede_wait(log, clock, update, &followed.state).await?;
     }
-    let mut heard = of_worker(log, clock, &followed.state).await;
-    heard.held_back = blocked;
-    Ok(HeardUpdate { followed, heard, is_led: true, tracked })
+    let mut observed = of_worker(log, clock, &followed.state).await;
+    observed.held_back = blocked;
+    Ok(HeardUpdate { followed, heard: observed, is_led: true, tracked })
 }
 
 /// Prints the EC2 scheduled events of the clusters' instances, each with the command that avoids it.
@@ -166,7 +166,7 @@ pub async fn silence(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Op
 
 /// Like [`silence`], for several updates in one wait.
 pub async fn silences(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Option<f64>> {
-    of_workers(log, clock, states).await.into_iter().map(|heard| heard.silent).collect()
+    of_workers(log, clock, states).await.into_iter().map(|observed| observed.silent).collect()
 }
 
 /// Like [`of_worker`], for several updates in one wait.
@@ -176,14 +176,14 @@ pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]
     let mut monitors: Vec<Option<Hearing>> = states.iter().map(monitor_of).collect();
     let mut undecided: Vec<&mut Hearing> = monitors.iter_mut().flatten().collect();
     while !undecided.is_empty() {
-        for hearing in &mut undecided {
-            listen(hearing, log, clock).await;
+        for monitor in &mut undecided {
+            listen(monitor, log, clock).await;
         }
-        undecided.retain(|hearing| hearing.in_doubt(clock.now()));
+        undecided.retain(|monitor| monitor.in_doubt(clock.now()));
         if !undecided.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     let now = clock.now();
-    monitors.iter().map(|hearing| hearing.as_ref().map_or_else(Heard::default, |h| h.heard(now))).collect()
+    monitors.iter().map(|monitor| monitor.as_ref().map_or_else(Heard::default, |h| h.heard(now))).collect()
 }

@@ -10,6 +10,7 @@ use crate::cli::{fresh_id, note, print};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
 use crate::config::default_worker_name;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
+use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
 use crate::views::columns;
@@ -57,15 +58,13 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
     let fresh = loop {
         let (revision, existing) = checkpoint(log).await?;
         if let Some(position) = existing {
-            print(&format!(
-                "the event store is already initialised, with its checkpoint at {position}; nothing to do"
-            ))?;
+            print(&format!("The event store is already initialised (checkpoint {position})."))?;
             break false;
         }
         let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
         if args.dry_run {
             print(&format!(
-                "would set the checkpoint at {position}, the end of the log; workers would process requests made after it"
+                "Would initialise the event store (checkpoint {position}). Workers would process later requests."
             ))?;
             break true;
         }
@@ -76,7 +75,7 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
         match log.append(&stream, Expected::after(revision), vec![event]).await {
             Ok(_) => {
                 print(&format!(
-                    "the checkpoint is set at {position}, the end of the log; workers process requests made from now on"
+                    "Initialised the event store (checkpoint {position}). Workers process requests from now on."
                 ))?;
                 break true;
             }
@@ -107,15 +106,15 @@ async fn let_read_all(user: &str, dry_run: bool, log: &dyn EventLog) -> Result<(
         )));
     }
     if dry_run {
-        return print(&format!("would allow user {user} to read $all, unless it already can ($acl of $all)"));
+        return print(&format!("Would add user {user} to the readers of $all, if it is not among them."));
     }
     let done = log.let_read_all(user).await;
     if done.is_ok() && known.is_none() {
         note(&format!("cannot verify that user {user} exists in the event store; check the name"));
     }
     match done {
-        Ok(true) => print(&format!("user {user} can now read $all ($acl of $all)")),
-        Ok(false) => print(&format!("user {user} can already read $all; nothing to do")),
+        Ok(true) => print(&format!("User {user} can now read $all.")),
+        Ok(false) => print(&format!("User {user} can already read $all.")),
         Err(error @ AppendError::Denied { .. }) => Err(Failure::other(anyhow::anyhow!(
             "{error}; only $admins can grant this permission, so pass admin credentials with --credentials-file"
         ))
@@ -138,13 +137,13 @@ pub(super) fn may_not_read_all(error: ReadError) -> Failure {
 /// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
 async fn limit_checkpoint_stream(dry_run: bool, stream: &StreamName, log: &dyn EventLog) -> Result<(), Failure> {
     if dry_run {
-        return print(&format!("would limit {stream} to one event ($maxCount 1)"));
+        return print(&format!("Would set $maxCount 1 on {stream}."));
     }
     let wrote = log
         .set_max_count(stream, 1)
         .await
         .map_err(|e| Failure::from(e).during(format!("setting $maxCount of {stream}")))?;
-    if wrote { print(&format!("limited {stream} to one event ($maxCount 1)")) } else { Ok(()) }
+    if wrote { print(&format!("Set $maxCount 1 on {stream}.")) } else { Ok(()) }
 }
 
 /// Lists the requests that no worker will process because they precede the checkpoint.
@@ -187,12 +186,13 @@ async fn list_unprocessed(look_back: usize, log: &dyn EventLog, clock: &dyn Cloc
             request.and_then(|r| r.by.clone()).unwrap_or_default(),
         ]);
     }
-    note(&format!("unprocessed requests in the last {searched} events: {} found", rows.len()));
     if rows.is_empty() {
+        note(&format!("No unprocessed requests in the last {}.", count(searched, "event")));
         return Ok(());
     }
+    note(&format!("Found {} in the last {}:", count(rows.len(), "unprocessed request"), count(searched, "event")));
     rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "TARGET", "BY"].map(String::from).to_vec());
     print(&columns(&rows))?;
-    note("workers ignore these requests; resubmit any that you still want with `esdb-rollout start`");
+    note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
     Ok(())
 }

@@ -79,7 +79,7 @@ pub async fn run(
         None => config.clusters.keys().cloned().collect(),
     };
     let total_limit = args.limit.saturating_mul(clusters.len());
-    let (unassigned, refused) = tokio::try_join!(
+    let (unassigned, rejected) = tokio::try_join!(
         unassigned_requests(log, clock, &clusters, note),
         rejected_requests(log, clock, &clusters, total_limit, note)
     )?;
@@ -88,7 +88,7 @@ pub async fn run(
         listed.add(cluster, &unassigned, args.limit, log, clock).await?;
     }
     let mut accounts = listed.accounts(log, clock).await?;
-    for tracked in refused {
+    for tracked in rejected {
         if accounts.iter().all(|known| known.progress.update != tracked.update) {
             insert(tracked.account(&Heard::default(), clock), &mut accounts);
         }
@@ -177,11 +177,11 @@ impl UpdateList {
     /// Returns the status of each update, including the health of its lease holder.
     async fn accounts(&self, log: &dyn EventLog, clock: &dyn Clock) -> Result<Vec<Account>, Failure> {
         let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
-        let heard = of_workers(log, clock, &states).await;
+        let liveness = of_workers(log, clock, &states).await;
         let mut accounts = Vec::new();
-        for (tracked, mut heard) in self.updates.iter().zip(heard) {
-            heard.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
-            accounts.push(tracked.account(&heard, clock));
+        for (tracked, mut observed) in self.updates.iter().zip(liveness) {
+            observed.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
+            accounts.push(tracked.account(&observed, clock));
         }
         Ok(accounts)
     }
@@ -193,8 +193,8 @@ fn insert(update: Account, found: &mut Vec<Account>) {
     let is_earlier = |other: &Account| other.progress.requested_at < update.progress.requested_at;
     let earlier = found.iter().position(|other| same_cluster(other) && is_earlier(other));
     let after_all = || found.iter().rposition(same_cluster).map_or(found.len(), |last| last + 1);
-    let place = earlier.unwrap_or_else(after_all);
-    found.insert(place, update);
+    let index = earlier.unwrap_or_else(after_all);
+    found.insert(index, update);
 }
 
 /// The verdict column, with a pause and the number of warnings.

@@ -48,7 +48,9 @@ pub(super) fn reject_empty_values(command: &clap::Command, line: &ArgMatches) ->
         }
     }
     match line.subcommand() {
-        Some((name, line)) => command.find_subcommand(name).map_or(Ok(()), |verb| reject_empty_values(verb, line)),
+        Some((name, line)) => {
+            command.find_subcommand(name).map_or(Ok(()), |subcommand| reject_empty_values(subcommand, line))
+        }
         None => Ok(()),
     }
 }
@@ -155,11 +157,11 @@ mod tests {
             assert!(message.contains(intended) && !message.contains("history"), "{message}");
         }
         assert!(message(&["histroy"]).contains("'history'"));
-        let verbs = CommandLine::definition();
+        let program = CommandLine::definition();
         for (words, hint) in SUBCOMMAND_HINTS {
-            assert!(words.iter().all(|word| verbs.find_subcommand(word).is_none()), "{words:?}");
-            let verb = hint.split(['`', ' ']).nth(1).unwrap();
-            assert!(verbs.find_subcommand(verb).is_some(), "{hint}");
+            assert!(words.iter().all(|word| program.find_subcommand(word).is_none()), "{words:?}");
+            let subcommand = hint.split(['`', ' ']).nth(1).unwrap();
+            assert!(program.find_subcommand(subcommand).is_some(), "{hint}");
         }
     }
 

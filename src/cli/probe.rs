@@ -139,13 +139,13 @@ pub async fn run(
             Some(()) = terminate.recv() => break,
         }
         if let Some(live) = &live {
-            let trouble = probe.trouble().map(|why| format!("; {why}")).unwrap_or_default();
-            live.set_message(plain(&format!("{}{trouble}", line(&probe.seen()))));
+            let problem = probe.trouble().map(|why| format!("; {why}")).unwrap_or_default();
+            live.set_message(plain(&format!("{}{problem}", line(&probe.seen()))));
             live.tick();
         }
     }
     live.iter().for_each(ProgressBar::finish_and_clear);
-    let (seen, trouble) = (probe.seen(), probe.trouble());
+    let (seen, problem) = (probe.seen(), probe.trouble());
     stop.send_replace(true);
     if timeout(FINAL_REPORT_TIMEOUT, reporting).await.is_err() {
         note("timed out writing the final report to the event store; a running update may wait for this probe");
@@ -155,7 +155,7 @@ pub async fn run(
         Output::Json => ignore_broken_pipe(print(&serde_json::to_string(&seen).map_err(Failure::other)?))?,
     }
     if seen.acknowledged == 0 {
-        let why = trouble.unwrap_or_else(|| "no response yet".into());
+        let why = problem.unwrap_or_else(|| "no response yet".into());
         return Err(Failure::unreachable(format!(
             "the cluster acknowledged no write: {why}; check its seeds and the user's permissions"
         )));

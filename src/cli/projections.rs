@@ -180,13 +180,13 @@ impl Row {
 }
 
 fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
-    let word = |row: &Row| row.status.as_ref().map_or("missing", |s| s.status.as_str()).to_owned();
+    let status_text = |row: &Row| row.status.as_ref().map_or("missing", |s| s.status.as_str()).to_owned();
     if output == Output::Json {
         for row in rows {
             let status = row.status.as_ref();
             let mut line = json!({
                 "name": row.name,
-                "status": word(row),
+                "status": status_text(row),
                 "position": status.map(|s| &s.position),
                 "progress": status.map(|s| s.progress),
                 "reason": status.map(|s| &s.reason).filter(|r| !r.is_empty()),
@@ -199,10 +199,10 @@ fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
         return Ok(());
     }
     let acted = rows.iter().any(|row| row.action.is_some());
-    let cells = |name: &str, action: &str, rest: [String; 3]| {
+    let cells = |name: &str, action: &str, others: [String; 3]| {
         let mut cells = vec![name.to_owned()];
         cells.extend(acted.then(|| action.to_owned()));
-        cells.extend(rest);
+        cells.extend(others);
         cells
     };
     let mut table = vec![cells("NAME", "DEPLOYED", ["STATUS", "PROGRESS", "POSITION"].map(String::from))];
@@ -210,7 +210,7 @@ fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
         let progress = row.status.as_ref().map(|s| s.progress).filter(|p| *p >= 0.0);
         let position = row.status.as_ref().map(|s| s.position.clone()).unwrap_or_default();
         let progress = progress.map(|p| format!("{p:.0}%")).unwrap_or_default();
-        table.push(cells(row.name, row.action.unwrap_or_default(), [word(row), progress, position]));
+        table.push(cells(row.name, row.action.unwrap_or_default(), [status_text(row), progress, position]));
     }
     print(&columns(&table))?;
     for row in rows {

@@ -297,7 +297,7 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
 
 fn failure(error: RehearsalError) -> Failure {
     match error {
-        RehearsalError::Stage(StageError::Wish(submission)) => Failure::usage(submission),
+        RehearsalError::Stage(StageError::Wish(error)) => Failure::usage(error),
         other => Failure::other(other),
     }
 }
@@ -346,14 +346,14 @@ impl RehearsalDisplay {
                     Err(error) => self.message(&format!("cannot serve the web page: {error}")),
                 }
             }
-            RehearsalProgress::Looked(look) => {
-                for recorded in look.history.iter().skip(self.shown) {
+            RehearsalProgress::Looked(snapshot) => {
+                for recorded in snapshot.history.iter().skip(self.shown) {
                     self.print_side_events(recorded.at);
                     self.line(&Line::in_history(recorded, history).to_string());
                 }
-                self.shown = look.history.len();
+                self.shown = snapshot.history.len();
                 if let Some(live) = &mut self.live {
-                    live.show_nodes(&look, history);
+                    live.show_nodes(&snapshot, history);
                 }
             }
             RehearsalProgress::WorkerKilled => self.message("killed the worker and started another"),
@@ -362,10 +362,10 @@ impl RehearsalDisplay {
 
     /// Prints the side events (hook runs and the freeze) up to `moment`.
     fn print_side_events(&mut self, moment: jiff::Timestamp) {
-        for Aside { at, name, node, told, .. } in self.asides.take_until(moment) {
+        for Aside { at, name, node, told: message, .. } in self.asides.take_until(moment) {
             let (at, node) = (at.strftime("%H:%M:%SZ"), node.as_ref().map_or("", NodeName::as_str));
             // Aligned with the history's columns. A side event has no revision.
-            self.line(&format!("{at}  {:>4}  {name:<28}  {node:<10}  {told}", "-"));
+            self.line(&format!("{at}  {:>4}  {name:<28}  {node:<10}  {message}", "-"));
         }
     }
 
@@ -405,11 +405,11 @@ impl RehearsalDisplay {
 }
 
 impl Live {
-    fn show_nodes(&mut self, look: &Look<'_>, history: &History) {
-        let progress = Account::in_history(look.update, history, &Heard::default(), look.at).progress;
+    fn show_nodes(&mut self, snapshot: &Look<'_>, history: &History) {
+        let progress = Account::in_history(snapshot.update, history, &Heard::default(), snapshot.at).progress;
         self.headline.set_message(progress.headline());
-        let gap = look.writes.longest_gap.as_millis();
-        self.writes.set_message(format!("{} writes acknowledged, longest gap {gap} ms", look.writes.acknowledged));
+        let gap = snapshot.writes.longest_gap.as_millis();
+        self.writes.set_message(format!("{} writes acknowledged, longest gap {gap} ms", snapshot.writes.acknowledged));
         for node in &progress.nodes {
             let line =
                 self.nodes.entry(node.name.clone()).or_insert_with(|| self.area.add(bar("  {prefix} {wide_msg}")));
@@ -437,11 +437,11 @@ fn startup_message(stage: &Stage, options: &Options) -> String {
     let Wishes { seed, speed, voters, replicas, faults, .. } = &options.wishes;
     let addresses: Vec<String> = stage.addresses.iter().map(ToString::to_string).collect();
     let faults = if faults.is_empty() { String::new() } else { format!(", faults {}", faults.join(", ")) };
-    let silent = first_answer_timeout(*speed);
-    let shortened = if silent < FIRST_ANSWER_TIMEOUT {
+    let timeout = first_answer_timeout(*speed);
+    let shortened = if timeout < FIRST_ANSWER_TIMEOUT {
         format!(
             "; a node counts as unresponsive after {} s here, and after {} s in production (first_answer_timeout_seconds)",
-            silent.as_secs(),
+            timeout.as_secs(),
             FIRST_ANSWER_TIMEOUT.as_secs()
         )
     } else {

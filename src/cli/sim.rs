@@ -166,7 +166,7 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     let hardening =
         Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
     let stage = Stage::open_hardened_at(&wishes, addresses, ec2, hardening).await.map_err(|error| match error {
-        StageError::Wish(wish) => Failure::usage(wish),
+        StageError::Wish(error) => Failure::usage(error),
         StageError::Instances(text) => Failure::usage(text),
         StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
         other @ StageError::Serve(_) => Failure::other(other),
@@ -235,7 +235,8 @@ fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, F
         let ip = u32::try_from(n).ok().and_then(|n| first.to_bits().checked_add(n)).map(Ipv4Addr::from_bits)?;
         Some(Address::new(ip.to_string(), port))
     };
-    let too_many = || Failure::usage(format!("--base-ip: expected {count} addresses from {first} on, found fewer"));
+    let too_many =
+        || Failure::usage(format!("--base-ip: fewer than {count} addresses follow {first}; choose a lower one"));
     (0..count).map(nth).collect::<Option<Vec<_>>>().ok_or_else(too_many)
 }
 

@@ -44,7 +44,7 @@ Run `esdb-rollout plan` with the same options first, to preview the update and r
 This command submits a request and prints the update's id. A worker that has the cluster in its configuration carries
 out the update. Follow it with `watch ID` or --wait. Ctrl-C stops following, but does not stop the update.
 
-Without --wait, the command waits up to 10 s for the worker's response. It exits with code 3 if the worker refuses the
+Without --wait, the command waits up to 10 s for the worker's response. It exits with code 3 if the worker rejects the
 request, for example because the cluster has another active update.
 
 A cluster runs one update at a time. To replace the active update, use --supersede ID. That update ends first, as with
@@ -185,7 +185,7 @@ pub(super) async fn report_response(
     };
     if let Some(reasons) = rejection(tracked.state()) {
         let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
-        return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was refused")));
+        return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was rejected")));
     }
     let started = tracked.state().plan.is_some();
     let progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());

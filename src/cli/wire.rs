@@ -100,20 +100,20 @@ async fn show_plan(
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
-    let (wish, spec) = operation.request(&args.request, config)?;
-    let cluster = plan::cluster_of(&wish, config)?;
+    let (submission, spec) = operation.request(&args.request, config)?;
+    let cluster = plan::cluster_of(&submission, config)?;
     let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
     let own = OwnInstance::default().identify(&fleet).await;
     let cluster = handle(cluster, fleet.running_on(own))?;
-    let neighbours = neighbours(config, &wish.request.cluster);
+    let neighbours = neighbours(config, &submission.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let shown = plan::PlanContext {
+    let context = plan::PlanContext {
         verbose: display.verbose,
         typed: &typed,
         spec,
         commands: KnownCommands::of_client(settings),
     };
-    plan::show(&args, shown, wish, (&cluster, &neighbours), log, Arc::new(clock)).await
+    plan::show(&args, context, submission, (&cluster, &neighbours), log, Arc::new(clock)).await
 }
 
 async fn run_worker(

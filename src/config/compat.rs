@@ -56,8 +56,7 @@ impl Notify {
 
 fn reread(file: Option<&Path>) -> Result<Settings, ConfigError> {
     let Some(file) = file else { return Ok(Settings::default()) };
-    let bytes = super::text::read(file).map_err(|e| {
-        ConfigError::unreadable_file(file, "a readable file", e.to_string(), "check the file and its permissions")
-    })?;
+    let bytes = super::text::read(file)
+        .map_err(|e| ConfigError::read_failed(file, &e, "check the file and its permissions"))?;
     Settings::decode(file, bytes)
 }

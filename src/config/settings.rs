@@ -42,7 +42,7 @@ impl Settings {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
             Err(error) => {
                 let remedy = "correct --config or ESDB_ROLLOUT_CONFIG";
-                return Err(ConfigError::unreadable_file(&path, "a readable file", error.to_string(), remedy));
+                return Err(ConfigError::read_failed(&path, &error, remedy));
             }
         };
         apply_overrides(&mut settings.config, overrides)?;

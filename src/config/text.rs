@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 /// The size limit of a file, in MiB. It leaves room for thousands of clusters, and bounds the parser's memory use.
-const MAX_FILE_MIB: usize = 4;
+pub(super) const MAX_FILE_MIB: usize = 4;
 
 /// The remedy for a file that [`decode`] rejects.
 pub(crate) const REMEDY: &str = "save it as UTF-8";
@@ -17,7 +17,7 @@ pub(crate) const REMEDY: &str = "save it as UTF-8";
 ///
 /// The limit applies to the bytes read, because pipes and devices such as `/dev/zero` report no size.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    read_limited(File::open(path)?, MAX_FILE_MIB, || format!("a file larger than the limit of {MAX_FILE_MIB} MiB"))
+    read_limited(File::open(path)?, MAX_FILE_MIB, || format!("the file exceeds the limit of {MAX_FILE_MIB} MiB"))
 }
 
 /// Reads `source` to its end, and stops as soon as it exceeds `limit_mib`.

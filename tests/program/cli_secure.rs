@@ -119,9 +119,9 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     assert!(code == 3 && stderr.contains("no user nobody"), "{code} {stderr}");
     let let_read = ["init", "--worker-user", "worker", "--credentials-file", &admin];
     let (code, stdout, stderr) = fixture.run(&[&let_read[..], &["--dry-run"]].concat());
-    assert!(code == 0 && stdout.contains("would allow user worker to read $all"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("Would add user worker to the readers of $all"), "{stdout}{stderr}");
     let (code, stdout, stderr) = fixture.run(&let_read);
-    assert!(code == 0 && stdout.contains("user worker can now read $all"), "{stdout}{stderr}");
+    assert!(code == 0 && stdout.contains("User worker can now read $all"), "{stdout}{stderr}");
     let (code, stdout, stderr) = fixture.run(&let_read);
     assert!(code == 0 && stdout.contains("already"), "{stdout}{stderr}");
     fixture.wait_for_log("early", "worker started");

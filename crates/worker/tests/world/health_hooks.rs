@@ -64,7 +64,7 @@ async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_ret
         let history = rig.history().await;
         let (shown, outline) = (lines(&history), outline(&history));
         assert_eq!(["NodeSelected", "NodeUpdated"].map(|fact| outline.matches(fact).count()), [2, 2], "{shown}");
-        assert!(shown.contains("while_out `alarm` fails, so esdb-"), "{shown}");
+        assert!(shown.contains("while_out `alarm` is failing and blocks esdb-"), "{shown}");
         if operator_retries {
             retry(&rig, 2).await;
             rig.until("NodeSelected", 3).await;

@@ -43,12 +43,12 @@ impl Deciding<'_> {
             ));
         };
         let reason = answer.reason.as_ref().filter(|_| answer.failures >= HEALTH_FAILURES_MAX)?;
-        let found = format!("while_out `{name}` fails, so {node} is not selected ({reason})");
+        let found = format!("while_out `{name}` is failing and blocks {node} ({reason})");
         if !self.delayed_for(HOOK_FAILED, PARKS_AFTER) {
             return Some(self.delay(Some(node), HOOK_FAILED, found));
         }
         let remedy = format!(
-            "no node is down; fix the cause, and the update continues automatically; to select {node} although while_out fails: esdb-rollout retry {}",
+            "no node is down; fix the cause, and the update continues automatically; to select {node} anyway: esdb-rollout retry {}",
             self.observed.update
         );
         Some(self.park(Some(GateName::WhileOut), HOOK_FAILED, found, remedy))

@@ -14,16 +14,16 @@ use crate::update::event::{Reason, UpdateRequested};
 pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
     let wanted = request.wanted_types();
     let is_duplicate =
-        |(whose, _): &&(Option<NodeName>, InstanceType)| wanted.iter().filter(|(of, _)| of == whose).count() > 1;
+        |(node, _): &&(Option<NodeName>, InstanceType)| wanted.iter().filter(|(other, _)| other == node).count() > 1;
     let found = match wanted.iter().find(is_duplicate) {
         Some((Some(node), _)) => format!("two target types for {node}"),
         Some((None, _)) => "two target types".to_owned(),
         None if wanted.iter().all(|(_, t)| !t.as_str().is_empty()) && !wanted.is_empty() => return Vec::new(),
-        None => "no targetInstanceType".to_owned(),
+        None => "no target instance type".to_owned(),
     };
     let wanted = "one instance type for all nodes, such as m6i.large, or `m6i.large,NODE=TYPE` to give one node a \
          different type";
-    let remedy = "repeat the request with targetInstanceType (`start --target-type TYPE`)";
+    let remedy = "add --target-type TYPE, or `targetInstanceType` in a request document";
     vec![Reason::new("targetTypeMissing", found, wanted, remedy)]
 }
 
