@@ -120,7 +120,7 @@ impl HttpAdmin {
     {
         let clients = self.clients.get();
         let error = match call(clients.clone()).await {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(error) => error,
         };
         let is_certificate = matches!(tls_error(&error), Some(rustls::Error::InvalidCertificate(_)));
@@ -136,8 +136,8 @@ impl HttpAdmin {
     /// Converts an error other than a rejected certificate. After a malformed response, checks for a TLS mismatch.
     async fn transport_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
         let response = self.error(node, what, error);
-        let is_odd = matches!(response, NodeError::Tls { .. } | NodeError::Other { .. });
-        if !is_odd || !self.clients.has_tls_mismatch(node).await {
+        let is_malformed = matches!(response, NodeError::Tls { .. } | NodeError::Other { .. });
+        if !is_malformed || !self.clients.has_tls_mismatch(node).await {
             return response;
         }
         let is = if self.tls { SPEAKS_NO_TLS } else { SPEAKS_TLS_ALONE };
@@ -364,9 +364,9 @@ fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rus
     if let Some(found) = error.downcast_ref::<rustls::Error>() {
         return Some(found);
     }
-    let held = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-    match held {
-        Some(held) => tls_error(held),
+    let wrapped = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+    match wrapped {
+        Some(wrapped) => tls_error(wrapped),
         None => error.source().and_then(tls_error),
     }
 }

@@ -66,16 +66,16 @@ impl StoreClients {
         self.current().pair.clone()
     }
 
-    /// Returns replacements for the clients `refused`, which have rejected a certificate. Returns `None` if the last
+    /// Returns replacements for the clients `rejected`, which have rejected a certificate. Returns `None` if the last
     /// renewal was too recent or if this renewal fails.
-    pub(super) fn after(&self, refused: &ClientPair) -> Option<ClientPair> {
+    pub(super) fn after(&self, rejected: &ClientPair) -> Option<ClientPair> {
         let mut current = self.current();
-        if current.pair.number == refused.number {
+        if current.pair.number == rejected.number {
             if current.renewed.is_some_and(|at| at.elapsed() < MIN_RENEWAL_INTERVAL) {
                 return None;
             }
             current.renewed = Some(Instant::now());
-            match self.settings.make(refused.number + 1) {
+            match self.settings.make(rejected.number + 1) {
                 Ok(pair) => current.pair = pair,
                 Err(error) => {
                     tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");
@@ -92,9 +92,9 @@ impl StoreClients {
             self.settings.builder(TLS_CHECK_TIMEOUT).danger_accept_invalid_certs(true).tls_built_in_root_certs(false);
         let Ok(client) = client.http1_only().build() else { return false };
         let scheme = if self.settings.tls { "http" } else { "https" };
-        let asked = client.get(format!("{scheme}://{node}/health/live")).send().await;
+        let result = client.get(format!("{scheme}://{node}/health/live")).send().await;
         // Some TLS servers respond to plain HTTP with a 400.
-        asked.is_ok_and(|answer| answer.status() != reqwest::StatusCode::BAD_REQUEST)
+        result.is_ok_and(|response| response.status() != reqwest::StatusCode::BAD_REQUEST)
     }
 }
 

@@ -223,8 +223,8 @@ impl Target {
     /// - `discoveryInterval` is short because the client sleeps for it before every connect, including the first.
     /// - `defaultDeadline` is only a hint to the server.
     /// - Credentials are passed per call, because the client does not percent-decode those in a connection string.
-    pub(super) fn settings(&self, ask: ConnectTo<'_>) -> Result<ClientSettings, ClientConfigError> {
-        let (scheme, hosts, preference) = match ask {
+    pub(super) fn settings(&self, connect_to: ConnectTo<'_>) -> Result<ClientSettings, ClientConfigError> {
+        let (scheme, hosts, preference) = match connect_to {
             ConnectTo::Leader(seeds) => {
                 let hosts: Vec<String> = seeds.iter().map(ToString::to_string).collect();
                 // Without `+discover`, the client does not read gossip from a single host.
@@ -371,8 +371,8 @@ mod tests {
             assert_eq!((target.discover, target.tls), (discover, tls), "{text}");
             let settings = target.settings(ConnectTo::Leader(&target.hosts)).unwrap_or_else(|e| panic!("{text}: {e}"));
             assert_eq!(settings.hosts().len(), hosts.len(), "{text}: no phantom host");
-            for (crate_host, ours) in settings.hosts().iter().zip(hosts) {
-                assert_eq!(&format!("{}:{}", crate_host.host, crate_host.port), ours);
+            for (crate_host, expected) in settings.hosts().iter().zip(hosts) {
+                assert_eq!(&format!("{}:{}", crate_host.host, crate_host.port), expected);
             }
             assert!(settings.max_discover_attempts() >= 2);
         }
@@ -414,9 +414,9 @@ mod tests {
         let target = Target::parse("esdb://admin:p%40s%2Cs:w@a:1,b:2?tls=false").unwrap();
         assert_eq!(target.credentials, Some(Credentials::new("admin", "p@s,s:w")));
         assert!(!format!("{target:?}").contains("p@s"));
-        let outranked =
+        let overridden =
             StoreConfig { credentials: Some(Credentials::new("ops", "x")), ..config("esdb://admin:y@a?tls=false") };
-        assert_eq!(Target::of(&outranked).unwrap().credentials, Some(Credentials::new("ops", "x")));
+        assert_eq!(Target::of(&overridden).unwrap().credentials, Some(Credentials::new("ops", "x")));
     }
 
     #[test]

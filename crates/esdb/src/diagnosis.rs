@@ -9,8 +9,8 @@ use esdb_rollout_core::ports::NodeError;
 
 /// Calls all hosts concurrently with the event store's credentials, and describes any TLS or authentication problem.
 pub(super) async fn of(nodes: &HttpAdmin, hosts: &[Address]) -> Option<String> {
-    let answers = join_all(hosts.iter().map(|host| nodes.check_user(host))).await;
-    answers.into_iter().find_map(|answer| match answer {
+    let results = join_all(hosts.iter().map(|host| nodes.check_user(host))).await;
+    results.into_iter().find_map(|result| match result {
         Ok(()) => None,
         Err(error @ NodeError::Tls { .. }) => Some(error.to_string()),
         Err(NodeError::Status { node, status: 401, .. }) => {

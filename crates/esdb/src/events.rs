@@ -52,10 +52,10 @@ pub(super) async fn drain(
     bytes: usize,
     time: Duration,
 ) -> eventstore::Result<Vec<StoredEvent>> {
-    let began = Instant::now();
+    let started = Instant::now();
     let mut events = Vec::new();
     let mut read = 0;
-    while read <= bytes && began.elapsed() <= time {
+    while read <= bytes && started.elapsed() <= time {
         let Some(event) = reading.next().await? else { break };
         read += event.link.as_ref().or(event.event.as_ref()).map_or(0, |e| e.data.len());
         events.extend(stored(event));

@@ -60,8 +60,8 @@ struct Member {
     es_version: Option<String>,
 }
 
-fn state(word: &str) -> NodeState {
-    match word {
+fn state(name: &str) -> NodeState {
+    match name {
         "Initializing" => NodeState::Initializing,
         "DiscoverLeader" => NodeState::DiscoverLeader,
         "Unknown" => NodeState::Unknown,
@@ -84,8 +84,8 @@ fn state(word: &str) -> NodeState {
 
 /// Parses the response to `GET /gossip`.
 pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
-    let answer: GossipBody = serde_json::from_slice(json)?;
-    let members = answer
+    let response: GossipBody = serde_json::from_slice(json)?;
+    let members = response
         .members
         .into_iter()
         .map(|m| {
@@ -110,7 +110,7 @@ pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
             }
         })
         .collect();
-    Ok(View { server: Address::new(answer.server_ip, answer.server_port), members })
+    Ok(View { server: Address::new(response.server_ip, response.server_port), members })
 }
 
 /// `event_store.client.gossip.ClusterInfo`.
@@ -164,7 +164,7 @@ const STATES: [NodeState; 16] = [
 
 /// Parses the response to `Gossip/Read`, which lists the members and their states. It omits log positions, priorities
 /// and epochs, so an update cannot be based on it.
-pub(super) fn parse_members(asked: &Address, messages: &[Vec<u8>]) -> Result<View, String> {
+pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<View, String> {
     let message = messages.first().ok_or("no message")?;
     let info = ClusterInfo::decode(message.as_slice()).map_err(|e| e.to_string())?;
     let members = info.members.into_iter().map(|m| {
@@ -198,7 +198,7 @@ pub(super) fn parse_members(asked: &Address, messages: &[Vec<u8>]) -> Result<Vie
             version: None,
         })
     });
-    Ok(View { server: asked.clone(), members: members.collect::<Result<_, String>>()? })
+    Ok(View { server: node.clone(), members: members.collect::<Result<_, String>>()? })
 }
 
 #[derive(Deserialize)]
@@ -211,8 +211,8 @@ struct Subscription {
 
 /// Parses the response to `GET /stats/replication`.
 pub(super) fn parse_replication(json: &[u8]) -> Result<Vec<ReplicaSubscription>, String> {
-    let answer: Vec<Subscription> = serde_json::from_slice(json).map_err(|e| e.to_string())?;
-    answer
+    let response: Vec<Subscription> = serde_json::from_slice(json).map_err(|e| e.to_string())?;
+    response
         .into_iter()
         .map(|s| {
             // .NET prints a DNS endpoint with its address family: `Unspecified/127.0.1.4:1112`.
@@ -224,14 +224,14 @@ pub(super) fn parse_replication(json: &[u8]) -> Result<Vec<ReplicaSubscription>,
 
 /// The process start time from the response to `GET /stats`, if present.
 pub(super) fn parse_process_start(json: &[u8]) -> Option<jiff::Timestamp> {
-    let answer: serde_json::Value = serde_json::from_slice(json).ok()?;
-    answer.pointer("/proc/startTime")?.as_str()?.parse().ok()
+    let response: serde_json::Value = serde_json::from_slice(json).ok()?;
+    response.pointer("/proc/startTime")?.as_str()?.parse().ok()
 }
 
 /// The database disk from the response to `GET /stats`. `None` if it is absent or the server could not determine it.
 pub(super) fn parse_disk(json: &[u8]) -> Option<Disk> {
-    let answer: serde_json::Value = serde_json::from_slice(json).ok()?;
-    let (mount, disk) = answer.pointer("/sys/drive")?.as_object()?.iter().next()?;
+    let response: serde_json::Value = serde_json::from_slice(json).ok()?;
+    let (mount, disk) = response.pointer("/sys/drive")?.as_object()?.iter().next()?;
     let bytes = |key: &str| disk.get(key)?.as_u64();
     Disk::new(mount.as_str(), bytes("totalBytes")?, bytes("availableBytes")?)
 }
@@ -239,10 +239,10 @@ pub(super) fn parse_disk(json: &[u8]) -> Option<Disk> {
 /// The load and memory usage from the response to `GET /stats`, if present. The CPU percentage that some versions
 /// report is ignored, because it is a single instant's sample.
 pub(super) fn parse_usage(json: &[u8]) -> Option<Usage> {
-    let answer: serde_json::Value = serde_json::from_slice(json).ok()?;
-    let bytes = |path: &str| answer.pointer(path)?.as_u64();
+    let response: serde_json::Value = serde_json::from_slice(json).ok()?;
+    let bytes = |path: &str| response.pointer(path)?.as_u64();
     Usage::new(
-        answer.pointer("/sys/loadavg/15m").and_then(|load| load.as_f64()),
+        response.pointer("/sys/loadavg/15m").and_then(|load| load.as_f64()),
         bytes("/proc/mem"),
         bytes("/sys/totalMem"),
     )
@@ -342,11 +342,11 @@ mod tests {
 
     #[test]
     fn parses_every_node_state() {
-        for word in "Initializing DiscoverLeader Unknown PreReplica CatchingUp Clone Follower PreLeader Leader Manager ShuttingDown \
+        for name in "Initializing DiscoverLeader Unknown PreReplica CatchingUp Clone Follower PreLeader Leader Manager ShuttingDown \
                      Shutdown ReadOnlyLeaderless PreReadOnlyReplica ReadOnlyReplica ResigningLeader"
             .split_whitespace()
         {
-            assert_eq!(state(word).to_string(), word);
+            assert_eq!(state(name).to_string(), name);
         }
         assert_eq!(state("leader"), NodeState::Unrecognized);
     }
@@ -365,14 +365,14 @@ mod tests {
     #[test]
     fn parses_load_and_memory_usage() {
         let recorded = |json: &str| {
-            let answer: serde_json::Value = serde_json::from_str(json).unwrap();
-            parse_usage(answer["body"].to_string().as_bytes()).unwrap()
+            let response: serde_json::Value = serde_json::from_str(json).unwrap();
+            parse_usage(response["body"].to_string().as_bytes()).unwrap()
         };
-        let told = [
+        let recordings = [
             (include_str!("../../../tests/fixtures/recorded/stats-23.10.5.json"), 5.54, 417_161_216),
             (include_str!("../../../tests/fixtures/recorded/stats-24.10.14.json"), 5.48, 445_874_176),
         ];
-        for (json, load, memory) in told {
+        for (json, load, memory) in recordings {
             let usage = recorded(json);
             assert_eq!((usage.load, usage.process_memory), (Some(load), Some(memory)));
             assert_eq!(usage.total_memory, Some(25_276_137_472));

@@ -66,20 +66,20 @@ impl NodeReader {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // Include discovered members, because a single name may cover all nodes and resolve first to a dead one.
         let members = self.seeds.members();
-        let mut asked: BTreeSet<Address> = BTreeSet::new();
+        let mut queried: BTreeSet<Address> = BTreeSet::new();
         let mut views: Vec<(Address, View)> = Vec::new();
         // The second round queries the members that the first one discovered.
         for _ in 0..2 {
             let all = hosts.iter().chain(&members).chain(known.members.keys());
-            let next: BTreeSet<Address> = all.filter(|a| !asked.contains(*a)).cloned().collect();
+            let next: BTreeSet<Address> = all.filter(|a| !queried.contains(*a)).cloned().collect();
             if next.is_empty() {
                 break;
             }
-            let answers = join_all(next.iter().map(|node| async move {
+            let responses = join_all(next.iter().map(|node| async move {
                 let (view, size) = tokio::join!(nodes.gossip(node), nodes.cluster_size(node));
                 (node.clone(), view, size)
             }));
-            for (node, view, size) in answers.await {
+            for (node, view, size) in responses.await {
                 match view {
                     Ok(view) => {
                         known.learn(&view);
@@ -94,7 +94,7 @@ impl NodeReader {
                     }
                 }
             }
-            asked.extend(next);
+            queried.extend(next);
         }
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known.clone();
         evaluate(&known, hosts, &views)
@@ -184,10 +184,10 @@ fn evaluate(known: &Known, hosts: &[Address], views: &[(Address, View)]) -> Prob
         }
     }
     let voting_hosts = hosts.iter().filter(|h| known.members.get(*h) != Some(&false)).count();
-    let guessed = known.most_voters.max(voting_hosts);
+    let estimated = known.most_voters.max(voting_hosts);
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let probe = StoreProbe {
-        voters: known.cluster_size.unwrap_or_else(|| count(guessed)),
+        voters: known.cluster_size.unwrap_or_else(|| count(estimated)),
         answered: count(answered.len()),
         leader_reported,
     };

@@ -105,7 +105,7 @@ impl WriteProbe {
 
     /// Waits for the first acknowledgement. False if there is none within `time`.
     pub async fn has_begun(&mut self, time: Duration) -> bool {
-        timeout(time, self.seen.wait_for(|seen| seen.acknowledged > 0)).await.is_ok_and(|told| told.is_ok())
+        timeout(time, self.seen.wait_for(|seen| seen.acknowledged > 0)).await.is_ok_and(|changed| changed.is_ok())
     }
 
     /// Whether the probe has ended on its own, which happens only on an error.

@@ -255,8 +255,8 @@ impl ProjectionsLeader {
     }
 
     async fn command(&self, method: &str, name: &str, message: &impl Message) -> Result<(), ProjectionsError> {
-        let answer = self.call_service(method, name, message).await?;
-        answer.map(drop).map_err(|refusal| refused(method, name, &refusal.to_string()))
+        let reply = self.call_service(method, name, message).await?;
+        reply.map(drop).map_err(|refusal| refused(method, name, &refusal.to_string()))
     }
 
     async fn call_service(

@@ -73,7 +73,7 @@ impl Seeds {
         if !self.target.discover {
             return self.configured.clone();
         }
-        let members = self.ask(self.members()).await;
+        let members = self.discover_members(self.members()).await;
         self.members.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&members);
         let members: Vec<Address> = members.into_iter().collect();
         if members.is_empty() {
@@ -92,9 +92,10 @@ impl Seeds {
         }
         let nodes: BTreeSet<Address> = self.target.hosts.iter().cloned().chain(self.members()).collect();
         let until = Instant::now() + NODE_TIMEOUT;
-        let mut told: FuturesUnordered<_> = nodes.iter().map(|node| self.nodes.gossip_requires_auth(node)).collect();
+        let mut auth_checks: FuturesUnordered<_> =
+            nodes.iter().map(|node| self.nodes.gossip_requires_auth(node)).collect();
         loop {
-            match timeout_at(until, told.next()).await {
+            match timeout_at(until, auth_checks.next()).await {
                 Ok(Some(Ok(true))) => break,
                 Ok(Some(Err(_))) => {}
                 Ok(Some(Ok(false)) | None) | Err(_) => return None,
@@ -113,25 +114,26 @@ impl Seeds {
 
     /// Returns the live members according to a node that knows a leader. Failing that, returns the union of all
     /// responses and `known`, because an isolated node reports only itself.
-    async fn ask(&self, known: BTreeSet<Address>) -> BTreeSet<Address> {
-        let ask = |nodes: HttpAdmin, node: Address| async move { nodes.gossip(&node).await };
-        let of_members: FuturesUnordered<_> = known.iter().map(|node| ask(self.nodes.clone(), node.clone())).collect();
+    async fn discover_members(&self, known: BTreeSet<Address>) -> BTreeSet<Address> {
+        let read_gossip = |nodes: HttpAdmin, node: Address| async move { nodes.gossip(&node).await };
+        let of_members: FuturesUnordered<_> =
+            known.iter().map(|node| read_gossip(self.nodes.clone(), node.clone())).collect();
         let of_names = async {
-            let mut asked = Vec::new();
+            let mut requests = Vec::new();
             for host in &self.target.hosts {
                 // Each address of a name is queried only while no member is known. Once members are known, their gossip
                 // lists the other nodes.
                 let each = if known.is_empty() { self.clients_per_address(host).await } else { Vec::new() };
                 let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
-                asked.extend(each.into_iter().map(|nodes| ask(nodes, host.clone())));
+                requests.extend(each.into_iter().map(|nodes| read_gossip(nodes, host.clone())));
             }
-            asked.into_iter().collect::<FuturesUnordered<_>>()
+            requests.into_iter().collect::<FuturesUnordered<_>>()
         };
-        let mut answers = std::pin::pin!(stream::select(of_members, of_names.flatten_stream()));
+        let mut responses = std::pin::pin!(stream::select(of_members, of_names.flatten_stream()));
         let mut until = Instant::now() + NODE_TIMEOUT;
         let mut found = known.clone();
-        while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
-            match answer {
+        while let Ok(Some(response)) = timeout_at(until, responses.next()).await {
+            match response {
                 Ok(view) if view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader) => {
                     return live_members(&view);
                 }
@@ -210,14 +212,14 @@ mod tests {
         };
         let members: Vec<_> = members.iter().map(of).collect();
         let view = json!({ "members": members, "serverIp": "127.0.0.1", "serverPort": 1 }).to_string();
-        let answer = move || async move {
+        let handler = move || async move {
             match turn {
-                Turn::First(answered) => answered.notify_one(),
-                Turn::Second(answered) => answered.notified().await,
+                Turn::First(responded) => responded.notify_one(),
+                Turn::Second(responded) => responded.notified().await,
             }
             view
         };
-        let app = Router::new().route("/gossip", get(answer));
+        let app = Router::new().route("/gossip", get(handler));
         tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
     }
 
@@ -236,14 +238,14 @@ mod tests {
     async fn isolated_node_does_not_hide_the_other_members() {
         for leader in ["Leader", "Unknown"] {
             let ((alone, a), (listener, b)) = (listen().await, listen().await);
-            let answered = Arc::new(Notify::new());
-            serve(alone, Turn::First(answered.clone()), &[(a, "DiscoverLeader"), (b, "Manager"), (3, "(Manager)")])
+            let responded = Arc::new(Notify::new());
+            serve(alone, Turn::First(responded.clone()), &[(a, "DiscoverLeader"), (b, "Manager"), (3, "(Manager)")])
                 .await;
-            serve(listener, Turn::Second(answered), &[(a, "(Unknown)"), (b, leader), (3, "Follower")]).await;
+            serve(listener, Turn::Second(responded), &[(a, "(Unknown)"), (b, leader), (3, "Follower")]).await;
             let seeds =
                 Seeds::new(Target::parse(&format!("esdb+discover://127.0.0.1:{a}?tls=false")).unwrap()).unwrap();
             let known = BTreeSet::from([Address::new("127.0.0.1", b)]);
-            let found = ports(seeds.ask(known).await);
+            let found = ports(seeds.discover_members(known).await);
             let wanted = if leader == "Leader" { BTreeSet::from([b, 3]) } else { BTreeSet::from([a, b, 3]) };
             assert_eq!(found, wanted, "{leader}");
         }
@@ -254,9 +256,10 @@ mod tests {
         let (listener, port) = listen().await;
         serve(listener, Turn::First(Arc::default()), &[(port, "Leader")]).await;
         let target = Target::parse("esdb+discover://store.invalid?tls=false").unwrap();
-        let ask = |ip: &str| nodes_of(&target, NODE_TIMEOUT, Some(("store.invalid", ip.parse().unwrap()))).unwrap();
+        let client_for =
+            |ip: &str| nodes_of(&target, NODE_TIMEOUT, Some(("store.invalid", ip.parse().unwrap()))).unwrap();
         let node = Address::new("store.invalid", port);
-        assert_eq!(ask("127.0.0.1").gossip(&node).await.unwrap().members.len(), 1);
-        assert!(ask("127.0.0.9").gossip(&node).await.is_err(), "that address has no listener");
+        assert_eq!(client_for("127.0.0.1").gossip(&node).await.unwrap().members.len(), 1);
+        assert!(client_for("127.0.0.9").gossip(&node).await.is_err(), "that address has no listener");
     }
 }

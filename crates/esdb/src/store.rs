@@ -397,18 +397,18 @@ impl EventLog for EventStoreLog {
         &self,
         prefixes: &[&str],
         max: usize,
-        look_at_most: usize,
+        scan_limit: usize,
     ) -> Result<(Vec<StoredEvent>, usize), ReadError> {
         let deadline = Instant::now() + CALL_BUDGET;
         let mut found = Vec::new();
-        let mut looked_at = 0;
+        let mut scanned = 0;
         let mut before: Option<Position> = None;
-        while found.len() < max && looked_at < look_at_most {
+        while found.len() < max && scanned < scan_limit {
             let from = before.map_or(StreamPosition::End, |p| {
                 StreamPosition::Position(eventstore::Position { commit: p.commit, prepare: p.prepare })
             });
             // Request one extra event, in case the server includes the starting position.
-            let page = (look_at_most - looked_at).min(PAGE);
+            let page = (scan_limit - scanned).min(PAGE);
             let events = match self.calls.read_all_back(from, page + usize::from(before.is_some()), deadline).await {
                 Ok(events) => events,
                 Err(ReadError::Unavailable { .. }) if before.is_some() => break,
@@ -418,7 +418,7 @@ impl EventLog for EventStoreLog {
             let fresh: Vec<StoredEvent> = events.into_iter().filter(earlier).take(page).collect();
             let Some(last) = fresh.last().and_then(|e| e.position) else { break };
             for event in fresh {
-                looked_at += 1;
+                scanned += 1;
                 if prefixes.iter().any(|p| event.stream.0.starts_with(p)) {
                     found.push(event);
                     if found.len() == max {
@@ -428,7 +428,7 @@ impl EventLog for EventStoreLog {
             }
             before = Some(last);
         }
-        Ok((found, looked_at))
+        Ok((found, scanned))
     }
 
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {

@@ -73,12 +73,12 @@ async fn supervise(
 ) {
     let mut failures = 0;
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         let why = attempt(clients, &options, &mut from, out).await;
         if out.is_closed() {
             return;
         }
-        failures = if began.elapsed() >= BACKOFF_RESET_AFTER { 0 } else { failures + 1 };
+        failures = if started.elapsed() >= BACKOFF_RESET_AFTER { 0 } else { failures + 1 };
         tracing::debug!(why, failures, "reconnecting the subscription");
         if out.send(Feed::Reconnecting(why)).await.is_err() {
             return;

@@ -8,13 +8,18 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::NodeError;
 
 /// Whether the event store has a user with this name. Requires admin credentials. `None` if it cannot be determined.
-pub(super) async fn has(nodes: &HttpAdmin, hosts: &[Address], asks: Option<&Credentials>, name: &str) -> Option<bool> {
+pub(super) async fn has(
+    nodes: &HttpAdmin,
+    hosts: &[Address],
+    caller: Option<&Credentials>,
+    name: &str,
+) -> Option<bool> {
     for host in hosts {
         match is_known(nodes, host, name).await {
             Ok(true) => return Some(true),
             // With external authentication, a node responds with 404 for every user. A 404 is therefore trusted only if
             // the node finds the calling user.
-            Ok(false) => return is_known(nodes, host, &asks?.user).await.ok().filter(|known| *known).map(|_| false),
+            Ok(false) => return is_known(nodes, host, &caller?.user).await.ok().filter(|known| *known).map(|_| false),
             Err(error) => tracing::debug!(%error, "cannot check whether the user exists"),
         }
     }

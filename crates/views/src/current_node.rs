@@ -28,13 +28,13 @@ pub enum Condition {
 impl Condition {
     /// The condition of the current node of `state`, if there is one.
     pub fn of(state: &State, history: &History) -> Option<Self> {
-        let (hand, update) = (state.in_hand.as_ref()?, history.update());
-        let tls_failed = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&hand.node));
+        let (current, update) = (state.in_hand.as_ref()?, history.update());
+        let tls_failed = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&current.node));
         let tls_failed = tls_failed.is_some_and(|delay| delay.reason == TLS_FAILED);
-        let has_failed =
-            !update.task_is_running() && update.last_run(&hand.node).is_some_and(|run| run.outcome == Outcome::Failed);
+        let has_failed = !update.task_is_running()
+            && update.last_run(&current.node).is_some_and(|run| run.outcome == Outcome::Failed);
         let is_rebooted = update.spec().operation == Operation::Reboot && !has_failed;
-        Some(if !hand.step.out_of_service() {
+        Some(if !current.step.out_of_service() {
             // An interrupted command may restart the node before it is run again.
             match update.awaited_restart() {
                 Some(_) if recorded_down(state, history).is_some() => Self::Down,
@@ -43,13 +43,13 @@ impl Condition {
             }
         } else if tls_failed || state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED) {
             Self::Unreachable
-        } else if hand.step >= Step::Rejoined {
+        } else if current.step >= Step::Rejoined {
             if recorded_down(state, history).is_some() { Self::Down } else { Self::Up }
-        } else if !is_in_task(hand) || is_rebooted || recorded_down(state, history).is_some() {
+        } else if !is_in_task(current) || is_rebooted || recorded_down(state, history).is_some() {
             Self::Down
         } else if update.awaited_restart().is_some() {
             Self::AwaitsRestart
-        } else if hand.has_a_task() || hand.ran_on() {
+        } else if current.has_a_task() || current.ran_on() {
             Self::InTask
         } else {
             Self::Down
@@ -58,9 +58,9 @@ impl Condition {
 }
 
 /// Whether the node runs a task (a reboot, command or scavenge) instead of being stopped, and has not rejoined since.
-pub(crate) fn is_in_task(hand: &InHand) -> bool {
-    let was_stopped = hand.marks.range(Step::Stopping..Step::Started).next().is_some();
-    hand.has_a_task() || hand.step == Step::Started && !was_stopped
+pub(crate) fn is_in_task(current: &InHand) -> bool {
+    let was_stopped = current.marks.range(Step::Stopping..Step::Started).next().is_some();
+    current.has_a_task() || current.step == Step::Started && !was_stopped
 }
 
 /// Whether a delay or park with this code means that the current node is down.
@@ -110,7 +110,8 @@ pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timesta
 pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
     let (state, operation) = (history.state(), &history.update().spec().operation);
     let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;
-    let hand = state.in_hand.as_ref().filter(|hand| may_have_served && hand.node == *node);
-    let found_down = hand.and_then(|hand| recorded_down(state, history).or(hand.marks.get(&Step::Started).copied()));
+    let current = state.in_hand.as_ref().filter(|current| may_have_served && current.node == *node);
+    let found_down =
+        current.and_then(|current| recorded_down(state, history).or(current.marks.get(&Step::Started).copied()));
     found_down.or_else(|| out_since(history.recorded(), node))
 }

@@ -28,7 +28,7 @@ impl TaskFailure {
     /// run on a node replaces its earlier failure.
     pub(crate) fn of(update: &Update) -> Option<Self> {
         let (state, operation) = (update.state(), &update.spec().operation);
-        let current = state.in_hand.as_ref().map(|hand| &hand.node);
+        let current = state.in_hand.as_ref().map(|current| &current.node);
         let has_failed = |node: &NodeName| state.results.get(node).is_some_and(|r| r.result == NodeResult::Failed);
         let ended = state.order.iter().rev().filter(|node| Some(*node) != current);
         current.filter(|_| !update.task_is_running()).into_iter().chain(ended).find_map(|node| {

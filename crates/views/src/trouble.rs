@@ -61,13 +61,15 @@ impl Heard {
     /// is marked as unresponsive.
     pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
         let members = || state.plan.iter().flat_map(|plan| &plan.members);
-        let answers = |member: &&PlannedMember| answering.contains(&member.address);
-        let ours = state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
-        if members().any(|member| answers(&member)) {
+        let responds = |member: &&PlannedMember| answering.contains(&member.address);
+        let out_of_service =
+            state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
+        if members().any(|member| responds(&member)) {
             // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
             let votes = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
-            let mute = members().filter(votes).filter(|member| !answers(member) && Some(&member.node) != ours);
-            self.mute = mute.map(|member| member.node.clone()).collect();
+            let unresponsive =
+                members().filter(votes).filter(|member| !responds(member) && Some(&member.node) != out_of_service);
+            self.mute = unresponsive.map(|member| member.node.clone()).collect();
         }
         self
     }
@@ -225,9 +227,9 @@ impl Trouble {
             Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
             None => (update_problem(progress, state)?, None),
         };
-        let mute = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
+        let unresponsive = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
         let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
-        let node = mute.or(hooked).or_else(|| node(progress, state, &why));
+        let node = unresponsive.or(hooked).or_else(|| node(progress, state, &why));
         let park = last_park(state, history.recorded()).filter(|_| lasted.is_none());
         let code = park.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
         let of = match &state.awaited {
@@ -300,9 +302,9 @@ fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
     }
     let mut remedy = match heard.mute.as_slice() {
         [] => "make sure that a majority of the event store's nodes are running".to_owned(),
-        mute => {
-            let them = if mute.len() == 1 { "it" } else { "them" };
-            found = format!("{}, although no update stopped {them}; {found}", not_responding(mute));
+        unresponsive => {
+            let them = if unresponsive.len() == 1 { "it" } else { "them" };
+            found = format!("{}, although no update stopped {them}; {found}", not_responding(unresponsive));
             "check that the instance is running, and check the node's log".to_owned()
         }
     };
@@ -316,9 +318,9 @@ fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
     Some((Why::new(STORE_AWAY, found).remedy(remedy), outage))
 }
 
-fn not_responding(mute: &[NodeName]) -> String {
-    let is = if mute.len() == 1 { "is" } else { "are" };
-    format!("{} {is} not responding", names(mute))
+fn not_responding(unresponsive: &[NodeName]) -> String {
+    let is = if unresponsive.len() == 1 { "is" } else { "are" };
+    format!("{} {is} not responding", names(unresponsive))
 }
 
 /// A problem that is recorded in the update's own history.
@@ -391,13 +393,19 @@ fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Times
     failures.next()?.0.at.checked_add(next_start_after(current)?).ok()
 }
 
-fn title(progress: &Progress, history: &History, mute: &[NodeName], node: Option<&NodeName>, why: &Why) -> String {
+fn title(
+    progress: &Progress,
+    history: &History,
+    unresponsive: &[NodeName],
+    node: Option<&NodeName>,
+    why: &Why,
+) -> String {
     let node = node.map_or("a node", NodeName::as_str);
     let down = &progress.not_running;
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
-    match (why.code.as_str(), mute.is_empty(), down.is_empty()) {
-        (STORE_AWAY, false, true) => not_responding(mute),
-        (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(mute), names(down)),
+    match (why.code.as_str(), unresponsive.is_empty(), down.is_empty()) {
+        (STORE_AWAY, false, true) => not_responding(unresponsive),
+        (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
         ("approvalAwaited", _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),

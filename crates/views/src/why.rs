@@ -188,15 +188,16 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
     let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
     let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;
     // An active update that is neither the named update nor being cancelled causes this request to be rejected.
-    let Some((old, theirs)) = active.filter(|(old, theirs)| *old == named || theirs.cancelled.is_some()) else {
+    let Some((old, old_state)) = active.filter(|(old, old_state)| *old == named || old_state.cancelled.is_some())
+    else {
         return Some(no_worker(state, now));
     };
-    let asked = if theirs.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
-    let (does, remedy) = match why(old, theirs, now) {
+    let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
+    let (activity, remedy) = match why(old, old_state, now) {
         Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
-    let waits = format!("update {old} must end first and {asked}; {does}");
+    let waits = format!("update {old} must end first and {cancellation}; {activity}");
     Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
 

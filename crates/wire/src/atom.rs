@@ -145,20 +145,20 @@ impl RequestContext {
     }
 
     fn reject(&self, rejection: Rejection) -> Response {
-        let say = |status, content_type, body: String| {
+        let respond = |status, content_type, body: String| {
             build_response(&self.node.version, status, Some(self.methods), Some(content_type), body)
         };
         match rejection {
-            Rejection::Bad(message) => say(StatusCode::BAD_REQUEST, "text/plain", message),
-            Rejection::Plain(status) => say(status, TEXT, String::new()),
-            Rejection::NotSimulated(status, message) => say(status, TEXT, message.to_owned()),
+            Rejection::Bad(message) => respond(StatusCode::BAD_REQUEST, "text/plain", message),
+            Rejection::Plain(status) => respond(status, TEXT, String::new()),
+            Rejection::NotSimulated(status, message) => respond(status, TEXT, message.to_owned()),
             Rejection::Redirect(status, location) => {
-                let mut response = say(status, TEXT, String::new());
+                let mut response = respond(status, TEXT, String::new());
                 put(&mut response, LOCATION, &location);
                 response
             }
             Rejection::WrongVersion(current) => {
-                let mut response = say(StatusCode::BAD_REQUEST, TEXT, String::new());
+                let mut response = respond(StatusCode::BAD_REQUEST, TEXT, String::new());
                 put(&mut response, HeaderName::from_static("es-currentversion"), &current.to_string());
                 if self.node.version.at_least(25, 0) {
                     put(&mut response, HeaderName::from_static("kurrent-currentversion"), &current.to_string());

@@ -185,9 +185,9 @@ mod tests {
         ] {
             let request = UpdateRequested { not_before, window, ..request() };
             let freeze = Some(PlannedFreeze::new(at("2026-12-23T00:00:00Z"), "frozen by ada".into()));
-            let asked = (&request, Spec::default().into());
+            let requested = (&request, Spec::default().into());
             let plan =
-                OperationPlan::new(asked, &found, vec![], HookNames::default(), freeze, at("2026-12-21T12:00:00Z"));
+                OperationPlan::new(requested, &found, vec![], HookNames::default(), freeze, at("2026-12-21T12:00:00Z"));
             assert_eq!(plan.view().verdict, verdict, "{request:?}");
             assert_eq!(
                 plan.text(false).starts_with("NOT READY: a resize of prod to m6i.xlarge would wait"),
