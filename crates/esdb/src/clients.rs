@@ -66,16 +66,16 @@ impl StoreClients {
         self.current().pair.clone()
     }
 
-    /// Returns replacements for the clients `rejected`, which have rejected a certificate. Returns `None` if the last
+    /// Returns replacements for the `outdated` clients, which have rejected a certificate. Returns `None` if the last
     /// renewal was too recent or if this renewal fails.
-    pub(super) fn after(&self, rejected: &ClientPair) -> Option<ClientPair> {
+    pub(super) fn after(&self, outdated: &ClientPair) -> Option<ClientPair> {
         let mut current = self.current();
-        if current.pair.number == rejected.number {
+        if current.pair.number == outdated.number {
             if current.renewed.is_some_and(|at| at.elapsed() < MIN_RENEWAL_INTERVAL) {
                 return None;
             }
             current.renewed = Some(Instant::now());
-            match self.settings.make(rejected.number + 1) {
+            match self.settings.make(outdated.number + 1) {
                 Ok(pair) => current.pair = pair,
                 Err(error) => {
                     tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");

@@ -62,8 +62,8 @@ pub struct Seen {
 /// The reason why the probe ended early.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
-    /// The event store permanently refused an append.
-    #[error("the event store refused the probe's append number {number}: {found}")]
+    /// The event store permanently rejected an append.
+    #[error("the event store rejected the probe's append number {number}: {found}")]
     Refused {
         /// The sequence number of the append.
         number: u64,

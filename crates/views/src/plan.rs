@@ -81,14 +81,14 @@ pub struct PlanView {
     pub elections: u32,
     /// Predicted total seconds with one node out of service, or `None` if there is no history to predict from.
     pub exposure_seconds: Option<f64>,
-    /// Why the update would be refused.
+    /// Why the update would be rejected.
     pub reasons: Vec<Reason>,
     /// The result of every check, in its stored form.
     pub checks: Vec<PlannedCheck>,
 }
 
 impl PlanView {
-    /// Builds the view of an assessment. `refused` lists additional reasons to refuse the request.
+    /// Builds the view of an assessment. `refused` lists additional reasons to reject the request.
     pub fn of(request: &UpdateRequested, found: &Assessment, refused: Vec<Reason>) -> Self {
         let mut reasons = refused;
         reasons.extend(found.reasons.iter().cloned());
@@ -157,6 +157,8 @@ fn passed_line(check: &PlannedCheck) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CheckStatus {
     Refused,
+    /// The update would be accepted, and would then wait.
+    Blocked,
     Warning,
     Waived,
     Note,
@@ -178,6 +180,7 @@ impl CheckStatus {
     fn label(self) -> &'static str {
         match self {
             Self::Refused => "REFUSED",
+            Self::Blocked => "BLOCKED",
             Self::Warning => "warning",
             Self::Waived => "WAIVED",
             Self::Note => "note",
@@ -269,7 +272,7 @@ impl PlanView {
         let idle = if self.has_work() { "" } else { ", but no node needs updating" };
         plain(&match self.verdict {
             "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
-            "refused" => format!("NOT READY: {update} would be refused"),
+            "refused" => format!("NOT READY: {update} would be rejected"),
             "ready" => format!("READY: {update} can start{idle}"),
             _ => format!("READY, with warnings: {update} can start{idle}"),
         })
@@ -286,7 +289,8 @@ impl PlanView {
         };
         for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
             let details = vec![format!("required: {}", r.wanted), format!("fix: {}", r.remedy)];
-            push(CheckStatus::Refused, &[format!("{}: {}", r.code, counted(&r.found))], details);
+            let status = if r.code == FROZEN { CheckStatus::Blocked } else { CheckStatus::Refused };
+            push(status, &[format!("{}: {}", r.code, counted(&r.found))], details);
         }
         // A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
         // hidden until the refusal is fixed.
@@ -473,7 +477,7 @@ note     restartPolicy: unknown: x
         let reasons = vec![reason("spotInstance")];
         let view = PlanView::of(&request(), &Assessment { reasons, ..found(refused) }, vec![]);
         let text = view.to_string();
-        let begins = "NOT READY: a resize of prod to m6i.xlarge would be refused\nREFUSED  spotInstance: x\n         required: better\n         fix: repair it\n";
+        let begins = "NOT READY: a resize of prod to m6i.xlarge would be rejected\nREFUSED  spotInstance: x\n         required: better\n         fix: repair it\n";
         assert!(text.starts_with(begins), "{text}");
         assert!(text.ends_with("not checked yet: vcpuQuota\n") && !text.contains("restartPolicy"), "{text}");
     }

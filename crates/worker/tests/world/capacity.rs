@@ -85,7 +85,7 @@ async fn a_node_without_reserved_capacity_is_not_stopped_and_the_update_parks() 
         rig.until("UpdateParked", 1).await;
         let shown = lines(&rig.history().await);
         assert!(shown.contains(&format!(
-            "esdb-4 is not stopped, because EC2 has no capacity reserved for it; none for {sold_out}"
+            "esdb-4 is not stopped, because EC2 has no capacity reserved for it; cannot reserve {sold_out}"
         )));
         rig.append(CancelRequested::default().into(), 2).await;
         let (history, _) = rig.ended(LIMIT).await;

@@ -199,7 +199,7 @@ impl Deciding<'_> {
                 Availability::NotRequested => {
                     return Err(Box::new(self.request_capacity(node, t).unwrap_or_else(pending)));
                 }
-                Availability::Unavailable(why) => refusals.push(format!("none for {t}: {why}")),
+                Availability::Unavailable(why) => refusals.push(format!("cannot reserve {t}: {why}")),
             }
         }
         let found =

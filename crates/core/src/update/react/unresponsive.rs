@@ -119,7 +119,7 @@ impl NodeContext<'_> {
             (None, None) => String::new(),
         };
         let (node, silence, why) = (&self.current.node, lasting(since), self.last_poll_error());
-        let found = format!("{node} has not responded for {silence}, although its instance is running{tried}{why}");
+        let found = format!("{node} did not respond within {silence}, although its instance is running{tried}{why}");
         self.parked(NODE_SILENT, found, &self.unresponsive_remedy(seen))
     }
 
@@ -133,7 +133,7 @@ impl NodeContext<'_> {
         }
         if !self.other_voters_respond() {
             let found = format!(
-                "{node} has not responded for {silence}, although its instance is running; another voter is not \
+                "{node} did not respond within {silence}, although its instance is running; another voter is not \
                  responding either"
             );
             let remedy = "check the logs of both nodes, and do not stop any other node; the update continues once \
