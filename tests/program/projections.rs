@@ -219,7 +219,10 @@ async fn a_permission_error_names_the_required_groups() {
             assert_eq!((text.text.as_str(), text.emit), (UP_STATE, false));
         } else {
             let error = created.unwrap_err();
-            assert!(error.contains("the event store refused Create a") && error.contains("$admins or $ops"), "{error}");
+            assert!(
+                error.contains("the event store rejected Create a") && error.contains("$admins or $ops"),
+                "{error}"
+            );
             assert!(!error.contains(password), "{error}");
         }
         assert_eq!(leader.status("nobody").await.unwrap(), None);

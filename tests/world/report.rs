@@ -197,8 +197,8 @@ fn a_rollback_calls_a_node_changed_only_if_its_command_succeeded() {
     let second = positions(&events, "TaskEnded")[1];
     let nodes =
         |events: &[Value]| cannot_roll_back(full_history(events).update()).split_once(": ").unwrap().1.to_owned();
-    let uncertain = "esdb-4 stays changed; esdb-1 may have been changed";
-    assert_eq!(nodes(&events[..=second]), "esdb-4, esdb-1 stay changed");
+    let uncertain = "it has already run on esdb-4; it may have run on esdb-1";
+    assert_eq!(nodes(&events[..=second]), "it has already run on esdb-4, esdb-1");
     assert_eq!(nodes(&events[..second]), uncertain, "the command is still running");
     events[second]["data"]["outcome"] = json!("unknown");
     events[second]["data"]["code"] = json!("outcomeUnknown");

@@ -236,7 +236,8 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Failed(_))), "{}", lines(&history));
     let expected = format!(
-        "nothing is undone, since the command `upgrade` cannot be rolled back: {} stays changed; {} may have been changed",
+        "nothing is undone, since the command `upgrade` cannot be rolled back: it has already run on {}; \
+         it may have run on {}",
         state.order[0], state.order[1]
     );
     for in_window in [false, true] {

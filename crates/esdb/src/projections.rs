@@ -39,10 +39,10 @@ pub enum ProjectionsError {
     /// Projections are disabled on the leader.
     #[error("projections are disabled on the event store's nodes; start the nodes with RunProjections=All")]
     Off,
-    /// The leader refused the call.
-    #[error("the event store refused {what}: {found}")]
+    /// The leader rejected the call.
+    #[error("the event store rejected {what}: {found}")]
     Refused {
-        /// The refused call.
+        /// The rejected call.
         what: String,
         /// The server's response.
         found: String,
@@ -168,7 +168,7 @@ impl ProjectionsLeader {
     /// Creates a continuous projection, which starts at once and may not emit.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn create(&self, name: &str, text: &str) -> Result<(), ProjectionsError> {
         let continuous = Some(NameOnly { name: name.to_owned() });
         self.command("Create", name, &Request { options: Some(Creation { continuous, query: text.to_owned() }) }).await
@@ -177,7 +177,7 @@ impl ProjectionsLeader {
     /// Replaces a projection's source, and sets whether it may emit events.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn update(&self, name: &str, text: &str, emit: bool) -> Result<(), ProjectionsError> {
         let change = Change { name: name.to_owned(), query: text.to_owned(), emit_enabled: Some(emit) };
         self.command("Update", name, &Request { options: Some(change) }).await
@@ -186,7 +186,7 @@ impl ProjectionsLeader {
     /// Starts a projection.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn enable(&self, name: &str) -> Result<(), ProjectionsError> {
         self.command("Enable", name, &Request { options: Some(NameOnly { name: name.to_owned() }) }).await
     }
@@ -194,7 +194,7 @@ impl ProjectionsLeader {
     /// Stops a projection.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn disable(&self, name: &str) -> Result<(), ProjectionsError> {
         self.command("Disable", name, &Request { options: Some(checkpointed(name)) }).await
     }
@@ -202,7 +202,7 @@ impl ProjectionsLeader {
     /// Resets a projection, so that it processes the log from the beginning.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn reset(&self, name: &str) -> Result<(), ProjectionsError> {
         self.command("Reset", name, &Request { options: Some(checkpointed(name)) }).await
     }
@@ -211,7 +211,7 @@ impl ProjectionsLeader {
     /// server returns only a generic exception. This method reports such a projection as faulted.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn status(&self, name: &str) -> Result<Option<ProjectionStatus>, ProjectionsError> {
         let request = Request { options: Some(NameOnly { name: name.to_owned() }) };
         let messages = match self.call_service("Statistics", name, &request).await? {
@@ -240,7 +240,7 @@ impl ProjectionsLeader {
     /// Returns a partition's state (an empty object if it has none), or `None` if the projection does not exist.
     ///
     /// # Errors
-    /// Fails if the leader does not respond or refuses the call.
+    /// Fails if the leader does not respond or rejects the call.
     pub async fn state(&self, name: &str, partition: &str) -> Result<Option<Value>, ProjectionsError> {
         let options = Partition { name: name.to_owned(), partition: partition.to_owned() };
         match self.call_service("State", name, &Request { options: Some(options) }).await? {

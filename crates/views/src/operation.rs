@@ -55,11 +55,10 @@ pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
 pub(crate) fn rollback_limits(operation: &Operation, changed: &[NodeName], uncertain: &[NodeName]) -> String {
     let certain: Vec<NodeName> = changed.iter().filter(|node| !uncertain.contains(node)).cloned().collect();
     let certain = match certain.as_slice() {
-        [] => uncertain.is_empty().then(|| "no node was changed".to_owned()),
-        [node] => Some(format!("{node} stays changed")),
-        nodes => Some(format!("{} stay changed", names(nodes))),
+        [] => uncertain.is_empty().then(|| "it has not run on any node".to_owned()),
+        nodes => Some(format!("it has already run on {}", names(nodes))),
     };
-    let uncertain = (!uncertain.is_empty()).then(|| format!("{} may have been changed", names(uncertain)));
+    let uncertain = (!uncertain.is_empty()).then(|| format!("it may have run on {}", names(uncertain)));
     let nodes: Vec<String> = certain.into_iter().chain(uncertain).collect();
     format!("the {} cannot be rolled back: {}", noun(operation), nodes.join("; "))
 }

@@ -352,7 +352,7 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     running.rig.until("NodeUpdated", 1).await;
     running.rig.append(RollbackRequested::default().into(), 2).await;
     let status = running.status_at("cancelled").await;
-    let expected = "was undone, because the command `tune` cannot be rolled back: esdb-4 stays changed";
+    let expected = "was undone, because the command `tune` cannot be rolled back: it has already run on esdb-4";
     let ended = running.message("ended").await;
     assert_eq!(running.open_page().await["update"]["notUndone"], json!([FIRST.0]));
     for text in [status.to_string(), ended.subject + &ended.text, running.text("/api/updates/ID/report").await] {
