@@ -382,14 +382,14 @@
         s.foreignNodes[body.node] = true;
     }
 
-    // What is otherwise since a node's turn, beside what was wanted of it: each thing once.
+    // What is otherwise since a node's turn, beside what was wanted of it.
     function cameBackWith(s, b) {
         var kind = "server ", how = b.found + ", was " + b.expected;
         if (b.what === "priorityLost") { kind = "priority "; how += " (POST /admin/node/priority/" + b.expected + " sets it)"; }
         if (b.what === "projectionsStopped") { kind = "projections "; how = "stopped: " + b.found; }
         var outcome = has(s.results, b.node) ? s.results[b.node] : null;
         var told = (outcome && outcome.leftIn) || "";
-        if (outcome && told.indexOf(kind) < 0) { outcome.leftIn = take(s, told + (told ? ", " : "") + kind + how); }
+        if (outcome) { outcome.leftIn = take(s, told + (told ? ", " : "") + kind + how); }
         if (b.what === "serverVersion") { s.foreign = { node: b.node, what: b.what, found: b.found }; }
     }
 

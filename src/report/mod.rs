@@ -68,12 +68,12 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
                             " The update was still in progress on " (text::moment(at)) " UTC. Generate the report again after it ends."
                         }
                     }
-                    (summary::summary(&title, account, &state, history, at, zone))
+                    (summary::summary(&title, account, &state, full_history, at, zone))
                     @let picture = timeline::chart(progress, &state, &node_updates, full_history, at, &TimeZone::UTC, false);
                     @if !picture.0.is_empty() {
                         section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (picture) }
                     }
-                    (nodes::nodes(progress, &state, &node_updates, began))
+                    (nodes::nodes(progress, &state, full_history, &node_updates, began))
                     (elections::elections(progress, &state, history, &node_updates, began))
                     (operator_actions::operator_actions(history, began))
                     (checks::checks(&state))

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 
 use super::node_updates::{NodeUpdate, Outage, Phase};
 use super::text::{list, remedy, since};
+use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
@@ -40,11 +41,12 @@ pub fn result(node: &NodeProgress, is_current: bool) -> &'static str {
 }
 
 /// The condition in which a node was left, apart from its instance type.
-pub fn left_in<'a>(node: &NodeProgress, state: &'a State) -> Option<&'a str> {
+pub fn left_in(node: &NodeProgress, history: &History) -> Option<String> {
     node.left_in.as_ref()?;
-    let notes = state.results.get(&node.name)?.left_in.as_deref()?;
-    // The first note of a node that was rolled back is always its instance type.
-    if node.result == NodeResult::RolledBack { Some(notes.split_once(", ")?.1) } else { Some(notes) }
+    match node.result {
+        NodeResult::Failed => history.state().results.get(&node.name)?.left_in.clone(),
+        _ => Some(history.side_effects(&node.name).join(", ")).filter(|effects| !effects.is_empty()),
+    }
 }
 
 /// The phases to show. Those under half a second are omitted.
@@ -56,6 +58,7 @@ fn spent(out: &Outage) -> impl Iterator<Item = &(Phase, f64)> {
 struct NodesContext<'a> {
     progress: &'a Progress,
     state: &'a State,
+    history: &'a History,
     /// When the update started.
     began: Timestamp,
 }
@@ -117,18 +120,24 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
             div.became {
                 strong.alarm[is_left_down] { (became) }
                 p { (node.from_type) @if node.instance_type != node.from_type { " → " (node.instance_type) } }
-                @if let Some(left) = left_in(node, state) { p { (left) } }
+                @if let Some(left) = left_in(node, context.history) { p { (left) } }
             }
         }
     }
 }
 
-pub fn nodes(progress: &Progress, state: &State, node_updates: &[NodeUpdate], began: Timestamp) -> Markup {
+pub fn nodes(
+    progress: &Progress,
+    state: &State,
+    history: &History,
+    node_updates: &[NodeUpdate],
+    began: Timestamp,
+) -> Markup {
     if progress.nodes.is_empty() {
         return html! {};
     }
     let out: f64 = node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(Outage::seconds).sum();
-    let context = NodesContext { progress, state, began };
+    let context = NodesContext { progress, state, history, began };
     let of = |name: &NodeName| node_updates.iter().filter(|node_update| node_update.node == *name).collect::<Vec<_>>();
     html! {
         section aria-labelledby="nodes" {

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::nodes::{left_in, result};
 use super::text::{capitalize, list, moment, quotation, remedy, span, who};
-use crate::aggregate::Operation;
+use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::words::count;
 use crate::update::event::{Event, Gate, NodeResult};
@@ -137,7 +137,7 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn follow_up_actions(progress: &Overview, state: &State, history: &[Recorded]) -> Vec<Markup> {
+fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> Vec<Markup> {
     let update = progress.update;
     let mut actions: Vec<Markup> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
@@ -169,9 +169,9 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &[Recorded]) -
                 "Check that this is intended: " bdi { (node.name) } " is running as " (node.instance_type) " instead of " (expected)
             });
         }
-        actions.extend(left_in(node, state).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
+        actions.extend(left_in(node, history).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
     }
-    for instance in tagged(history) {
+    for instance in tagged(history.recorded()) {
         actions.push(html! {
             "The tag of this update may still be on the instance and would block the next update. Remove it: "
             code { "aws ec2 delete-tags --resources " (instance) " --tags Key=esdb-rollout:update" }
@@ -199,12 +199,12 @@ pub fn summary(
     title: &str,
     Account { progress, trouble, .. }: &Account,
     state: &State,
-    history: &[Recorded],
+    history: &History,
     at: Timestamp,
     zone: Option<&TimeZone>,
 ) -> Markup {
     let began = state.accepted_at.or(state.requested_at);
-    let ended = state.end.as_ref().and_then(|_| ended_at(history));
+    let ended = state.end.as_ref().and_then(|_| ended_at(history.recorded()));
     let elsewhere = zone.zip(began).filter(|(zone, began)| zone.to_offset(*began).seconds() != 0);
     let asked_before = progress
         .requested_at

@@ -342,7 +342,11 @@ fn side_effects_of_a_node_update_are_shown_with_the_node() {
         let (projected, folded) = both(&records).unwrap_or_else(|| panic!("{}", state_after(&records)));
         assert_eq!(projected, folded, "after {count}");
         let left_in = folded.nodes.iter().find_map(|n| n.left_in.as_ref()).expect("a side effect");
-        assert_eq!(left_in.matches("server 24.10.14, was 23.10.5.0").count(), usize::from(count > 2), "{left_in}");
+        assert_eq!(
+            left_in.matches("server 24.10.14, was 23.10.5.0").count(),
+            count.saturating_sub(2).min(2),
+            "{left_in}"
+        );
         assert_eq!(folded.verdict, if count == changes.len() { "parked" } else { "running" });
     }
 }

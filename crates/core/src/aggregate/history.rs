@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Entry, Extension, Update};
-use crate::domain::ids::Revision;
-use crate::update::state::{Recorded, State};
+use crate::domain::ids::{NodeName, Revision};
+use crate::update::event::Event;
+use crate::update::state::{Body, Recorded, State, side_effect};
 
 /// The events of an update that were read so far, and their fold.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +48,22 @@ impl History {
     /// The extension of the event at this revision.
     pub fn extension(&self, revision: Revision) -> Option<&Extension> {
         self.extensions.get(&revision)
+    }
+
+    /// Describes each side effect of the node's latest restart, such as a new server version.
+    pub fn side_effects(&self, node: &NodeName) -> Vec<String> {
+        let mut effects = Vec::new();
+        for recorded in &self.recorded {
+            let Body::Event(event) = &recorded.body else { continue };
+            match &**event {
+                Event::NodeSelected(selected) if selected.node == *node => effects.clear(),
+                Event::ForeignChangeSeen(change) if change.node == *node => {
+                    effects.extend(side_effect::describe(change))
+                }
+                _ => {}
+            }
+        }
+        effects
     }
 }
 

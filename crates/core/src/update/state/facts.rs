@@ -2,8 +2,8 @@
 
 use super::super::event::*;
 use super::{
-    AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, PRIORITY_LOST,
-    PROJECTIONS_STOPPED, Recorded, SERVER_UPGRADED, SERVER_VERSION, State, Step, WINDOW_CLOSED,
+    AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, Recorded,
+    SERVER_VERSION, State, Step, WINDOW_CLOSED, side_effect,
 };
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
@@ -121,40 +121,29 @@ impl State {
         if self.member(&e.node).is_none() {
             return Err("ForeignChangeSeen for a node outside the plan".into());
         }
-        match e.what.as_str() {
-            PRIORITY_LOST => {
-                let (is, was) = (&e.found, &e.expected);
-                self.note_side_effect(
-                    &e.node,
-                    "priority ",
-                    format!("{is}, was {was} (POST /admin/node/priority/{was} sets it)"),
-                );
+        if let Some(note) = side_effect::describe(e) {
+            self.note_side_effect(&e.node, note);
+            if e.what == SERVER_VERSION {
+                // The instance itself is unchanged, so it stays out of `foreign_nodes`, and a later change to it is
+                // still reported.
+                self.foreign = Some(ForeignChange::of(e));
             }
-            PROJECTIONS_STOPPED => self.note_side_effect(&e.node, "projections ", format!("stopped: {}", e.found)),
-            SERVER_UPGRADED | SERVER_VERSION => {
-                self.note_side_effect(&e.node, "server ", format!("{}, was {}", e.found, e.expected));
-                if e.what == SERVER_VERSION {
-                    // The instance itself is unchanged, so it stays out of `foreign_nodes`, and a later change to it is
-                    // still reported.
-                    self.foreign = Some(ForeignChange::of(e));
-                }
-            }
-            what => {
-                if what == FOREIGN_TYPE {
-                    self.types.insert(e.node.clone(), e.found.as_str().into());
-                }
-                self.note_external_change(e);
-            }
+            return Ok(());
         }
+        if e.what == FOREIGN_TYPE {
+            self.types.insert(e.node.clone(), e.found.as_str().into());
+        }
+        self.note_external_change(e);
         Ok(())
     }
 
-    /// Adds a side effect of the update to a node's outcome, once per kind.
-    fn note_side_effect(&mut self, node: &NodeName, what: &str, how: String) {
+    /// Adds a side effect of the update to a node's outcome.
+    fn note_side_effect(&mut self, node: &NodeName, note: String) {
         let Some(outcome) = self.results.get_mut(node) else { return };
-        let notes = outcome.left_in.take().unwrap_or_default();
-        let comma = if notes.is_empty() { "" } else { ", " };
-        outcome.left_in = Some(if notes.contains(what) { notes } else { format!("{notes}{comma}{what}{how}") });
+        outcome.left_in = Some(match outcome.left_in.take() {
+            Some(notes) if !notes.is_empty() => notes + ", " + &note,
+            _ => note,
+        });
     }
 
     fn note_selection(&mut self, node: &NodeName, role: Role) {

@@ -8,6 +8,7 @@ mod facts;
 mod node;
 mod queries;
 mod recorded;
+pub(crate) mod side_effect;
 mod step;
 
 use std::collections::{BTreeMap, BTreeSet};
