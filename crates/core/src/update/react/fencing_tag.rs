@@ -29,9 +29,11 @@ enum TagOwner<'a> {
     OtherUpdate(&'a str),
 }
 
-/// Prefix of the reason recorded when the tag disappears after every write. It is stored in events and matched when
-/// they are read, so it must not change.
-const TAG_REMOVED: &str = "something removes the tag";
+/// The code that is recorded when the tag disappears after every write.
+const TAG_REMOVED: &str = "tagRemoved";
+
+/// What older workers recorded in place of [`TAG_REMOVED`].
+const RELEASED_TAG_REMOVED: &str = "something removes the tag";
 
 /// EC2 usually shows an accepted change within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(10);
@@ -54,7 +56,7 @@ impl NodeContext<'_> {
         let code = found.split(':').next().unwrap_or_default();
         let repair = match (code, classify(code)) {
             (STORE_SLOW, _) => "check the event store's nodes for a slow disk or a heavy write load",
-            (TAG_REMOVED, _) => {
+            (TAG_REMOVED | RELEASED_TAG_REMOVED, _) => {
                 "find out what removes it, such as Terraform (see the provider's ignore_tags) or an AWS Config rule, \
                  and exempt this tag"
             }
@@ -176,15 +178,20 @@ impl NodeContext<'_> {
         let tries = self.current.tags;
         let gone_twice = if self.was_tagged() { tries > 2 } else { tries > 1 && self.intent_age() > SHOWN_WITHIN };
         if gone_twice {
-            let detail = format!("{TAG_REMOVED} {FENCE_TAG} from {} after every write", self.current.instance);
-            return self.delayed("tagRemoved", detail, vec![number("try", f64::from(tries))]);
+            let detail =
+                format!("something removes the tag {FENCE_TAG} from {} after every write", self.current.instance);
+            return self.delayed(TAG_REMOVED, detail, vec![number("try", f64::from(tries))]);
         }
         self.wait("tagAwaited", "EC2 does not show the instance's new tag yet", vec![])
     }
 
     pub(super) fn tag_refused(&self, code: &str, message: &str) -> Next {
         let is_removed = code == UNANSWERED && (self.accepted() || self.was_tagged());
-        self.not_tagged(if is_removed { TAG_REMOVED } else { code }, message)
+        if is_removed {
+            self.not_tagged(TAG_REMOVED, "something removes the tag")
+        } else {
+            self.not_tagged(code, message)
+        }
     }
 
     fn tag_requested(&self, attempt: u32, value: String, remove: bool) -> Event {
