@@ -31,7 +31,7 @@ use serde::Deserialize;
 
 use crate::aggregate::Spec;
 use crate::domain::ids::NodeName;
-use crate::update::event::{Event, Evidence, PlannedMember};
+use crate::update::event::{Event, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};
 
 /// The period in which a node was the current node. `to` is `None` while it still is.
@@ -90,12 +90,6 @@ fn is_reversible(state: &State) -> bool {
 /// Joins node names with commas.
 fn names(nodes: &[NodeName]) -> String {
     nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
-}
-
-/// Returns `code: message` if the evidence contains EC2's error message for `code`, and otherwise the code alone.
-fn with_ec2_message<'a>(code: &'a str, observed: &'a [Evidence]) -> &'a str {
-    let says = |e: &&Evidence| e.by == "ec2" && e.what.strip_prefix(code).is_some_and(|rest| rest.starts_with(": "));
-    observed.iter().find(says).map_or(code, |e| e.what.as_str())
 }
 
 /// Seconds from `a` to `b`. The result is clamped at zero because the clocks of different writers can disagree.

@@ -6,7 +6,7 @@
 use super::events;
 use crate::aggregate::{Extension, History};
 use crate::domain::ids::NodeName;
-use crate::update::event::Event;
+use crate::update::event::{Event, Evidence};
 use crate::update::plan::foretold;
 use crate::update::state::State;
 
@@ -22,6 +22,11 @@ pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
     let text = format!(" {}", parked.or(state.delayed.as_ref().map(|delay| delay.detail.as_str())).unwrap_or_default());
     let members = state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
     members.filter(|node| text.contains(&format!(" {node} does not answer"))).cloned().collect()
+}
+
+/// EC2's message for `code`, which older workers recorded only as evidence of the form `code: message`.
+pub(crate) fn ec2_message_by_text<'a>(code: &str, observed: &'a [Evidence]) -> Option<&'a str> {
+    observed.iter().filter(|e| e.by == "ec2").find_map(|e| e.what.strip_prefix(code)?.strip_prefix(": "))
 }
 
 /// The estimated seconds per node, parsed from the text of the plan's checks.

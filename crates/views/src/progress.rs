@@ -6,14 +6,12 @@ use std::fmt;
 use serde::Serialize;
 
 use super::current_node::{Condition, is_in_task};
+use super::old_streams::ec2_message_by_text;
 use super::operation::{preposition, with_arguments};
 use super::trouble::ongoing_park_reason;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
-use super::{
-    Span, columns, events, is_reversible, members, names, plain, seconds_between, short_seconds, spans,
-    with_ec2_message,
-};
-use crate::aggregate::{Entry, History, Operation, Outcome, Spec};
+use super::{Span, columns, events, is_reversible, members, names, plain, seconds_between, short_seconds, spans};
+use crate::aggregate::{Entry, Extension, History, Operation, Outcome, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
@@ -186,13 +184,13 @@ impl Progress {
     pub(super) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
         let mut progress = Self::build(update, state, history, &spans(history.recorded()), now);
         progress.waiting = ongoing_park_reason(state, history).or(progress.waiting);
-        let Some((code, message)) = last_start_error(history.recorded()) else { return progress };
+        let Some((code, message)) = last_start_error(history) else { return progress };
         if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
             *remedy = format!("EC2 error: \"{message}\"; {remedy}");
         }
         let is_not_started =
             state.in_hand.as_ref().is_some_and(|h| !h.failed_starts.is_empty() && h.step < Step::Started);
-        if let Some(waiting) = progress.waiting.as_mut().filter(|why| is_not_started && !why.detail.contains(message)) {
+        if let Some(waiting) = progress.waiting.as_mut().filter(|_| is_not_started) {
             waiting.detail.push_str(&format!("; EC2 error: \"{message}\""));
         }
         progress
@@ -392,12 +390,15 @@ impl NodeProgress {
 }
 
 /// The error code and EC2's message for the last failed start. The folded state keeps only the code.
-fn last_start_error(history: &[Recorded]) -> Option<(&str, &str)> {
-    let last = events(history).rev().find_map(|(_, event)| {
-        let Event::InstanceStartFailed(e) = event else { return None };
-        Some((e.code.as_str(), with_ec2_message(&e.code, &e.observed)))
-    });
-    last.and_then(|(code, evidence)| Some((code, evidence.strip_prefix(code)?.strip_prefix(": ")?)))
+fn last_start_error(history: &History) -> Option<(&str, &str)> {
+    let (revision, failure) = events(history.recorded()).rev().find_map(|(recorded, event)| {
+        if let Event::InstanceStartFailed(failure) = event { Some((recorded.revision, failure)) } else { None }
+    })?;
+    let message = match history.extension(revision) {
+        Some(Extension::StartFailed(explanation)) => &explanation.ec2_message,
+        _ => ec2_message_by_text(&failure.code, &failure.observed)?,
+    };
+    Some((&failure.code, message))
 }
 
 fn types(from: &InstanceType, to: &InstanceType) -> String {

@@ -4,9 +4,10 @@ mod added;
 
 use std::fmt;
 
+use super::old_streams::ec2_message_by_text;
 use super::operation::{options, preposition, with_arguments};
 use super::why::Why;
-use super::{names, plain, short_seconds, with_ec2_message};
+use super::{names, plain, short_seconds};
 use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{Extension, History, Spec};
 use crate::domain::catch_up::DataKept;
@@ -144,6 +145,24 @@ fn with_attempt(attempt: u32, what: String) -> String {
     join([what, if attempt > 1 { format!("attempt {attempt}") } else { String::new() }])
 }
 
+/// Formats an EC2 error code, with its message if there is one.
+fn ec2_error(code: &str, message: Option<&str>) -> String {
+    message.map_or_else(|| code.to_owned(), |message| format!("{code}: {message}"))
+}
+
+fn start_failed(e: &InstanceStartFailed, ec2_message: Option<&str>) -> String {
+    format!("{} as {}: {}", e.instance, e.instance_type, ec2_error(&e.code, ec2_message))
+}
+
+fn rebooted(e: &InstanceRebooted, ec2_message: Option<&str>) -> String {
+    let outcome = optional(&e.code, |code| match code.as_str() {
+        NODE_ANSWERS => "not rebooted: the node is responding again".to_owned(),
+        NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
+        code => format!("refused: {}", ec2_error(code, ec2_message)),
+    });
+    join([e.instance.to_string(), outcome])
+}
+
 fn recovery_start(used: bool) -> String {
     if used { "recovery start".into() } else { String::new() }
 }
@@ -232,18 +251,11 @@ pub fn essence(event: &Event) -> String {
         Event::InstanceStarted(e) => {
             join([format!("{} as {}", e.instance, e.instance_type), recovery_start(e.return_ticket)])
         }
-        Event::InstanceStartFailed(e) => {
-            format!("{} as {}: {}", e.instance, e.instance_type, with_ec2_message(&e.code, &e.observed))
-        }
+        Event::InstanceStartFailed(e) => start_failed(e, ec2_message_by_text(&e.code, &e.observed)),
         Event::InstanceRebootRequested(e) => e.instance.to_string(),
-        Event::InstanceRebooted(e) => join([
-            e.instance.to_string(),
-            optional(&e.code, |code| match code.as_str() {
-                NODE_ANSWERS => "not rebooted: the node is responding again".to_owned(),
-                NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
-                code => format!("refused: {}", with_ec2_message(code, &e.observed)),
-            }),
-        ]),
+        Event::InstanceRebooted(e) => {
+            rebooted(e, e.code.as_ref().and_then(|code| ec2_message_by_text(code, &e.observed)))
+        }
         Event::TaskStarted(e) => with_attempt(e.attempt, format!("{} on {}", e.task, e.instance)),
         Event::TaskEnded(e) => join([e.task.clone(), task_outcome(e)]),
         Event::CapacityRequested(e) => {

@@ -158,6 +158,13 @@ stored! {
         unresponsive: Vec<NodeName>,
     }
 
+    /// Added to `InstanceStartFailed` and `InstanceRebooted` if EC2 explained the error.
+    #[non_exhaustive]
+    struct Ec2Explanation {
+        /// EC2's message for the error code.
+        ec2_message: String,
+    }
+
     /// Added to `WritesProbed`: the interval that the worker's own probe measured.
     #[derive(Copy)]
     #[non_exhaustive]
@@ -381,6 +388,8 @@ extensions! {
         Parked(ParkedFields): "UpdateParked" if "gate",
         DelayedWithout(UnresponsiveNodes): "StepDelayed" if "unresponsive",
         ParkedWithout(UnresponsiveNodes): "UpdateParked" if "unresponsive",
+        StartFailed(Ec2Explanation): "InstanceStartFailed" if "ec2Message",
+        RebootRefused(Ec2Explanation): "InstanceRebooted" if "ec2Message",
         Probed(ProbeInterval): "WritesProbed" if "measuredFrom",
     }
     types {

@@ -155,9 +155,14 @@ pub fn classify(code: &str) -> CallClass {
 
 /// Formats `code: message`, without the encoded authorization details and with at most 400 characters of the message.
 pub fn in_its_words(code: &str, message: &str) -> String {
+    readable_message(code, message).map_or_else(|| code.to_owned(), |message| format!("{code}: {message}"))
+}
+
+/// The first 400 characters of an error message, without the encoded authorization details. Returns `None` if the
+/// message adds nothing to the code.
+pub(crate) fn readable_message(code: &str, message: &str) -> Option<String> {
     let readable = message.split("Encoded authorization failure message").next().unwrap_or_default().trim();
-    let sentence: String = readable.chars().take(400).collect();
-    if sentence.is_empty() || sentence == code { code.to_owned() } else { format!("{code}: {sentence}") }
+    Some(readable.chars().take(400).collect::<String>()).filter(|message| !message.is_empty() && message != code)
 }
 
 /// Whether the code means that EC2 has no capacity for the type.

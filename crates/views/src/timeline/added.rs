@@ -1,6 +1,6 @@
 //! History rows for the event types and fields that were added after `Event` was released.
 
-use super::{join, optional, with_attempt};
+use super::{join, optional, rebooted, start_failed, with_attempt};
 use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
@@ -60,6 +60,8 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
             join([released, format!("timeout {}", short_seconds(terms.timeout_seconds)), restart])
         }
         (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
+        (Event::InstanceStartFailed(e), Extension::StartFailed(why)) => start_failed(e, Some(&why.ec2_message)),
+        (Event::InstanceRebooted(e), Extension::RebootRefused(why)) => rebooted(e, Some(&why.ec2_message)),
         (_, Extension::Parked(e)) => format!("at the {} gate: {released}", gate_name(e.gate)),
         (_, Extension::Probed(interval)) => {
             let seconds = interval.measured_until.duration_since(interval.measured_from).as_secs_f64();

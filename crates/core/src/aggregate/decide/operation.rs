@@ -6,13 +6,16 @@
 use super::Deciding;
 use crate::aggregate::codes::TASK_FAILED;
 use crate::aggregate::signals::with_last_line;
-use crate::aggregate::{AcceptedFields, Decision, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields};
+use crate::aggregate::{
+    AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields,
+};
+use crate::domain::ids::InstanceId;
 use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
 };
 use crate::update::plan::seconds_per_node;
-use crate::update::react::{Next, unwanted_end};
+use crate::update::react::{Next, ec2_message, unwanted_end};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
 use crate::update::task::run_id;
 
@@ -75,10 +78,22 @@ impl Deciding<'_> {
             (Event::InstanceStopRequested(stop), None) if current.started_type.is_none() => {
                 Event::from(self.with_capacity(stop)?).into()
             }
+            (Event::InstanceStartFailed(failed), _) => {
+                let explanation = self.ec2_explanation(&failed.instance, &failed.code);
+                NewEntry::Released(Box::new(failed.into()), explanation.map(Extension::StartFailed))
+            }
+            (Event::InstanceRebooted(reboot), _) => {
+                let explanation = reboot.code.as_ref().and_then(|code| self.ec2_explanation(&reboot.instance, code));
+                NewEntry::Released(Box::new(reboot.into()), explanation.map(Extension::RebootRefused))
+            }
             (Event::NodeUpdated(updated), Some(task)) => self.node_result(task, current, updated).into(),
             (event, Some(task)) => self.noting_unfinished_task(task, current, event).into(),
             (event, None) => event.into(),
         })
+    }
+
+    fn ec2_explanation(&self, instance: &InstanceId, code: &str) -> Option<Ec2Explanation> {
+        ec2_message(self.observed, instance, code).map(|ec2_message| Ec2Explanation { ec2_message })
     }
 
     fn task_started(&self, task: &str, current: &InHand, stop: InstanceStopRequested) -> NewEntry {

@@ -42,6 +42,8 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         ("UpdateParked", define::<ParkedFields>(g)),
         ("StepDelayed", define::<UnresponsiveNodes>(g)),
         ("UpdateParked", define::<UnresponsiveNodes>(g)),
+        ("InstanceStartFailed", define::<Ec2Explanation>(g)),
+        ("InstanceRebooted", define::<Ec2Explanation>(g)),
         ("WritesProbed", define::<ProbeInterval>(g)),
     ];
     let types = [

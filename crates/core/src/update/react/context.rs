@@ -11,7 +11,7 @@ use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
 use super::{Next, Waiting, number, waiting};
 use crate::domain::cluster::MemberEntry;
-use crate::domain::ec2::in_its_words;
+use crate::domain::ec2::{in_its_words, readable_message};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::{Moment, lasting};
@@ -166,24 +166,17 @@ impl NodeContext<'_> {
 
     /// EC2's code and message for the last refused call, or only the code if this worker did not receive the message.
     pub(super) fn why_refused(&self, code: &str) -> String {
-        match self.observed.intent.and_then(|i| i.called.as_ref()) {
-            Some((_, Some(CallOutcome::Refused { code: of, message, .. }))) if of == code => {
-                in_its_words(code, message)
-            }
-            Some(_) | None => code.to_owned(),
-        }
+        in_its_words(code, refusal_message(self.observed, code).unwrap_or_default())
     }
 
     /// Evidence for a refused call or failed start: EC2's reason, if it gave one, followed by the instance's state.
     pub(super) fn refusal_evidence(&self, seen: &InstanceSeen, code: &str) -> Vec<Evidence> {
-        let mut why = self.why_refused(code);
-        if let Some(words) = seen.instance.transition_reason.as_ref().filter(|_| why == code)
-            && seen.instance.state_reason.as_deref() == Some(code)
-        {
-            why = in_its_words(code, words);
-        }
-        let said = (why != code).then(|| Evidence { what: why, by: "ec2".into(), age_seconds: 0.0 });
-        said.into_iter().chain(self.ec2_evidence(seen)).collect()
+        let error = ec2_message(self.observed, &seen.instance.id, code).map(|message| Evidence {
+            what: format!("{code}: {message}"),
+            by: "ec2".into(),
+            age_seconds: 0.0,
+        });
+        error.into_iter().chain(self.ec2_evidence(seen)).collect()
     }
 
     pub(super) fn no_description(&self) -> Next {
@@ -192,4 +185,21 @@ impl NodeContext<'_> {
             None => self.wait("describingInstances", "EC2 has not described the instance yet", vec![]),
         }
     }
+}
+
+/// The message of this worker's last call, if EC2 refused that call with `code`.
+fn refusal_message<'a>(observed: &Observed<'a>, code: &str) -> Option<&'a str> {
+    match observed.intent?.called.as_ref()? {
+        (_, Some(CallOutcome::Refused { code: refused, message, .. })) if refused == code => Some(message),
+        _ => None,
+    }
+}
+
+/// EC2's message for an error code: from the refused call, or else from the instance's last state transition.
+pub(crate) fn ec2_message(observed: &Observed<'_>, instance: &InstanceId, code: &str) -> Option<String> {
+    refusal_message(observed, code).and_then(|message| readable_message(code, message)).or_else(|| {
+        let instance = &observed.instances.get(instance)?.instance;
+        let reason = instance.transition_reason.as_ref().filter(|_| instance.state_reason.as_deref() == Some(code))?;
+        readable_message(code, reason)
+    })
 }

@@ -45,6 +45,7 @@ use request::before_plan;
 pub use backoff::next_start_after;
 pub(crate) use commands::answer;
 pub use commands::answer_command;
+pub(crate) use context::ec2_message;
 pub(crate) use end::unwanted_end;
 pub use external_changes::change_in_words;
 pub(crate) use preflight::held_by_checks_for;

@@ -1,17 +1,19 @@
 //! Recovery of a task or a write probe after a worker crash, and of an instance that is stopped during a task.
 
-use esdb_rollout_core::aggregate::{GateName, Operation, Outcome, ProbeSpec, Spec};
+use esdb_rollout_core::aggregate::{Extension, GateName, Operation, Outcome, ProbeSpec, Spec};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested};
-use esdb_rollout_core::update::state::End;
-use esdb_rollout_rig::{Rig, quick_world, world};
+use esdb_rollout_core::update::event::{CancelRequested, Event, PauseRequested, ResumeRequested};
+use esdb_rollout_core::update::state::{Body, End};
+use esdb_rollout_rig::{Rig, quick_world, request, world};
+use esdb_rollout_sim::model::{Fault, WorldConfig};
+use esdb_rollout_views::timeline::Line;
 use esdb_rollout_worker::{RunResult, Terms};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{Shell, Stream, append, patch, seconds, start};
+use super::{LIMIT, Shell, Stream, append, patch, seconds, start};
 
 fn slow_scavenge() -> Spec {
     let mut options = Scavenge::default();
@@ -199,4 +201,21 @@ async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
     let stream = Stream::ended(&rig).await;
     assert_eq!((stream.verdict(), stream.count("UpdateAccepted")), ("completed", 1), "{stream}");
     assert_eq!(stream.0.update().hooks().after_node.as_deref(), Some("refill"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
+    let fault = Fault::CallFails { action: "StartInstances".into(), code: "VcpuLimitExceeded".into(), times: 1 };
+    let rig = Rig::new(WorldConfig { faults: vec![fault], ..quick_world(7) });
+    rig.run(request("m6i.xlarge"), LIMIT).await;
+    let stream = Stream::read(&rig).await;
+    let is_failure = |revision| matches!(stream.0.extension(revision), Some(Extension::StartFailed(_)));
+    let mut failure = stream.0.recorded().iter().find(|r| is_failure(r.revision)).expect("a failed start").clone();
+
+    // The history shows the message without the evidence that older workers stored it in.
+    let Body::Event(event) = &mut failure.body else { panic!("{stream}") };
+    let Event::InstanceStartFailed(failed) = &mut **event else { panic!("{stream}") };
+    failed.observed.clear();
+    let line = Line::in_history(&failure, &stream.0).essence;
+    assert!(line.contains("VcpuLimitExceeded: The call StartInstances"), "{line}");
 }
