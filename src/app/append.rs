@@ -20,8 +20,8 @@ use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 /// so together they outlast one or two elections.
 const MAX_ATTEMPTS: u32 = 3;
 
-/// Maximum revision conflicts before a command fails. That many mean that another client writes faster than this one
-/// reads.
+/// Maximum revision conflicts before a command fails. So many conflicts mean that another client appends faster than
+/// this process can read.
 const MAX_CONFLICTS: u32 = 20;
 
 /// Delay between two attempts.

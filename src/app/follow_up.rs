@@ -18,7 +18,7 @@ pub(crate) struct FollowUp {
 }
 
 impl FollowUp {
-    /// Splits it into the arguments that start an update. Waivers do not carry over from the earlier update.
+    /// Converts the request to the arguments that start an update. The earlier update's waivers do not carry over.
     pub fn into_parts(self) -> (Submission, Spec) {
         (Submission { request: self.request, waivers: Vec::new() }, self.spec)
     }
@@ -137,7 +137,7 @@ pub(crate) fn rollback_request_in_window(
     let current = state.in_hand.iter().filter(|_| is_running).map(|current| &current.node);
     let mut changed: BTreeSet<&NodeName> = state.left_changed().chain(current).collect();
     if is_running && !changed.is_empty() {
-        // More nodes may be resized before the update ends. The rollback skips those that are not.
+        // More nodes may be resized before the update ends, so include them all. The rollback skips unchanged nodes.
         changed.extend(state.remaining());
     }
     let FollowUp { request, spec } = rollback_request_for(changed, update, of, by, why)?;

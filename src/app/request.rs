@@ -1,4 +1,4 @@
-//! Builds an update request from a JSON document, in this program's format or the article's.
+//! Builds an update request from a JSON document, in this program's format or that of [`article::Input`].
 
 use serde_json::Value;
 

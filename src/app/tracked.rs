@@ -37,7 +37,7 @@ impl Tracked {
         }
     }
 
-    /// Reads the events that have been appended since, and returns their number.
+    /// Reads the events that have been appended since the last read, and returns their number.
     pub async fn catch_up(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<usize, ReadError> {
         let entries = read_entries(log, self.update, self.history.next_revision(), clock.now()).await?;
         let count = entries.len();
@@ -49,7 +49,7 @@ impl Tracked {
         self.history.state()
     }
 
-    /// Whether it was requested for this cluster.
+    /// Whether the update was requested for this cluster.
     pub fn is_for(&self, cluster: &ClusterName) -> bool {
         self.state().request.as_ref().is_some_and(|request| &request.cluster == cluster)
     }

@@ -25,7 +25,7 @@ use crate::worker::checkpoint;
 /// little to read.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The name of waiting requests in warnings.
+/// How warnings refer to the waiting requests.
 const WAITING: &str = "requests that are waiting for a worker";
 
 /// Maximum number of waiting requests to read. The newest are kept.
@@ -66,7 +66,7 @@ pub(crate) fn can_end_unassigned(event_type: &str) -> bool {
     ["UpdateRejected", "UpdateCancelled", "UpdateSuperseded"].contains(&event_type)
 }
 
-/// The name of rejected requests in warnings and errors.
+/// How warnings and errors refer to the rejected requests.
 const REJECTED: &str = "rejected requests";
 
 /// Returns up to `most` recent requests that were rejected or cancelled before a worker was assigned, newest first.
@@ -222,7 +222,7 @@ pub(crate) async fn unassigned_requests(
     Ok(found)
 }
 
-/// Returns whether `init` has been run on the event store, and warns if not. If the read fails, it assumes so.
+/// Returns whether `init` has been run on the event store, and warns if not. Returns `true` if the read fails.
 pub(crate) async fn is_initialized(log: &dyn EventLog, warn: Warn) -> bool {
     match checkpoint(log).await {
         Ok((_, Some(_))) => {}

@@ -9,11 +9,11 @@ use crate::domain::ids::InstanceId;
 use crate::update::limits::spread;
 
 /// The delay before a failed event store call is retried. It is constant because the event store client has already
-/// retried for seconds with exponential backoff and jitter.
+/// spent several seconds retrying with exponential backoff and jitter.
 pub(crate) const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The delay after an append fails or has an unknown outcome. The event store client has normally retried for seconds
-/// already, so this only prevents a busy loop when calls fail immediately.
+/// The delay after an append fails or has an unknown outcome. The event store client has normally spent several
+/// seconds retrying already, so this delay only prevents a busy loop when calls fail immediately.
 pub(crate) const APPEND_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The delay after the event store refuses an append. Only an operator can fix that, but the delay is short because a
@@ -24,7 +24,7 @@ pub(crate) const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// `Cadence::BUSY`.
 pub(crate) const AUDIT_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The delay after a failed probe call. The event store client has already retried for seconds.
+/// The delay after a failed probe call. It is short because the event store client has already retried the call.
 pub(crate) const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The first delay before a node is queried again for its uptime and disk. It is short because the next stop may be

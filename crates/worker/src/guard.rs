@@ -7,8 +7,8 @@
 //! - The event store has accepted no heartbeat from this worker in time.
 //! - EC2 reports that the instance is stopped and has an update's fencing tag.
 //!
-//! The guard skips updates whose lease this worker holds, because their drivers know more and start the node
-//! themselves. Another lease holder may start the node too, which is harmless.
+//! The guard skips updates whose lease this worker holds, because their drivers have the full history and start the
+//! node themselves. If another worker holds the lease, both may start the node, which is harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(super) async fn run(
     }
 }
 
-/// Whether the event store has accepted no heartbeat in time for at least `lasting`.
+/// Whether this worker's heartbeats have been failing or late for at least `lasting`.
 fn writes_failing_for(worker: &Worker, beats: &watch::Receiver<HeartbeatStatus>, lasting: Duration) -> bool {
     beats.borrow().failing_since.is_some_and(|since| worker.clock.now().since(since) >= lasting)
 }

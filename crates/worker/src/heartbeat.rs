@@ -96,13 +96,14 @@ struct OwnHeartbeats {
     sent: Option<(Uuid, Moment)>,
     /// The ids of recently acknowledged heartbeats.
     stored_ids: VecDeque<Uuid>,
-    /// The previous incarnation with this worker's name, and the revision of its latest heartbeat. The next field
-    /// counts the heartbeats that it has written since this process's first.
+    /// The previous incarnation with this worker's name, and the revision of its latest heartbeat.
     previous: Option<(Incarnation, Revision)>,
+    /// The number of heartbeats that the previous incarnation has written since this process wrote its first.
     previous_beats: u32,
     grace_period: GracePeriod,
-    /// Whether the last heartbeat was acknowledged. `in_time` adds that this took no longer than `ACT_WINDOW`.
+    /// Whether the last heartbeat was acknowledged.
     is_acknowledged: bool,
+    /// Whether the last heartbeat was acknowledged within `ACT_WINDOW`.
     in_time: bool,
     /// Whether setting the stream's `$maxCount` has succeeded, or failed permanently.
     is_limited: bool,
@@ -148,8 +149,8 @@ impl OwnHeartbeats {
         Ok(())
     }
 
-    /// Notes the outcome of a heartbeat sent at `sent`. A slow event store acknowledges an occasional heartbeat in
-    /// time, so it counts as healthy only after two in a row.
+    /// Notes the outcome of a heartbeat sent at `sent`. Even a slow event store acknowledges some heartbeats in time,
+    /// so the event store counts as healthy only after two timely heartbeats in a row.
     fn note_attempt(&mut self, sent: Moment, acknowledged: bool) {
         let in_time = acknowledged && self.now().since(sent) <= ACT_WINDOW;
         let is_healthy = in_time && self.in_time;
@@ -179,7 +180,7 @@ impl OwnHeartbeats {
             (None, None) => {}
         }
         if self.written.is_none() {
-            // The other process may be dead or alive. Only further heartbeats from it can show which.
+            // The previous incarnation may be dead or alive. Only further heartbeats from it can show which.
             if self.previous.is_none() && other.is_some() {
                 self.slots.inherit(heartbeat_of(last).map(|beat| beat.handed_over).unwrap_or_default());
             }
@@ -222,8 +223,8 @@ impl OwnHeartbeats {
         self.sent = Some((id, sent));
         let appended = log.append(&self.stream, Expected::after(revision), vec![event]).await;
         match appended {
-            // A leader that hung and was replaced briefly returns stale reads. The heartbeat derived from such a read
-            // is already stored, and the event store acknowledges it again.
+            // A leader that hung and was replaced briefly returns stale reads. A heartbeat built from a stale read has
+            // the id of one that is already stored, so the event store acknowledges it at the old revision.
             Ok(_) if self.stored_ids.contains(&id) => self.note_attempt(sent, true),
             // Revisions only increase, even after a soft delete, so the event store must have been replaced.
             Ok(appended) if self.written >= Some(appended.last) => {

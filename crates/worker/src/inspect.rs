@@ -22,7 +22,8 @@ use crate::update::state::fold;
 /// planning should not wait for long reads.
 const PAST_UPDATES: usize = 3;
 
-/// The maximum number of past updates read in full. Those that ended early or changed no comparable node are skipped.
+/// The maximum number of past updates read in full. It exceeds [`PAST_UPDATES`] because an update that ended early or
+/// changed no comparable node provides no durations.
 const PAST_READS: usize = 8;
 
 /// The maximum number of past requests searched for a similar operation.

@@ -345,7 +345,7 @@ struct HeartbeatStatus {
 /// events.
 struct OffsetClock(Arc<dyn Clock>);
 
-/// The offset. It exceeds every wait that another process may have started.
+/// The offset of [`OffsetClock`]. It is longer than any wait that another process may have started earlier.
 const CLOCK_OFFSET: std::time::Duration = std::time::Duration::from_secs(3600);
 
 impl Clock for OffsetClock {

@@ -15,7 +15,7 @@ use crate::views::trouble::Heard;
 /// The number of events at the end of `$all` that are examined for recent writers.
 const RECENT_EVENTS: usize = 10;
 
-/// This many events from other writers show that they were active, and are not a coincidence.
+/// The minimum number of recent events from other writers that counts as evidence that they were active.
 const MIN_OTHER_WRITES: usize = 3;
 
 /// Reads the last heartbeat of the monitored worker, and updates `to` with the result.
@@ -40,8 +40,9 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
     }
 }
 
-/// Whether other clients wrote until about this heartbeat, and none has written since. If so, the event store has
-/// stopped accepting writes and the worker may be alive: a leader whose followers' disks hang still serves reads.
+/// Whether all clients stopped writing at about the time of this heartbeat. If so, the event store has probably stopped
+/// accepting writes, and the worker may still be alive. For example, a leader whose followers' disks hang still serves
+/// reads but cannot commit.
 async fn all_writes_stopped_with(beat: &StoredEvent, log: &dyn EventLog) -> bool {
     // Without permission to read `$all`, there is no evidence.
     let Ok((last, _)) = log.read_back(&[""], RECENT_EVENTS, RECENT_EVENTS).await else { return false };

@@ -33,7 +33,8 @@ pub(super) struct Cadence {
 }
 
 impl Cadence {
-    /// A node update is in progress. A gossip entry lasts two seconds or less, and a node's first one may last 20 ms.
+    /// A node update is in progress. A node replaces its gossip entry at least every two seconds, and may replace its
+    /// first entry after only 20 ms.
     pub const BUSY: Cadence =
         Cadence { nodes: Duration::from_millis(250), instances: Duration::from_secs(10), replication: false };
     /// A node is about to be selected, stopped or untagged, or its instance is changing state. EC2 data must be fresh,
@@ -154,7 +155,8 @@ async fn pause<T>(duration: Duration, news: &mut watch::Receiver<T>) {
     }
 }
 
-/// Rejects a response that took longer than its timeout. That means this process was suspended, so the data is stale.
+/// Rejects a response that took longer than its timeout. This only happens if the process was suspended during the
+/// call, so the response is stale.
 fn in_time<T>(answer: T, took: Duration, within: Duration) -> Result<T, String> {
     if took <= within { Ok(answer) } else { Err(format!("the response is {} s old", took.as_secs())) }
 }
@@ -209,8 +211,8 @@ impl NodePoller {
                 _ = self.out.send(PollResult::Node(self.node.clone(), at, alive)).await;
             }
             if now.replication && state == Some(NodeState::Leader) {
-                // Timestamp before the call. The count of bytes sent only grows, so an early timestamp can overestimate
-                // how much the node had to replicate, but never underestimate it.
+                // Take the timestamp before the call. The count of bytes sent only grows, so an early timestamp can
+                // overestimate how much the node had to replicate, but never underestimate it.
                 let asked = clock.now();
                 if let Ok(subscriptions) = self.admin.replication(&self.address).await {
                     _ = self.out.send(PollResult::Replication(asked, subscriptions)).await;

@@ -81,7 +81,7 @@ pub async fn preview_for(
         let observed = Observed {
             // A placeholder, because a preview holds no lease and makes no changes.
             me: Incarnation(uuid::Uuid::nil()),
-            // Accept the tag of the update ahead, which will have removed it by the time this one starts.
+            // Tolerate the fencing tag of the update ahead in the queue, which removes the tag before it ends.
             update: ahead.unwrap_or(PLACEHOLDER_ID),
             watch: &observations.watch,
             instances: &observations.instances,

@@ -40,7 +40,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_secs(1);
 /// An acknowledged write that is not readable within this time counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 
-/// The time allowed for connecting. Only the first write's wait beyond this counts as a write gap.
+/// The time allowed for connecting. The first write's latency counts as a write gap only after this time.
 const CONNECT_ALLOWANCE: Duration = Duration::from_secs(10);
 
 /// The event type that the probe writes.
@@ -75,7 +75,7 @@ impl ProbeFindings {
         add(&mut self.news);
     }
 
-    /// Adds the wait so far of the write in flight to `seen`.
+    /// Adds to `seen` the time for which the write in flight has been waiting.
     fn until(&self, mut seen: ProbedWrites, now: Moment) -> ProbedWrites {
         if let Some((since, at)) = self.waits {
             seen.waited(now.since(since).as_secs_f64(), Some(at));
@@ -83,7 +83,8 @@ impl ProbeFindings {
         seen
     }
 
-    /// Counts lost and duplicated writes by comparing the acknowledged ones with a read that started at `asked`.
+    /// Counts lost and duplicated writes, by comparing the acknowledged writes with the `stored` events. The read that
+    /// returned those events started at `read_at`.
     fn compare(&mut self, there: &[StoredEvent], asked: Moment) {
         let due = self.written.iter().take_while(|written| asked.since(written.at) >= VERIFY_INTERVAL).count();
         let mut later = VecDeque::new();

@@ -202,8 +202,8 @@ impl Queue {
         self.queued().iter().position(|(u, _)| *u == update)
     }
 
-    /// Sets aside an update whose stream is gone, so that it blocks only its own cluster, or queues it again.
-    /// Returns whether that changed anything.
+    /// With `aside`, sets aside an update whose stream is gone, so that it blocks only its own cluster. Otherwise puts
+    /// the update back in the queue. Returns whether the queue changed.
     pub fn put_aside(&mut self, update: UpdateId, aside: bool) -> bool {
         if aside { self.set_aside.insert(update) } else { self.set_aside.remove(&update) }
     }
@@ -258,8 +258,8 @@ impl Queue {
 
     /// Checks whether an update may start now.
     ///
-    /// `asked` is the value of [`Queue::reads`] after the caller saw the update's admission. The streams are read
-    /// again unless a complete read has started since then, so concurrent callers share one read.
+    /// `reads_before` is the value of [`Queue::reads`] just after the caller saw the update's admission. If a complete
+    /// read has started since then, its result is reused, so concurrent callers share one read.
     ///
     /// # Errors
     /// Fails if the event store is unavailable for any cluster. No new update may start in that case.

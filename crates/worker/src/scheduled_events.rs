@@ -65,7 +65,7 @@ fn stream(cluster: &ClusterName) -> StreamName {
     StreamName(format!("updateWorkerAwsEvents-{cluster}"))
 }
 
-/// Decodes the last record. One that cannot be decoded was written by a newer worker, and counts as empty.
+/// Decodes the last record. A record that cannot be decoded was written by a newer worker, and counts as empty.
 fn read(last: Option<&StoredEvent>) -> AwsEventsSeen {
     let last = last.filter(|last| last.event_type == SEEN);
     last.and_then(|last| serde_json::from_value(last.data.clone()).ok()).unwrap_or_default()

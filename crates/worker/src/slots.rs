@@ -7,7 +7,8 @@ use tokio::sync::watch;
 use crate::codec::HandedOver;
 use crate::domain::ids::{Incarnation, UpdateId};
 
-/// The maximum number of handover offers inherited from previous incarnations. No worker makes this many.
+/// The maximum number of handover offers inherited from previous incarnations. It bounds the heartbeat's size, and is
+/// more than any worker makes.
 const MAX_INHERITED_OFFERS: usize = 100;
 
 /// The slot state that a heartbeat publishes.
@@ -73,7 +74,8 @@ impl WorkerSlots {
         });
     }
 
-    /// Keeps publishing the offers of a previous incarnation, because this process's heartbeats replace its last one.
+    /// Keeps publishing the offers of a previous incarnation, because this process's first heartbeat replaces the one
+    /// that contained them.
     pub fn inherit(&self, offers: Vec<HandedOver>) {
         self.state.send_modify(|state| state.handed_over.extend(offers.into_iter().rev().take(MAX_INHERITED_OFFERS)));
     }

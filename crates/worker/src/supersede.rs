@@ -108,7 +108,7 @@ pub(super) async fn decide_admission(
         }
         named = Some((old, previous));
     }
-    // The superseding update keeps its claim between the previous update's release and its own admission.
+    // Check the latest update even if it is released, because a claim on it lasts until the claimant is admitted.
     let Some(newest) = admissions.active.or(admissions.ever.last().copied()) else {
         return Ok(AdmissionDecision::Admit);
     };
@@ -138,7 +138,7 @@ pub(super) async fn decide_admission(
     })
 }
 
-/// Checks that `old` is another update of the same cluster. `of` is the request of `old`, if it exists.
+/// Checks that `old` is another update of the same cluster. `of` is the request of `old`, or `None` if there is none.
 fn invalid_target(
     update: UpdateId,
     cluster: &ClusterName,
@@ -163,8 +163,8 @@ fn invalid_target(
     })
 }
 
-/// The rejection reason for a request that would interrupt a rollback and leave some nodes changed: the operator wants
-/// them restored, and the request does not include them.
+/// Returns a rejection reason if `request` would interrupt the rollback of update `old` without including all the nodes
+/// that the rollback has yet to restore.
 pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequested) -> Option<Reason> {
     if previous.rollback.is_none() || previous.cancelled.is_some() || previous.end.is_some() {
         return None;

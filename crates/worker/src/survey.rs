@@ -170,7 +170,7 @@ async fn addresses(
     match (cluster.voters, sizes.len(), sizes.first()) {
         (Some(_), ..) => {}
         (None, 1, Some(size)) => survey.voters = Some(Voters(*size)),
-        // The user was denied access, and that is already among the reasons.
+        // The user was denied access, and `survey.reasons` already reports that.
         (None, 0, _) | (None, _, None) if !survey.reasons.is_empty() => {}
         (None, 0, _) | (None, _, None) => {
             let found = "no node reported its ClusterSize (this requires an admin or ops user)";
@@ -221,7 +221,8 @@ async fn resolve(cluster: &ClusterHandle, addresses: BTreeSet<Address>) -> Resol
 }
 
 /// Lists the configured seeds and nodes that are missing from gossip. Gossip drops a dead member after half an hour
-/// (the server's `DeadMemberRemovalPeriodSec`) or when the others restart, so the update could silently omit it.
+/// (the server's `DeadMemberRemovalPeriodSec`) or when the other members restart. Without this check, the update would
+/// silently omit that member.
 async fn absent(
     cluster: &ClusterHandle,
     members: &Resolved,
@@ -287,8 +288,8 @@ async fn check_operator_access(
     sizes
 }
 
-/// Whether an instance has the node's host name, and the resolved addresses do not contradict that. A name that
-/// resolves to another machine belongs to that machine, even if an instance in another network has the same name.
+/// Whether an instance's private DNS name or `Name` tag is the node's host name. The match does not count if the host
+/// name resolves to another machine, because an instance in another network can have the same name.
 fn is_named(instance: &Instance, host: &str, resolved: &[IpAddr]) -> bool {
     let is_host = |name: &Option<String>| name.as_ref().is_some_and(|name| name.eq_ignore_ascii_case(host));
     let named = is_host(&instance.private_dns) || is_host(&instance.name_tag);

@@ -81,8 +81,8 @@ pub(super) struct Checkpoint {
     stored: Option<Position>,
     moved: Moment,
     beats: watch::Receiver<HeartbeatStatus>,
-    /// The checkpoint is not written until this many heartbeats are acknowledged. Heartbeats detect a replaced event
-    /// store.
+    /// The checkpoint is not written until this many heartbeats are acknowledged, because a heartbeat reveals whether
+    /// the event store was replaced.
     beats_awaited: u64,
 }
 
@@ -99,8 +99,8 @@ impl Checkpoint {
         self.beats_awaited = self.beats.borrow().beats + 2;
     }
 
-    /// Moves the checkpoint to `safe`, up to which all events are handled, if a write is due. `ours` is whether the
-    /// last item was an update or admission event.
+    /// Moves the checkpoint to `safe` if a write is due. All events up to `safe` must have been handled. `ours` is
+    /// whether the subscription's last item was an update or admission event.
     pub async fn follow(&mut self, worker: &Worker, safe: Option<Position>, ours: bool) {
         let Some(position) = safe.filter(|_| safe > self.stored) else { return };
         if self.beats.borrow().beats < self.beats_awaited {

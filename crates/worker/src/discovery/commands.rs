@@ -19,8 +19,8 @@ use crate::update::react::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
 use crate::{Commands, Worker, resolve_spec};
 
-/// How long a failing command may block the commands after it. This outlasts a leader election, which affects all
-/// commands, so their order is preserved. A longer failure may be specific to this one stream.
+/// How long a failing command may block the commands after it. This is longer than a leader election, which makes all
+/// commands fail, so an election does not reorder them. A longer failure may be specific to this command's stream.
 const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
 /// The outcome of one attempt to process a command.
@@ -49,8 +49,8 @@ impl PendingCommand {
         PendingCommand { update, at, seen: None, grace_period: GracePeriod::default(), commands }
     }
 
-    /// Retries until the command is settled, and returns whether it is. With `blocks_others`, returns `false` instead
-    /// of waiting for long, so that the caller can continue in the background.
+    /// Retries until the command is settled, and returns `true`. If `blocks_others` is set and a long wait is needed,
+    /// returns `false` instead, so that the caller can continue the retries in the background.
     pub async fn settle(&mut self, worker: &Worker, blocks_others: bool) -> bool {
         let update = self.update;
         let began = worker.clock.now();

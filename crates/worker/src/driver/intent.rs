@@ -12,8 +12,8 @@ use crate::update::action::CallOutcome;
 use crate::update::observed::IntentInHand;
 use crate::update::state::{Recorded, State};
 
-/// How long an unacknowledged event is tracked. One that is still not stored by then never will be, because the event
-/// store has changed leader since. The limit bounds memory, as an outage can last for days.
+/// How long an unacknowledged event is tracked. An event that is not stored by then never will be, because the event
+/// store has changed leader in the meantime. The limit bounds memory, as an outage can last for days.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// This process's open intent and unacknowledged events.

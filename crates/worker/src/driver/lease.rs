@@ -47,8 +47,8 @@ impl LeaseState {
         self.took_over.map(|(_, at)| at)
     }
 
-    /// Whether this worker offered the update because of a node that is still pending. If so, it declines other
-    /// workers' offers, because two workers that both cannot continue would pass the update back and forth.
+    /// Whether this worker offered the update because it cannot handle a node that is still pending. Such a worker
+    /// declines other workers' offers, or else two workers that cannot continue would pass the update back and forth.
     fn needs_another_worker(&self, state: &State) -> bool {
         self.offered.as_ref().is_some_and(|(node, outcome)| state.results.get(node) == outcome.as_ref())
     }
@@ -172,10 +172,11 @@ impl Driver {
             }
             Ok(last) => {
                 self.lease.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
-                // While a node is down, a newly started process does not wait for a full lease, because it may not
-                // live that long. It takes over if the holder is a previous incarnation of this worker that has missed
-                // a heartbeat, or if, by the event store's clock, the lease had expired before this process's first
-                // heartbeat. It does so only once, because the holder may still be alive.
+                // While a node is down, a newly started process does not wait for a full lease, because the process may
+                // be in a crash loop. It takes over early in two cases:
+                // - The holder is a previous incarnation of this worker, and has missed a heartbeat.
+                // - By the event store's clock, the lease had expired before this process's first heartbeat.
+                // Each process takes over early only once, because the holder may still be alive.
                 let is_new = self.lease.take_over_sent.is_none() && self.current_node_is_down();
                 let is_previous_incarnation =
                     elders.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED_HEARTBEAT_AFTER);
@@ -191,7 +192,7 @@ impl Driver {
             }
             Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => {
                 tracing::warn!(%error, "cannot read the lease holder's heartbeat");
-                // The expiry state is as stale as the last read. The holder may have resumed, or been replaced.
+                // Do not take over on stale data. Since the last read, the holder may have resumed or been replaced.
                 return NextIteration::Sleep(READ_INTERVAL);
             }
         }

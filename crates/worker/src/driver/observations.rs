@@ -209,7 +209,8 @@ impl Observations {
             Some((process, own.address.clone()))
         });
         observer.set_leader(leader);
-        // Only an out-of-service node needs this fallback. No other node is touched unless EC2 describes all instances.
+        // Only an out-of-service node is described on its own. Work on any other node waits until EC2 describes all
+        // instances.
         observer.set_current_instance(state.in_hand.as_ref().filter(|h| h.step.out_of_service()).map(|h| &h.instance));
         observer.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
             // The update is waiting for an operator.
@@ -253,8 +254,8 @@ impl Observations {
         self.survey = Some((now, found));
     }
 
-    /// Surveys EC2 again in the background, for a planned update. This happens if the last survey is older than
-    /// `outdated`, and for up to a minute while it is incomplete.
+    /// Surveys EC2 again in the background, for a planned update. A survey starts if the last one predates `outdated`.
+    /// An incomplete survey is repeated for up to a minute.
     pub fn survey_again(
         &mut self,
         outdated: Moment,

@@ -66,7 +66,7 @@ impl Driver {
             Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => {
                 tracing::warn!(%error, "cannot record events");
                 self.note_store_unavailable(sent).await;
-                // A read shows whether the append succeeded. An intent that is only found that way is not executed.
+                // The next read shows whether the append succeeded. An intent that was never acknowledged is not executed.
                 self.reading.invalidate();
                 NextIteration::Sleep(APPEND_RETRY_DELAY)
             }

@@ -14,8 +14,9 @@ pub(super) struct RecoveryStart {
     intent: Option<Revision>,
     /// When it was last used.
     pub called: Option<Moment>,
-    /// Whether EC2 has reported the instance as stopped. `spent` is set once it is seen running after that.
+    /// Whether EC2 has reported the instance as stopped.
     seen_down: bool,
+    /// Whether EC2 has reported the instance as running again, which ends the authorization.
     pub spent: bool,
 }
 
@@ -28,13 +29,13 @@ impl RecoveryStart {
         self
     }
 
-    /// Returns the state only if it belongs to the current node's stop intent, not to a previous node's.
+    /// Returns the state if it belongs to the current node's stop intent, and `None` if it is from a previous node.
     pub fn for_current_node(&self, state: &State) -> Option<&Self> {
         let ticket = state.in_hand.as_ref().and_then(|h| h.ticket);
         Some(self).filter(|t| t.intent.is_some() && t.intent == ticket)
     }
 
-    /// Detects that the current node's instance runs again after its stop, whoever started it.
+    /// Detects that the current node's instance runs again after its stop, even if this worker did not start it.
     pub fn note_return(&mut self, state: &State, seen: &InstanceSeen) {
         let current = state.in_hand.as_ref().filter(|h| h.step.out_of_service() && h.instance == seen.instance.id);
         let Some(intent) = current.and_then(|h| h.ticket) else { return };

@@ -9,8 +9,8 @@ use crate::update::observed::StoreSeen;
 pub(super) struct StoreHealth {
     /// Since when the event store has been unavailable, and what its nodes report about a leader.
     pub seen: StoreSeen,
-    /// The last time the event store was not keeping a node down: it acknowledged an append for this update in time
-    /// for a call, or the node was started.
+    /// The last time that the event store acknowledged one of this update's appends in time for a call, or that the
+    /// node was started. Write failures before this time do not count towards a recovery start.
     pub served_at: Moment,
     /// Outages that ended by this time are already recorded, or predate this driver.
     pub outages_recorded_until: Moment,
@@ -31,13 +31,14 @@ impl StoreHealth {
     pub async fn note_unavailable(&mut self, since: Moment, log: &dyn EventLog, node_is_down: bool) {
         self.seen.away_since.get_or_insert(since);
         let probe = log.probe().await;
-        // If no node responds, only this worker may be cut off. That counts as leaderless only while our node is down.
+        // If no event store node responds, this worker may just be cut off. Assume that there is a leader, unless the
+        // update's current node is down.
         self.seen.leader_reported = Some(probe.leader_reported || probe.answered == 0 && !node_is_down);
         self.seen.voters = probe.voters;
     }
 
-    /// Notes a denied or refused call. The response ends an outage only if there is a leader, because a starting node
-    /// denies calls on its own.
+    /// Notes a denied or refused call. Such a response ends an outage only if there is a leader, because a node that is
+    /// still starting also denies calls.
     pub async fn note_refusal(&mut self, log: &dyn EventLog) {
         if self.seen.away_since.is_some() && log.probe().await.leader_reported {
             self.note_success();
