@@ -17,8 +17,8 @@ pub fn update_id(text: &str) -> Result<UpdateId, String> {
 /// unless that is ambiguous.
 pub(crate) fn cluster_named(typed: &str, config: &Config) -> ClusterName {
     let exact = ClusterName::from(typed.trim());
-    let mut alike = config.clusters.keys().filter(|name| name.as_str().eq_ignore_ascii_case(exact.as_str()));
-    match (alike.next(), alike.next()) {
+    let mut matching = config.clusters.keys().filter(|name| name.as_str().eq_ignore_ascii_case(exact.as_str()));
+    match (matching.next(), matching.next()) {
         (Some(only), None) => only.clone(),
         _ => exact,
     }

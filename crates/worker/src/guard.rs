@@ -68,7 +68,7 @@ async fn start_stopped_nodes(
     cluster: &ClusterHandle,
     stopped: &mut Stopped,
 ) -> Result<(), FleetError> {
-    let asked = worker.clock.now();
+    let requested_at = worker.clock.now();
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
         let is_ours = instance.fence().and_then(update_of).is_some_and(|update| slots.contains(update));
@@ -82,7 +82,7 @@ async fn start_stopped_nodes(
         let lasts =
             now.since(since) >= TICKET_AFTER_REPLACEMENT && writes_failing_for(worker, beats, TICKET_AFTER_REPLACEMENT);
         // Do not act on a stale EC2 response.
-        if lasts && now.since(asked) <= EC2_CALL_TIMEOUT {
+        if lasts && now.since(requested_at) <= EC2_CALL_TIMEOUT {
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
             let start = Call::StartInstance { instance: instance.id.clone() };
             let outcome = perform(&start, &*cluster.admin, &*cluster.fleet).await;

@@ -40,11 +40,11 @@ pub(super) fn previous_incarnations(stored: Option<&StoredEvent>) -> Elders {
     let beat = stored.and_then(|stored| from_value::<Heartbeat>(stored.data.clone()).ok()).zip(stored);
     let Some((Heartbeat { silent, after, .. }, stored)) = beat else { return Elders::default() };
     let known = silent.into_iter().map(|s| (s.incarnation, Duration::try_from_secs_f64(s.seconds).unwrap_or_default()));
-    let mut elders = Elders::carried(known);
+    let mut predecessors = Elders::carried(known);
     if let Some(after) = after {
-        elders.passed(Duration::try_from(stored.created.duration_since(after)).unwrap_or_default());
+        predecessors.passed(Duration::try_from(stored.created.duration_since(after)).unwrap_or_default());
     }
-    elders
+    predecessors
 }
 
 /// The incarnation and revision of a stored heartbeat.
@@ -61,14 +61,14 @@ pub(super) async fn run(
 ) -> Result<(), WorkerError> {
     let mut heartbeats = OwnHeartbeats::new(worker, slots, acknowledged);
     loop {
-        let began = heartbeats.now();
-        let beaten = heartbeats.beat().await;
-        if let Err(WorkerError::Store(_)) = &beaten {
+        let started = heartbeats.now();
+        let result = heartbeats.beat().await;
+        if let Err(WorkerError::Store(_)) = &result {
             // The event store was replaced, so none of this worker's updates can be recorded in it.
-            heartbeats.note_attempt(began, false);
+            heartbeats.note_attempt(started, false);
         }
-        beaten?;
-        let spent = heartbeats.now().since(began);
+        result?;
+        let spent = heartbeats.now().since(started);
         tokio::time::sleep(MIN_PAUSE).await;
         if heartbeats.is_acknowledged && heartbeats.acknowledged.borrow().failing_since.is_some() {
             // The event store responds, but only a second timely heartbeat confirms that it is healthy, so send one
@@ -135,16 +135,16 @@ impl OwnHeartbeats {
 
     /// Reads the last heartbeat under this worker's name, and appends the next.
     async fn beat(&mut self) -> Result<(), WorkerError> {
-        let began = self.now();
+        let started = self.now();
         match self.worker.log.read_last(&self.stream).await {
             Ok(last) => {
-                let elders = self.read(last.as_ref())?;
-                self.append(last.as_ref(), &elders).await?;
+                let predecessors = self.read(last.as_ref())?;
+                self.append(last.as_ref(), &predecessors).await?;
                 if !self.is_limited {
                     self.limit().await;
                 }
             }
-            Err(error) => self.failed(error.into(), began)?,
+            Err(error) => self.failed(error.into(), started)?,
         }
         Ok(())
     }
@@ -167,13 +167,13 @@ impl OwnHeartbeats {
 
     /// Updates the previous incarnations from the last heartbeat under this name. Fails if one of them is still alive.
     fn read(&mut self, last: Option<&StoredEvent>) -> Result<Elders, WorkerError> {
-        let mut elders = previous_incarnations(last);
+        let mut predecessors = previous_incarnations(last);
         let other = beat_of(last).filter(|(incarnation, _)| *incarnation != self.worker.writer.incarnation);
         match (last, other) {
-            (_, Some((incarnation, _))) => elders.beat(incarnation),
+            (_, Some((incarnation, _))) => predecessors.beat(incarnation),
             (Some(own), None) => {
                 self.acknowledged.send_modify(|a| {
-                    a.elders.clone_from(&elders);
+                    a.predecessors.clone_from(&predecessors);
                     a.first_written.get_or_insert(own.created);
                 });
             }
@@ -196,10 +196,10 @@ impl OwnHeartbeats {
         if self.previous_beats >= 2 {
             return Err(WorkerError::NamesakeAlive(self.worker.writer.worker.clone()));
         }
-        Ok(elders)
+        Ok(predecessors)
     }
 
-    async fn append(&mut self, last: Option<&StoredEvent>, elders: &Elders) -> Result<(), WorkerError> {
+    async fn append(&mut self, last: Option<&StoredEvent>, predecessors: &Elders) -> Result<(), WorkerError> {
         let slot_state = self.slot_state.borrow_and_update().clone();
         let Worker { writer, clusters, log, clock, .. } = &self.worker;
         let beat = WorkerHeartbeat {
@@ -212,7 +212,8 @@ impl OwnHeartbeats {
         };
         let silent =
             |(incarnation, silent): (_, Duration)| SilentFor { incarnation, seconds: round_ms(silent.as_secs_f64()) };
-        let record = Heartbeat { beat, silent: elders.iter().map(silent).collect(), after: last.map(|e| e.created) };
+        let record =
+            Heartbeat { beat, silent: predecessors.iter().map(silent).collect(), after: last.map(|e| e.created) };
         let revision = last.map(|e| e.revision);
         let event = encode_record(&self.stream, HEARTBEAT, &record, revision, writer, clock.wall())
             .map_err(|e| WorkerError::Store(e.to_string()))?;

@@ -316,8 +316,8 @@ async fn publish_handovers(slots: &slots::WorkerSlots, mut beats: watch::Receive
     if last.handed_over.is_empty() {
         return;
     }
-    let said = beats.wait_for(|acknowledged| acknowledged.published == last);
-    if !matches!(tokio::time::timeout(FINAL_HEARTBEAT_TIMEOUT, said).await, Ok(Ok(_))) {
+    let published = beats.wait_for(|acknowledged| acknowledged.published == last);
+    if !matches!(tokio::time::timeout(FINAL_HEARTBEAT_TIMEOUT, published).await, Ok(Ok(_))) {
         tracing::warn!("cannot write the final heartbeat: other workers take over when the lease expires");
     }
 }
@@ -336,7 +336,7 @@ struct HeartbeatStatus {
     /// The start and end of the last event store outage.
     outage: Option<(Moment, Moment)>,
     /// How long each previous incarnation of this worker has been unresponsive.
-    elders: lease::Elders,
+    predecessors: lease::Elders,
     /// The event store's timestamp on this process's first heartbeat.
     first_written: Option<jiff::Timestamp>,
 }

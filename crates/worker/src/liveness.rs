@@ -27,11 +27,11 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
             let beat = beat_of(found.as_ref());
             let beat = beat.map(|(who, revision)| LastBeat::new(who, revision, previous_incarnations(found.as_ref())));
             to.read(beat, age, clock.now());
-            let with_all_others = match found.filter(|_| age >= LEASE) {
+            let all_writes_stopped = match found.filter(|_| age >= LEASE) {
                 Some(last) => all_writes_stopped_with(&last, log).await,
                 None => false,
             };
-            to.fell_silent_with_all_others(with_all_others);
+            to.fell_silent_with_all_others(all_writes_stopped);
         }
         Err(error) => {
             tracing::debug!(%error, worker = %to.worker(), "cannot read the worker's heartbeats");
@@ -75,11 +75,11 @@ pub async fn read_without_leader(
     away: Duration,
 ) -> Option<(History, Heard)> {
     let copies = log.read_everywhere(&update.stream()).await;
-    let answering: Vec<Address> = copies.iter().map(|copy| copy.node.clone()).collect();
+    let responding: Vec<Address> = copies.iter().map(|copy| copy.node.clone()).collect();
     let events = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len).filter(|events| !events.is_empty())?;
     let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
     let away = away.max(last_heartbeat_age(history.state(), log, clock).await);
-    let heard = Heard::with_store_away(away).answered_by(history.state(), &answering);
+    let heard = Heard::with_store_away(away).answered_by(history.state(), &responding);
     Some((history, heard))
 }
 

@@ -97,10 +97,10 @@ impl Observer {
         let (out, results) = mpsc::channel(1024);
         let (cadence, rx) = watch::channel(Cadence::IDLE);
         let (current_instance, instance) = watch::channel(None);
-        let (leader, leads) = watch::channel(None);
+        let (leader, current_leader) = watch::channel(None);
         let poll_now = Arc::new(Notify::new());
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_projections(leads, handle.admin.clone(), out.clone()));
+        tasks.spawn(watch_projections(current_leader, handle.admin.clone(), out.clone()));
         for (node, address) in nodes {
             let poller = NodePoller { node, address, admin: handle.admin.clone(), out: out.clone() };
             tasks.spawn(poller.watch(clock.clone(), rx.clone()));
@@ -134,19 +134,19 @@ impl Observer {
 }
 
 /// Publishes a value, waking the receivers only if it changed.
-fn publish<T: PartialEq>(whom: &watch::Sender<T>, what: T) {
-    whom.send_if_modified(|known| {
-        let is_new = *known != what;
-        *known = what;
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| {
+        let is_new = *known != value;
+        *known = value;
         is_new
     });
 }
 
 /// Sleeps for `duration`, or until the watched value changes.
-async fn pause<T>(duration: Duration, news: &mut watch::Receiver<T>) {
+async fn pause<T>(duration: Duration, watched: &mut watch::Receiver<T>) {
     tokio::select! {
         () = tokio::time::sleep(duration) => {}
-        changed = news.changed() => {
+        changed = watched.changed() => {
             if changed.is_err() {
                 // The observer was dropped, so this task is about to be aborted.
                 std::future::pending::<()>().await;
@@ -173,10 +173,10 @@ struct NodePoller {
 impl NodePoller {
     async fn watch(self, clock: Arc<dyn Clock>, mut cadence: watch::Receiver<Cadence>) {
         // A subtask queries each process's uptime and disk once, while polling continues. It ends with this task.
-        let mut asked: Option<(ProcessId, JoinSet<()>)> = None;
+        let mut process_query: Option<(ProcessId, JoinSet<()>)> = None;
         loop {
             let now = *cadence.borrow_and_update();
-            let began = clock.now();
+            let started = clock.now();
             let polled = timeout(NODE_CALL_TIMEOUT, self.admin.gossip(&self.address)).await;
             let tls_failed = matches!(polled, Ok(Err(NodeError::Tls { .. })));
             let answer = match polled {
@@ -185,7 +185,7 @@ impl NodePoller {
             };
             // Timestamp the view now, because the calls below can take seconds if the node hangs.
             let at = clock.now();
-            let answer = answer.and_then(|view| in_time(view, at.since(began), NODE_CALL_TIMEOUT));
+            let answer = answer.and_then(|view| in_time(view, at.since(started), NODE_CALL_TIMEOUT));
             let own = answer.as_ref().ok().and_then(View::own).cloned();
             let state = own.as_ref().map(|own| own.state);
             let seen = match &answer {
@@ -194,12 +194,14 @@ impl NodePoller {
                 Err(why) => PollResult::Node(self.node.clone(), at, Answer::Silent { why: why.clone() }),
             };
             _ = self.out.send(seen).await;
-            if let Some(own) = own.filter(|own| asked.as_ref().is_none_or(|(process, _)| *process != own.process)) {
+            if let Some(own) =
+                own.filter(|own| process_query.as_ref().is_none_or(|(process, _)| *process != own.process))
+            {
                 // Only the first process needs an uptime query. The start of later ones is observed directly.
-                let (process, is_first) = (own.process, asked.is_none());
-                let mut asks = JoinSet::new();
-                asks.spawn(self.clone().query_process(at, own, is_first));
-                asked = Some((process, asks));
+                let (process, is_first) = (own.process, process_query.is_none());
+                let mut task = JoinSet::new();
+                task.spawn(self.clone().query_process(at, own, is_first));
+                process_query = Some((process, task));
             }
             let serves = matches!(state, Some(NodeState::Follower | NodeState::ReadOnlyReplica | NodeState::Leader));
             if serves
@@ -213,36 +215,38 @@ impl NodePoller {
             if now.replication && state == Some(NodeState::Leader) {
                 // Take the timestamp before the call. The count of bytes sent only grows, so an early timestamp can
                 // overestimate how much the node had to replicate, but never underestimate it.
-                let asked = clock.now();
+                let sampled_at = clock.now();
                 if let Ok(subscriptions) = self.admin.replication(&self.address).await {
-                    _ = self.out.send(PollResult::Replication(asked, subscriptions)).await;
+                    _ = self.out.send(PollResult::Replication(sampled_at, subscriptions)).await;
                 }
             }
-            let delay = now.nodes.saturating_sub(clock.now().since(began)).max(Duration::from_millis(20));
+            let delay = now.nodes.saturating_sub(clock.now().since(started)).max(Duration::from_millis(20));
             pause(delay, &mut cadence).await;
         }
     }
 
     /// Queries a process for its uptime at `at` and for its database disk, retrying until it responds. A node that
     /// starts without its data has no users yet, and denies these requests at first.
-    async fn query_process(self, at: Moment, heard: MemberEntry, mut asks_age: bool) {
-        let (mut asks_disk, mut delay) = (true, backoff::FIRST_PROCESS_QUERY_DELAY);
+    async fn query_process(self, at: Moment, entry: MemberEntry, mut needs_uptime: bool) {
+        let (mut needs_disk, mut delay) = (true, backoff::FIRST_PROCESS_QUERY_DELAY);
         loop {
-            if asks_age && let Some(began) = query_node(&self.address, self.admin.process_start(&self.address)).await {
-                asks_age = false;
+            if needs_uptime
+                && let Some(started) = query_node(&self.address, self.admin.process_start(&self.address)).await
+            {
+                needs_uptime = false;
                 // Both times come from the node, so no two clocks are compared. The HTTP `Date` header is not used,
                 // because a proxy may write its own.
-                let now = heard.time_stamp.parse::<jiff::Timestamp>().ok();
-                let ran_for = began.zip(now).and_then(|(began, now)| now.duration_since(began).try_into().ok());
+                let now = entry.time_stamp.parse::<jiff::Timestamp>().ok();
+                let ran_for = started.zip(now).and_then(|(started, now)| now.duration_since(started).try_into().ok());
                 if let Some(ran_for) = ran_for {
-                    _ = self.out.send(PollResult::Age(self.node.clone(), heard.process, at, ran_for)).await;
+                    _ = self.out.send(PollResult::Age(self.node.clone(), entry.process, at, ran_for)).await;
                 }
             }
-            if asks_disk && let Some(Some(disk)) = query_node(&self.address, self.admin.disk(&self.address)).await {
-                asks_disk = false;
-                _ = self.out.send(PollResult::Disk(self.node.clone(), heard.process, disk)).await;
+            if needs_disk && let Some(Some(disk)) = query_node(&self.address, self.admin.disk(&self.address)).await {
+                needs_disk = false;
+                _ = self.out.send(PollResult::Disk(self.node.clone(), entry.process, disk)).await;
             }
-            if !(asks_age || asks_disk) {
+            if !(needs_uptime || needs_disk) {
                 return;
             }
             tokio::time::sleep(delay).await;
@@ -254,18 +258,18 @@ impl NodePoller {
 /// Polls the leader's projections. This is a separate task because the projection subsystem can hang while the leader
 /// responds to everything else.
 async fn watch_projections(
-    mut leads: watch::Receiver<Option<Leader>>,
+    mut current_leader: watch::Receiver<Option<Leader>>,
     admin: Arc<dyn ClusterAdmin>,
     out: mpsc::Sender<PollResult>,
 ) {
     loop {
-        let leader = leads.borrow_and_update().clone();
+        let leader = current_leader.borrow_and_update().clone();
         if let Some((process, address)) = leader
             && let Some(status) = query_node(&address, admin.projections(&address)).await
         {
             _ = out.send(PollResult::Projections(process, status)).await;
         }
-        pause(PROJECTIONS_INTERVAL, &mut leads).await;
+        pause(PROJECTIONS_INTERVAL, &mut current_leader).await;
     }
 }
 
@@ -281,7 +285,7 @@ async fn described(
     fleet: &dyn Fleet,
     clock: &dyn Clock,
 ) -> Result<Vec<Instance>, (CallClass, String)> {
-    let began = clock.now();
+    let started = clock.now();
     let found = match timeout(EC2_CALL_TIMEOUT, fleet.describe(ids)).await {
         Ok(found) => found.map_err(|error| (error.class, error.to_string()))?,
         Err(_) => {
@@ -289,7 +293,7 @@ async fn described(
             return Err((CallClass::Unknown, why));
         }
     };
-    in_time(found, clock.now().since(began), EC2_CALL_TIMEOUT).map_err(|why| (CallClass::Wait, why))
+    in_time(found, clock.now().since(started), EC2_CALL_TIMEOUT).map_err(|why| (CallClass::Wait, why))
 }
 
 async fn watch_instances(
@@ -413,7 +417,7 @@ mod tests {
         let (_cadence, cadence) = watch::channel(Cadence::RETURNING);
         let (address, admin) = (Address::new("10.0.0.1", 2113), Arc::new(HangingLeader::default()));
         let poller = NodePoller { node: node.clone(), address, admin, out: tx };
-        let _looks = tokio::spawn(poller.watch(clock.clone(), cadence));
+        let _polling = tokio::spawn(poller.watch(clock.clone(), cadence));
         let answered = Moment(Duration::from_millis(200));
 
         let Some(PollResult::Node(_, at, answer)) = results.recv().await else {

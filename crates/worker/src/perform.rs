@@ -22,7 +22,7 @@ pub(super) async fn perform(call: &Call, admin: &dyn ClusterAdmin, fleet: &dyn F
 /// Runs a best-effort query of a node. Logs the failure and returns `None` on an error or timeout.
 pub(super) async fn query_node<T>(node: &Address, answer: impl Future<Output = Result<T, NodeError>>) -> Option<T> {
     match tokio::time::timeout(NODE_CALL_TIMEOUT, answer).await {
-        Ok(Ok(said)) => return Some(said),
+        Ok(Ok(response)) => return Some(response),
         Ok(Err(error)) => tracing::debug!(%error, "node query failed"),
         Err(_) => tracing::debug!(%node, "node query timed out"),
     }

@@ -58,7 +58,7 @@ struct AcknowledgedWrite {
 struct ProbeFindings {
     all: ProbedWrites,
     /// The measurements since the last call to [`Probe::news`].
-    news: ProbedWrites,
+    uncollected: ProbedWrites,
     /// When the write in flight started to wait.
     waits: Option<(Moment, jiff::Timestamp)>,
     /// When measurement starts: at the first acknowledgement, or when the time allowed for connecting ends.
@@ -66,13 +66,13 @@ struct ProbeFindings {
     /// The acknowledged writes that have not been read back yet.
     written: VecDeque<AcknowledgedWrite>,
     /// The last error, until a write succeeds.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 impl ProbeFindings {
     fn note(&mut self, add: impl Fn(&mut ProbedWrites)) {
         add(&mut self.all);
-        add(&mut self.news);
+        add(&mut self.uncollected);
     }
 
     /// Adds to `seen` the time for which the write in flight has been waiting.
@@ -85,12 +85,12 @@ impl ProbeFindings {
 
     /// Counts lost and duplicated writes, by comparing the acknowledged writes with the `stored` events. The read that
     /// returned those events started at `read_at`.
-    fn compare(&mut self, there: &[StoredEvent], asked: Moment) {
-        let due = self.written.iter().take_while(|written| asked.since(written.at) >= VERIFY_INTERVAL).count();
+    fn compare(&mut self, stored: &[StoredEvent], read_at: Moment) {
+        let due = self.written.iter().take_while(|written| read_at.since(written.at) >= VERIFY_INTERVAL).count();
         let mut later = VecDeque::new();
         for written in self.written.drain(..due).collect::<Vec<_>>() {
-            match there.iter().filter(|event| event.id == written.id).count() {
-                0 if asked.since(written.at) < LOST_AFTER => later.push_back(written),
+            match stored.iter().filter(|event| event.id == written.id).count() {
+                0 if read_at.since(written.at) < LOST_AFTER => later.push_back(written),
                 0 => self.note(|writes| writes.missing += 1),
                 times => self.note(|writes| writes.doubled += times as u64 - 1),
             }
@@ -111,17 +111,17 @@ struct Client {
     clock: Arc<dyn Clock>,
     stream: StreamName,
     /// The namespace from which event ids are derived.
-    life: Uuid,
-    writes_seldom: AtomicBool,
+    run_id: Uuid,
+    is_rate_reduced: AtomicBool,
     findings: Mutex<ProbeFindings>,
 }
 
 impl Probe {
-    /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `life` unique to this run.
-    pub fn start(cluster: Arc<dyn EventLog>, clock: Arc<dyn Clock>, name: &str, life: Uuid) -> Self {
+    /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `run_id` to this run.
+    pub fn start(cluster: Arc<dyn EventLog>, clock: Arc<dyn Clock>, name: &str, run_id: Uuid) -> Self {
         let stream = StreamName(format!("probeWrites-{name}"));
-        let (writes_seldom, findings) = (AtomicBool::default(), Mutex::default());
-        let client = Arc::new(Client { log: cluster, clock, stream, life, writes_seldom, findings });
+        let (is_rate_reduced, findings) = (AtomicBool::default(), Mutex::default());
+        let client = Arc::new(Client { log: cluster, clock, stream, run_id, is_rate_reduced, findings });
         let mut tasks = JoinSet::new();
         tasks.spawn(client.clone().write());
         tasks.spawn(client.clone().read_back());
@@ -130,7 +130,7 @@ impl Probe {
 
     /// Switches between about one write per second (`true`) and the initial ten per second.
     pub fn write_seldom(&self, seldom: bool) {
-        self.client.writes_seldom.store(seldom, Ordering::Relaxed);
+        self.client.is_rate_reduced.store(seldom, Ordering::Relaxed);
     }
 
     /// All measurements so far.
@@ -142,8 +142,8 @@ impl Probe {
     /// The measurements since the last call. A write that is still in flight is included each time, with its full wait.
     pub fn news(&self) -> ProbedWrites {
         let mut findings = self.client.findings();
-        let news = std::mem::take(&mut findings.news);
-        findings.until(news, self.client.clock.now())
+        let uncollected = std::mem::take(&mut findings.uncollected);
+        findings.until(uncollected, self.client.clock.now())
     }
 
     /// When measurement starts. This is in the future while the probe may still be connecting.
@@ -153,7 +153,7 @@ impl Probe {
 
     /// The error that currently prevents the probe from writing or reading, if any.
     pub fn trouble(&self) -> Option<String> {
-        self.client.findings().trouble.clone()
+        self.client.findings().last_error.clone()
     }
 }
 
@@ -167,7 +167,7 @@ impl Client {
         {
             let mut findings = self.findings();
             findings.note(|writes| writes.errors += 1);
-            findings.trouble = Some(error.to_string());
+            findings.last_error = Some(error.to_string());
         }
         sleep(PROBE_RETRY_DELAY).await;
     }
@@ -195,12 +195,12 @@ impl Client {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for number in 0_u64.. {
             ticks.tick().await;
-            if self.writes_seldom.load(Ordering::Relaxed) {
+            if self.is_rate_reduced.load(Ordering::Relaxed) {
                 sleep(REDUCED_WRITE_INTERVAL).await;
             }
             let now = (self.clock.now(), self.clock.wall());
             self.findings().waits.get_or_insert(now);
-            let id = Uuid::new_v5(&self.life, &number.to_be_bytes());
+            let id = Uuid::new_v5(&self.run_id, &number.to_be_bytes());
             last = Some(self.append(id, number, last).await);
         }
     }
@@ -214,15 +214,15 @@ impl Client {
                 Ok(appended) => break appended.last,
                 // Either another probe has this name, or an acknowledged write was lost, which verification detects.
                 Err(AppendError::Conflict { .. }) => match self.last().await {
-                    Some(there) if there.id == id => break there.revision,
-                    there => last = there.map(|event| event.revision),
+                    Some(stored) if stored.id == id => break stored.revision,
+                    stored => last = stored.map(|event| event.revision),
                 },
                 Err(error) => self.failed(error).await,
             }
         };
         let at = self.clock.now();
         let mut findings = self.findings();
-        findings.trouble = None;
+        findings.last_error = None;
         findings.measures_from = findings.measures_from.min(Some(self.clock.wall()));
         let (since, sent) = findings.waits.take().unzip();
         let waited = since.map_or(0.0, |since| at.since(since).as_secs_f64());
@@ -240,10 +240,10 @@ impl Client {
     async fn read_back(self: Arc<Self>) {
         loop {
             sleep(VERIFY_INTERVAL).await;
-            let asked = self.clock.now();
+            let read_at = self.clock.now();
             let Some(from) = self.findings().written.front().map(|first| first.revision) else { continue };
             match self.log.read(&self.stream, from, MAX_COUNT as usize).await {
-                Ok(there) => self.findings().compare(&there, asked),
+                Ok(stored) => self.findings().compare(&stored, read_at),
                 Err(error) => self.failed(error).await,
             }
         }
@@ -281,6 +281,6 @@ mod tests {
         findings.compare(&[stored(1), stored(2), stored(2)], at(4));
         assert_eq!((findings.all.missing, findings.all.doubled, findings.written.len()), (0, 1, 2));
         findings.compare(&[stored(4)], at(13));
-        assert_eq!((findings.news.missing, findings.news.doubled, findings.written.len()), (1, 1, 0));
+        assert_eq!((findings.uncollected.missing, findings.uncollected.doubled, findings.written.len()), (1, 1, 0));
     }
 }

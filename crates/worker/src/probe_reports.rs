@@ -58,7 +58,7 @@ pub fn probe_stream(cluster: &ClusterName) -> StreamName {
 #[derive(Default)]
 struct ReceivedReports {
     /// The measurements not yet collected, by probe.
-    news: BTreeMap<String, ProbedWrites>,
+    uncollected: BTreeMap<String, ProbedWrites>,
     /// When each running probe's last report was read.
     last: BTreeMap<String, Moment>,
     /// When the stream was last read to its end.
@@ -73,7 +73,7 @@ impl ReceivedReports {
         }) else {
             return;
         };
-        self.news.entry(probe.clone()).or_default().add(&writes);
+        self.uncollected.entry(probe.clone()).or_default().add(&writes);
         if ends {
             self.last.remove(&probe);
         } else {
@@ -96,7 +96,7 @@ impl ReportListener {
     /// Starts to poll, ignoring reports written before `since`.
     pub fn open(log: Arc<dyn EventLog>, clock: Arc<dyn Clock>, cluster: &ClusterName, since: jiff::Timestamp) -> Self {
         let received = Arc::new(Mutex::new(ReceivedReports::default()));
-        let (stream, told) = (probe_stream(cluster), received.clone());
+        let (stream, shared) = (probe_stream(cluster), received.clone());
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut next = Revision(0);
@@ -104,11 +104,11 @@ impl ReportListener {
                 match log.read(&stream, next, PAGE).await {
                     Ok(page) => {
                         let now = clock.now();
-                        let mut received = lock(&told);
-                        let news = page
+                        let mut received = lock(&shared);
+                        let reports = page
                             .iter()
                             .filter(|event| event.event_type == PROBE_REPORTED && written_at(event) >= since);
-                        news.for_each(|event| received.add_report(event, now));
+                        reports.for_each(|event| received.add_report(event, now));
                         next = page.last().map_or(next, |last| last.revision.next());
                         if page.len() == PAGE {
                             continue;
@@ -124,8 +124,8 @@ impl ReportListener {
     }
 
     /// Takes the measurements reported since the last call, by probe.
-    pub fn news(&self) -> BTreeMap<String, ProbedWrites> {
-        std::mem::take(&mut lock(&self.received).news)
+    pub fn take_measurements(&self) -> BTreeMap<String, ProbedWrites> {
+        std::mem::take(&mut lock(&self.received).uncollected)
     }
 
     /// The probe that has gone longest without a report, and for how long as of the last read. Considers only

@@ -270,7 +270,7 @@ impl Queue {
         clusters: impl IntoIterator<Item = &ClusterName>,
         limits: Limits,
         update: UpdateId,
-        asked: u64,
+        reads_before: u64,
     ) -> Result<Result<(), WhyQueued>, ReadError> {
         let has_room = |queue: &Self| match queue.ahead_of(update) {
             None => Err(WhyQueued::NotAdmitted),
@@ -278,7 +278,7 @@ impl Queue {
             Some(_) => Ok(()),
         };
         // Only a read that starts after this admission was seen is certain to include all earlier admissions.
-        if has_room(self).is_ok() && self.complete <= asked {
+        if has_room(self).is_ok() && self.complete <= reads_before {
             self.read(log, clusters).await?;
         }
         if let Err(waits) = has_room(self) {

@@ -114,8 +114,8 @@ async fn announced(cluster: &ClusterHandle) -> Result<Vec<AwsEvent>, String> {
     }
     let known = found.members.values().map(|member| &member.instance.id).filter(|id| id.is_known());
     // The lists of types are empty because no instance will be changed.
-    let asked = known.map(|id| (id.clone(), Vec::new())).collect();
-    let events = cluster.fleet.inspect(&asked).await.events.unwrap_or_else(|| Ok(BTreeMap::new()));
+    let instances = known.map(|id| (id.clone(), Vec::new())).collect();
+    let events = cluster.fleet.inspect(&instances).await.events.unwrap_or_else(|| Ok(BTreeMap::new()));
     let events = events.map_err(|error| error.why)?;
     let mut announced = Vec::new();
     for (node, member) in &found.members {

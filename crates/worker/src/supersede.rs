@@ -76,8 +76,8 @@ async fn superseding_among(
 ) -> Result<Option<UpdateId>, ReadError> {
     for claimant in claims.iter().take(CLAIMS_MAX) {
         let WithClaims { state, .. } = read(log, clock, *claimant).await?;
-        let asked = state.request.is_some_and(|r| r.cluster == *cluster && r.supersedes == Some(of));
-        if asked && state.holder.is_none() && state.end.is_none() && state.cancelled.is_none() {
+        let supersedes = state.request.is_some_and(|r| r.cluster == *cluster && r.supersedes == Some(of));
+        if supersedes && state.holder.is_none() && state.end.is_none() && state.cancelled.is_none() {
             return Ok(Some(*claimant));
         }
     }
@@ -169,9 +169,13 @@ pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequest
     if previous.rollback.is_none() || previous.cancelled.is_some() || previous.end.is_some() {
         return None;
     }
-    let hand = previous.in_hand.iter().filter(|hand| !hand.rolling_back && hand.step.out_of_service()).map(|h| &h.node);
+    let current = previous
+        .in_hand
+        .iter()
+        .filter(|current| !current.rolling_back && current.step.out_of_service())
+        .map(|current| &current.node);
     let named = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
-    let left: Vec<&str> = previous.to_roll_back().chain(hand).filter(|n| !named(n)).map(NodeName::as_str).collect();
+    let left: Vec<&str> = previous.to_roll_back().chain(current).filter(|n| !named(n)).map(NodeName::as_str).collect();
     (!left.is_empty()).then(|| Reason {
         code: "supersedesRollback".into(),
         found: format!("update {old} is being rolled back, and has not yet restored {}", left.join(", ")),

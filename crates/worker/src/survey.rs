@@ -23,18 +23,18 @@ use crate::update::plan::reason;
 ///
 /// Given a request and the event store with the cluster's past updates, also collects the inputs of the request's
 /// preflight checks.
-pub async fn survey(cluster: &ClusterHandle, asked: Option<(&UpdateRequested, &dyn EventLog)>) -> Survey {
-    survey_among(cluster, &Neighbours::new(), asked).await
+pub async fn survey(cluster: &ClusterHandle, for_request: Option<(&UpdateRequested, &dyn EventLog)>) -> Survey {
+    survey_among(cluster, &Neighbours::new(), for_request).await
 }
 
 /// Like [`survey`], and also checks for instances shared with the other clusters in `neighbours`.
 pub async fn survey_among(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
-    asked: Option<(&UpdateRequested, &dyn EventLog)>,
+    for_request: Option<(&UpdateRequested, &dyn EventLog)>,
 ) -> Survey {
-    let spec = asked.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
-    survey_for(cluster, neighbours, asked.map(|(request, log)| (request, &spec.operation, log))).await
+    let spec = for_request.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
+    survey_for(cluster, neighbours, for_request.map(|(request, log)| (request, &spec.operation, log))).await
 }
 
 /// A request, its operation, and the event store that holds the cluster's past updates.
@@ -44,7 +44,7 @@ pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn
 pub(super) async fn survey_for(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
-    asked: Option<SurveyRequest<'_>>,
+    for_request: Option<SurveyRequest<'_>>,
 ) -> Survey {
     let mut survey = empty_survey(cluster, BTreeMap::new());
     let Some((addresses, unresponsive)) = addresses(cluster, &mut survey).await else { return survey };
@@ -59,7 +59,7 @@ pub(super) async fn survey_for(
         ));
         return survey;
     }
-    let chosen = asked.and_then(|(request, ..)| request.nodes.as_deref());
+    let chosen = for_request.and_then(|(request, ..)| request.nodes.as_deref());
     if let Err(error) = match_instances(cluster, &members, chosen, &mut survey).await {
         fleet_failed(error, &mut survey);
         return survey;
@@ -67,11 +67,11 @@ pub(super) async fn survey_for(
     let shared = shared_instances(cluster, neighbours, &survey).await;
     survey.reasons.extend(shared);
     survey.absent = absent(cluster, &members, unresponsive, &survey.members).await;
-    if let Some(asked @ (request, ..)) = asked {
+    if let Some(for_request @ (request, ..)) = for_request {
         query_ec2(cluster, request, &mut survey).await;
         // Skip the remaining queries if the request will be rejected or the survey must be repeated anyway.
         if survey.reasons.is_empty() && survey.missing.is_empty() {
-            query_scavenges_and_history(cluster, asked, &mut survey).await;
+            query_scavenges_and_history(cluster, for_request, &mut survey).await;
         }
     }
     survey

@@ -30,7 +30,7 @@ pub(crate) async fn poll_admissions(
 ) -> Result<(), WorkerError> {
     let mut checked_all_at: Option<Moment> = None;
     loop {
-        let in_line = {
+        let queued = {
             let mut queue = shared.queue.lock().await;
             if let Err(error) = queue.read(&*worker.log, worker.clusters.keys()).await {
                 tracing::warn!(%error, "cannot read the admission streams");
@@ -42,7 +42,7 @@ pub(crate) async fn poll_admissions(
         if checks_all {
             checked_all_at = Some(now);
         }
-        for (ahead, (update, cluster)) in in_line.into_iter().enumerate() {
+        for (ahead, (update, cluster)) in queued.into_iter().enumerate() {
             if ahead < worker.limits.fleet || checks_all && has_started_or_finished(&worker, update).await {
                 let _ = wake.send(WakeUp { update, cluster: Some(cluster) }).await;
             }

@@ -53,20 +53,20 @@ impl PendingCommand {
     /// returns `false` instead, so that the caller can continue the retries in the background.
     pub async fn settle(&mut self, worker: &Worker, blocks_others: bool) -> bool {
         let update = self.update;
-        let began = worker.clock.now();
+        let started = worker.clock.now();
         loop {
             let processed = self.respond_or_admit(worker).await;
             let now = worker.clock.now();
             if processed.is_ok() {
                 self.grace_period = GracePeriod::default();
             }
-            let (gives_up, delay) = match processed {
+            let (is_long_wait, delay) = match processed {
                 Ok(CommandProgress::Settled) => return true,
                 Ok(CommandProgress::Appended) => continue,
                 Ok(CommandProgress::Waits) => (true, ADMISSION_POLL_INTERVAL),
                 Err(StoreFailure::Unavailable(why)) => {
                     tracing::info!(%update, why, "cannot process the command yet; retrying");
-                    (now.since(began) >= MAX_BLOCKING_TIME, STORE_RETRY_DELAY)
+                    (now.since(started) >= MAX_BLOCKING_TIME, STORE_RETRY_DELAY)
                 }
                 Err(StoreFailure::Transient(why)) if self.grace_period.is_running(now) => {
                     tracing::debug!(%update, why, "cannot process the command yet; retrying");
@@ -77,7 +77,7 @@ impl PendingCommand {
                     return true;
                 }
             };
-            if blocks_others && gives_up {
+            if blocks_others && is_long_wait {
                 return false;
             }
             tokio::time::sleep(delay).await;

@@ -40,7 +40,7 @@ impl Intent {
     /// Notes a folded event, and forgets an intent that is no longer open. If this process sent the event, returns its
     /// first send time.
     pub fn folded(&mut self, recorded: &Recorded, state: &State) -> Option<Moment> {
-        let open = state.in_hand.as_ref().and_then(|hand| hand.intent.as_ref()).map(|intent| intent.revision);
+        let open = state.in_hand.as_ref().and_then(|current| current.intent.as_ref()).map(|intent| intent.revision);
         self.own = self.own.take().filter(|own| Some(own.revision) == open);
         let first_sent = self.sent.remove(&recorded.id)?;
         if open == Some(recorded.revision) {

@@ -94,16 +94,16 @@ impl Driver {
             self.wait_log.log_once("noFreeHand", "this worker is running its maximum number of updates");
             return NextIteration::Sleep(SLOT_POLL_INTERVAL);
         }
-        let asked = self.shared.reads.load(Ordering::SeqCst);
+        let reads_before = self.shared.reads.load(Ordering::SeqCst);
         let crate::Worker { log, clock, clusters, limits, .. } = &self.worker;
-        let may = self
+        let permission = self
             .shared
             .queue
             .lock()
             .await
-            .may_begin(&**log, &**clock, clusters.keys(), *limits, self.update, asked)
+            .may_begin(&**log, &**clock, clusters.keys(), *limits, self.update, reads_before)
             .await;
-        let why = match may {
+        let why = match permission {
             Ok(Ok(())) => {
                 let after = self.acquire_lease(AssignedBecause::Admitted).await;
                 if !self.holds_lease() {
@@ -160,7 +160,7 @@ impl Driver {
             return NextIteration::Sleep(READ_INTERVAL - elapsed);
         }
         self.lease.read_at = Some(now);
-        let HeartbeatStatus { beats, elders, first_written, .. } = self.shared.beats.borrow().clone();
+        let HeartbeatStatus { beats, predecessors, first_written, .. } = self.shared.beats.borrow().clone();
         match self.worker.log.read_last(&holder.worker.stream()).await {
             Ok(last)
                 if !self.lease.needs_another_worker(self.aggregate.state())
@@ -179,7 +179,7 @@ impl Driver {
                 // Each process takes over early only once, because the holder may still be alive.
                 let is_new = self.lease.take_over_sent.is_none() && self.current_node_is_down();
                 let is_previous_incarnation =
-                    elders.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED_HEARTBEAT_AFTER);
+                    predecessors.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED_HEARTBEAT_AFTER);
                 let silent = last.zip(first_written).map(|(last, first)| first.duration_since(last.created));
                 let was_silent = silent.and_then(|s| Duration::try_from(s).ok()).is_some_and(|silent| silent >= LEASE);
                 if is_new && (is_previous_incarnation || was_silent) {

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tracing::Level;
+
 use crate::aggregate::{Extension, NewEntry, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::react::Waiting;
 use crate::update::state::{CANCELLED, FOREIGN_CHANGE, ROLLED_BACK, State, node_of};
-use crate::views::timeline::essence;
+use crate::views::timeline::extended_essence;
 
 /// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
 /// alternating delays would flood the stream.
@@ -18,39 +20,41 @@ const DELAY_RECORD_INTERVAL: Duration = Duration::from_secs(60);
 /// An ordinary wait is logged only after this long, because most waits end within seconds.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
-/// Logs a recorded event at a level that matches its severity.
-fn log_recorded(event: &Event) {
-    let (fact, node, what) = (event.type_name(), node_of(event).map(NodeName::as_str), essence(event));
-    match event {
-        Event::UpdateParked(_) | Event::UpdateFailed(_) | Event::NodeFailed(_) => {
-            tracing::error!(fact, node, what, "recorded: needs attention");
-        }
-        Event::NodeRolledBack(e) if [CANCELLED, ROLLED_BACK, FOREIGN_CHANGE].contains(&e.code.as_str()) => {
-            tracing::info!(fact, node, what, "recorded");
-        }
-        Event::NodeRolledBack(_)
-        | Event::ApprovalAwaited(_)
-        | Event::ForeignChangeSeen(_)
-        | Event::InstanceStartFailed(_)
-        | Event::UpdateRejected(_) => tracing::warn!(fact, node, what, "recorded: review recommended"),
+/// Logs a recorded event with its timeline summary, at a level that matches its severity.
+fn log_recorded(entry: &NewEntry) {
+    let (fact, node, level) = match (entry.event(), entry.extension()) {
+        (Some(event), _) => (event.type_name(), node_of(event), level_of_event(event)),
+        (None, Some(added)) => (added.type_name(), added.node(), level_of_extension(added)),
+        (None, None) => return,
+    };
+    let (node, what) = (node.map(NodeName::as_str), extended_essence(entry.event(), entry.extension()));
+    match level {
+        Level::ERROR => tracing::error!(fact, node, what, "recorded"),
+        Level::WARN => tracing::warn!(fact, node, what, "recorded"),
         _ => tracing::info!(fact, node, what, "recorded"),
     }
 }
 
-/// Logs a recorded [`Extension`] event at a level that matches its severity.
-fn log_added(added: &Extension, entry: &NewEntry) {
-    let (fact, node) = (added.type_name(), added.node().map(NodeName::as_str));
-    let what = entry.data().map_or_else(|error| error.to_string(), |data| data.to_string());
+fn level_of_event(event: &Event) -> Level {
+    match event {
+        Event::UpdateParked(_) | Event::UpdateFailed(_) | Event::NodeFailed(_) => Level::ERROR,
+        Event::NodeRolledBack(e) if [CANCELLED, ROLLED_BACK, FOREIGN_CHANGE].contains(&e.code.as_str()) => Level::INFO,
+        Event::NodeRolledBack(_)
+        | Event::ApprovalAwaited(_)
+        | Event::ForeignChangeSeen(_)
+        | Event::InstanceStartFailed(_)
+        | Event::UpdateRejected(_) => Level::WARN,
+        _ => Level::INFO,
+    }
+}
+
+fn level_of_extension(added: &Extension) -> Level {
     let is_warning = match added {
         Extension::HookEnded(ended) => ended.outcome != Outcome::Succeeded,
         Extension::HealthChanged(changed) => !changed.healthy,
         _ => matches!(added, Extension::HookSkipped(_) | Extension::RestartNotSeen(_)),
     };
-    if is_warning {
-        tracing::warn!(fact, node, what, "recorded: review recommended");
-    } else {
-        tracing::info!(fact, node, what, "recorded");
-    }
+    if is_warning { Level::WARN } else { Level::INFO }
 }
 
 /// Remembers what was logged and recorded, to suppress repeats.
@@ -94,12 +98,7 @@ impl WaitLog {
 
     /// Logs newly recorded events, and resets the state so that the next wait is logged again.
     pub fn log_recorded_events(&mut self, facts: &[NewEntry]) {
-        for fact in facts {
-            match (fact.event(), fact.extension()) {
-                (Some(event), _) => log_recorded(event),
-                (None, added) => added.into_iter().for_each(|added| log_added(added, fact)),
-            }
-        }
+        facts.iter().for_each(log_recorded);
         (self.last_logged, self.waits) = (None, None);
         self.operator_logged = facts
             .iter()

@@ -88,7 +88,7 @@ impl Driver {
         shared: Shared,
         wake: mpsc::Receiver<()>,
     ) -> Self {
-        let began = worker.clock.now();
+        let started = worker.clock.now();
         Self {
             worker,
             update,
@@ -100,7 +100,7 @@ impl Driver {
             aggregate: Update::default(),
             signals: Signals::default(),
             reading: Default::default(),
-            store_health: store_health::StoreHealth::since(began),
+            store_health: store_health::StoreHealth::since(started),
             observations: Observations::default(),
             intent: Default::default(),
             recovery_start: Default::default(),
@@ -164,9 +164,13 @@ impl Driver {
 
     fn absorb(&mut self, result: PollResult) {
         self.observations.absorb(result, self.aggregate.state(), &*self.handle.fleet);
-        let in_hand =
-            self.aggregate.state().in_hand.as_ref().and_then(|hand| self.observations.instances.get(&hand.instance));
-        if let Some(seen) = in_hand {
+        let current_instance = self
+            .aggregate
+            .state()
+            .in_hand
+            .as_ref()
+            .and_then(|current| self.observations.instances.get(&current.instance));
+        if let Some(seen) = current_instance {
             self.recovery_start.note_return(self.aggregate.state(), seen);
         }
     }
@@ -192,9 +196,11 @@ impl Driver {
             if self.time_until_start().is_none() {
                 self.load_known_restarts().await;
                 let (request, operation) = (self.aggregate.state().request.as_ref(), &self.aggregate.spec().operation);
-                let asked = request.map(|request| (request, operation, &*self.worker.log));
+                let survey_request = request.map(|request| (request, operation, &*self.worker.log));
                 let other_clusters = neighbours(&self.worker.clusters, &self.cluster);
-                self.observations.survey_unplanned(&self.handle, &other_clusters, &self.worker.clock, asked).await;
+                self.observations
+                    .survey_unplanned(&self.handle, &other_clusters, &self.worker.clock, survey_request)
+                    .await;
             }
         } else if !self.observations.is_observing()
             && let Some(plan) = &self.aggregate.state().plan

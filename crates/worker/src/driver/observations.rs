@@ -115,10 +115,10 @@ impl Observations {
             PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),
             PollResult::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
             PollResult::Age(node, process, at, ran_for) => {
-                let comes_back = state.in_hand.as_ref().is_some_and(|hand| {
-                    hand.node == node && hand.step.out_of_service() && hand.process_before != Some(process)
+                let is_rejoining = state.in_hand.as_ref().is_some_and(|current| {
+                    current.node == node && current.step.out_of_service() && current.process_before != Some(process)
                 });
-                let is_ours = comes_back
+                let is_ours = is_rejoining
                     || self
                         .started
                         .processes
@@ -135,8 +135,8 @@ impl Observations {
                 let gone = |id: &&InstanceId| self.instances.get(*id).is_some_and(InstanceSeen::is_gone);
                 let missing = planned.filter(|id| !found.iter().any(|i| i.id == **id) && !gone(id));
                 let missing: Vec<&str> = missing.map(|id| id.as_str()).collect();
-                let trouble = (!missing.is_empty()).then(|| format!("EC2 did not return {}", missing.join(", ")));
-                self.set_describe_error(at, trouble);
+                let error = (!missing.is_empty()).then(|| format!("EC2 did not return {}", missing.join(", ")));
+                self.set_describe_error(at, error);
                 found.into_iter().for_each(|instance| self.absorb_instance(at, instance, fleet));
             }
             PollResult::Instances(at, Err(why)) => self.set_describe_error(at, Some(why)),
@@ -291,14 +291,14 @@ impl Observations {
         handle: &ClusterHandle,
         neighbours: &Neighbours,
         clock: &Arc<dyn Clock>,
-        asked: Option<SurveyRequest<'_>>,
+        request: Option<SurveyRequest<'_>>,
     ) {
         let is_fresh =
             |(at, survey): &(Moment, Survey)| !survey.is_worth_another() || clock.now().since(*at) < SURVEY_INTERVAL;
         if self.survey.as_ref().is_some_and(is_fresh) {
             return;
         }
-        let found = survey_for(handle, neighbours, asked).await;
+        let found = survey_for(handle, neighbours, request).await;
         let nodes: BTreeMap<NodeName, Address> =
             found.members.iter().map(|(n, m)| (n.clone(), m.address.clone())).collect();
         if !nodes.is_empty() && !self.watch.nodes().map(|(n, _)| n).eq(nodes.keys()) {

@@ -27,7 +27,7 @@ pub(super) struct HealthPoller {
 impl Driver {
     /// Runs a query that the next decision needs.
     pub(super) async fn query(&mut self, query: Query) {
-        let asked = self.now();
+        let started = self.now();
         match query {
             Query::Freeze => {
                 let wall = self.worker.clock.wall();
@@ -39,7 +39,7 @@ impl Driver {
                     Ok(listed) => listed.map_err(|error| error.to_string()),
                     Err(_) => Err("the request timed out".into()),
                 };
-                self.signals.reservations.observe(asked, self.now(), listed);
+                self.signals.reservations.observe(started, self.now(), listed);
             }
             Query::Scavenge { node, id } => self.poll_scavenge(&node, id.as_deref()).await,
             other => tracing::error!(query = ?other, "this worker does not support the query"),
@@ -47,7 +47,7 @@ impl Driver {
     }
 
     async fn poll_scavenge(&mut self, node: &Address, id: Option<&str>) {
-        let (asked, admin) = (self.now(), &self.handle.admin);
+        let (started, admin) = (self.now(), &self.handle.admin);
         let running = match timeout(NODE_CALL_TIMEOUT, admin.scavenge(node)).await {
             Ok(running) => running.map_err(|error| error.to_string()),
             Err(_) => Err("the node did not respond".into()),
@@ -56,7 +56,7 @@ impl Driver {
             Some(ended) => query_node(node, admin.scavenged(node, ended)).await.flatten(),
             None => None,
         };
-        let poll = ScavengePoll::after(self.signals.scavenge.as_ref(), (asked, self.now()), running, result);
+        let poll = ScavengePoll::after(self.signals.scavenge.as_ref(), (started, self.now()), running, result);
         self.signals.scavenge = Some(poll);
     }
 

@@ -67,9 +67,9 @@ impl Driver {
         let cluster: Arc<dyn EventLog> =
             self.shared.commands.client(&self.cluster).unwrap_or_else(|| worker.log.clone());
         let name = format!("worker-{}", worker.writer.worker);
-        let life = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
+        let run_id = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
         let since = self.probes.reports_counted_until.or(self.aggregate.state().accepted_at).unwrap_or(wall);
-        let probe = Probe::start(cluster, worker.clock.clone(), &name, life);
+        let probe = Probe::start(cluster, worker.clock.clone(), &name, run_id);
         let remote = ReportListener::open(worker.log.clone(), worker.clock.clone(), &self.cluster, since);
         self.probes.running = Some(RunningProbe { name, started: now, unrecorded_from: wall, probe, remote });
     }
@@ -78,8 +78,9 @@ impl Driver {
     pub(super) fn collect_writes(&mut self) {
         let (Some(running), watch) = (&self.probes.running, &mut self.signals.probe) else { return };
         let limit_seconds = self.aggregate.spec().probe.and_then(|probe| probe.max_write_gap_seconds);
-        let news = std::iter::once((running.name.clone(), running.probe.news())).chain(running.remote.news());
-        for (by, writes) in news.filter(|(_, writes)| !writes.is_empty()) {
+        let measurements =
+            std::iter::once((running.name.clone(), running.probe.news())).chain(running.remote.take_measurements());
+        for (by, writes) in measurements.filter(|(_, writes)| !writes.is_empty()) {
             let nothing = || WritesProbed { by: by.clone(), writes: ProbedWrites::default(), limit_seconds };
             let unrecorded = watch.unrecorded.get_or_insert_with(nothing);
             if unrecorded.writes.add(&writes) {

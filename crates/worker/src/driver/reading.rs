@@ -44,9 +44,9 @@ impl Driver {
     /// Reads and folds new events. Returns `Some` if the iteration must end here, because the stream is unknown or
     /// cannot be appended to now.
     pub(super) async fn read_new_events(&mut self) -> Option<NextIteration> {
-        let began = self.now();
-        if self.reading.at.is_none_or(|at| began.since(at) >= READ_INTERVAL) {
-            match self.read_pages(began).await {
+        let started = self.now();
+        if self.reading.at.is_none_or(|at| started.since(at) >= READ_INTERVAL) {
+            match self.read_pages(started).await {
                 Ok(()) => {
                     self.store_health.note_success();
                     let now = self.now();
@@ -61,15 +61,15 @@ impl Driver {
                         return Some(self.set_aside("the update's stream is empty").await);
                     }
                     let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
-                    let goes_on = self.current_node_is_down() || self.aggregate.state().end.is_some();
-                    if !goes_on && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue)) {
+                    let must_continue = self.current_node_is_down() || self.aggregate.state().end.is_some();
+                    if !must_continue && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue)) {
                         tracing::warn!("the cluster was released externally; abandoning the update");
                         return Some(NextIteration::Exit);
                     }
                 }
                 Err(error @ ReadError::Unavailable { .. }) => {
                     tracing::warn!(%error, "cannot read the update's stream");
-                    self.note_store_unavailable(began).await;
+                    self.note_store_unavailable(started).await;
                 }
                 // The event store responded, so this is not an outage, and the permission may be restored.
                 Err(error @ ReadError::Denied { .. }) => {
@@ -96,8 +96,8 @@ impl Driver {
     }
 
     /// Folds events that directly follow the last folded one.
-    pub(super) fn fold_entries(&mut self, news: Vec<Entry>) {
-        for entry in &news {
+    pub(super) fn fold_entries(&mut self, entries: Vec<Entry>) {
+        for entry in &entries {
             let recorded = &entry.recorded;
             self.aggregate.evolve(entry);
             if entry.spec.is_some() {

@@ -43,12 +43,12 @@ impl Driver {
                 self.wait_log.log_recorded_events(&facts);
                 let first = last.map_or(Revision(0), |(r, _)| r.next());
                 let seen = self.now();
-                let news = facts
+                let appended = facts
                     .into_iter()
                     .zip(ids)
                     .enumerate()
                     .map(|(i, (fact, id))| Entry::appended(fact, Revision(first.0 + i as u64), id, wall, seen));
-                self.fold_entries(news.collect());
+                self.fold_entries(appended.collect());
                 // Measure from the first send, because a slow event store acknowledges the retry of an earlier append
                 // immediately.
                 if seen.since(first_sent) <= ACT_WINDOW {
@@ -66,7 +66,7 @@ impl Driver {
             Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => {
                 tracing::warn!(%error, "cannot record events");
                 self.note_store_unavailable(sent).await;
-                // The next read shows whether the append succeeded. An intent that was never acknowledged is not executed.
+                // The next read shows whether the append succeeded. An unacknowledged intent is never executed.
                 self.reading.invalidate();
                 NextIteration::Sleep(APPEND_RETRY_DELAY)
             }

@@ -31,7 +31,8 @@ impl Driver {
             return self.finish().await;
         }
         self.shared.queue.lock().await.put_aside(self.update, true);
-        let node = self.aggregate.state().in_hand.as_ref().map(|hand| format!("{} was {}", hand.node, hand.step));
+        let node =
+            self.aggregate.state().in_hand.as_ref().map(|current| format!("{} was {}", current.node, current.step));
         let remedy = format!(
             "check that every instance of the cluster is running, then append UpdateReleased with {{\"update\":\"{}\"}} to {}",
             self.update,
