@@ -10,6 +10,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::mpsc;
 
+use crate::domain::auto_scaling::{
+    AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
+    StatusByInstance, TargetStates,
+};
 use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
@@ -300,5 +304,32 @@ impl Fleet for Instrumented<dyn Fleet> {
     }
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
         self.measure("cancel_reservation", ec2, self.inner.cancel_reservation(id)).await
+    }
+    async fn describe_group(&self, group: &str) -> Result<Option<Group>, FleetError> {
+        self.measure("describe_group", ec2, self.inner.describe_group(group)).await
+    }
+    async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.measure("suspend_processes", ec2, self.inner.suspend_processes(group, processes)).await
+    }
+    async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.measure("resume_processes", ec2, self.inner.resume_processes(group, processes)).await
+    }
+    async fn instance_refreshes(&self, group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
+        self.measure("instance_refreshes", ec2, self.inner.instance_refreshes(group)).await
+    }
+    async fn scheduled_actions(&self, group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
+        self.measure("scheduled_actions", ec2, self.inner.scheduled_actions(group)).await
+    }
+    async fn launch_type(&self, source: &LaunchSource) -> Result<Option<InstanceType>, FleetError> {
+        self.measure("launch_type", ec2, self.inner.launch_type(source)).await
+    }
+    async fn target_states(&self, balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {
+        self.measure("target_states", ec2, self.inner.target_states(balancer)).await
+    }
+    async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        self.measure("status_checks", ec2, self.inner.status_checks(ids)).await
+    }
+    async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
+        self.measure("attached_volumes", ec2, self.inner.attached_volumes(ids)).await
     }
 }

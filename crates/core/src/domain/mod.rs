@@ -6,6 +6,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 pub mod agreement;
+pub mod auto_scaling;
 pub mod capacity;
 pub mod catch_up;
 pub mod cluster;

@@ -1,10 +1,14 @@
-//! The EC2 port: instances, instance types and capacity reservations.
+//! The EC2 port: instances, instance types, capacity reservations and Auto Scaling groups.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
 
+use crate::domain::auto_scaling::{
+    AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
+    StatusByInstance, TargetStates,
+};
 use crate::domain::capacity::{Reservation, WantedPlace};
 pub use crate::domain::ec2::CallClass;
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
@@ -32,9 +36,9 @@ impl From<FleetError> for Unanswered {
 }
 
 impl FleetError {
-    /// The error for a capacity reservation call that the implementation does not support.
+    /// The error for an optional call that the implementation does not support.
     fn unsupported(call: &str) -> Self {
-        let message = "capacity reservations are not supported for these instances".to_owned();
+        let message = "this call is not supported for these instances".to_owned();
         Self { call: call.into(), class: CallClass::Terminal, code: "Unsupported".into(), message, request_id: None }
     }
 }
@@ -106,5 +110,50 @@ pub trait Fleet: Send + Sync {
     /// Cancels a reservation. Instances that use it keep running.
     async fn cancel_reservation(&self, _id: &str) -> Result<Done, FleetError> {
         Err(FleetError::unsupported("CancelCapacityReservation"))
+    }
+
+    /// Describes an Auto Scaling group. Returns `None` if it does not exist.
+    async fn describe_group(&self, _group: &str) -> Result<Option<Group>, FleetError> {
+        Err(FleetError::unsupported("DescribeAutoScalingGroups"))
+    }
+
+    /// Suspends these processes of a group. The call is idempotent.
+    async fn suspend_processes(&self, _group: &str, _processes: &ProcessNames) -> Result<Done, FleetError> {
+        Err(FleetError::unsupported("SuspendProcesses"))
+    }
+
+    /// Resumes these processes of a group. The call is idempotent.
+    async fn resume_processes(&self, _group: &str, _processes: &ProcessNames) -> Result<Done, FleetError> {
+        Err(FleetError::unsupported("ResumeProcesses"))
+    }
+
+    /// Lists a group's most recent instance refreshes, which include the active one if there is one.
+    async fn instance_refreshes(&self, _group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
+        Err(FleetError::unsupported("DescribeInstanceRefreshes"))
+    }
+
+    /// Lists a group's scheduled actions.
+    async fn scheduled_actions(&self, _group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
+        Err(FleetError::unsupported("DescribeScheduledActions"))
+    }
+
+    /// Reads the instance type in a launch template or launch configuration. Returns `None` if it names no type.
+    async fn launch_type(&self, _source: &LaunchSource) -> Result<Option<InstanceType>, FleetError> {
+        Err(FleetError::unsupported("DescribeLaunchTemplateVersions"))
+    }
+
+    /// Reads the state of every instance that is registered with a load balancer.
+    async fn target_states(&self, _balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {
+        Err(FleetError::unsupported("DescribeTargetHealth"))
+    }
+
+    /// Reads the state and status checks of these instances, including those that do not run. `ids` is never empty.
+    async fn status_checks(&self, _ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        Err(FleetError::unsupported("DescribeInstanceStatus"))
+    }
+
+    /// Lists the EBS volumes that are attached to these instances. `ids` is never empty.
+    async fn attached_volumes(&self, _ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
+        Err(FleetError::unsupported("DescribeVolumes"))
     }
 }

@@ -7,8 +7,11 @@ use async_trait::async_trait;
 use super::SimPorts;
 use crate::model::Ec2Fault;
 use crate::world::{Random, World};
+use esdb_rollout_core::domain::auto_scaling::{
+    AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
+    StatusByInstance, TargetStates, classify,
+};
 use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
-use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
 use esdb_rollout_core::domain::inspection::{Attributes, Ec2Answer, IamAction, Inspection, Right, Unanswered};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, TypeInfo, is_fence_of};
@@ -176,5 +179,44 @@ impl Fleet for SimPorts {
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
         let ((), request_id) = self.ec2("CancelCapacityReservation", |w| w.cancel_reservation(id)).await?;
         Ok(Done { request_id })
+    }
+
+    async fn describe_group(&self, group: &str) -> Result<Option<Group>, FleetError> {
+        Ok(self.ec2("DescribeAutoScalingGroups", |w| w.describe_group(group)).await?.0)
+    }
+
+    async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        let ((), request_id) =
+            self.ec2("SuspendProcesses", |w| w.suspend_processes(group, processes.as_slice())).await?;
+        Ok(Done { request_id })
+    }
+
+    async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        let ((), request_id) = self.ec2("ResumeProcesses", |w| w.resume_processes(group, processes.as_slice())).await?;
+        Ok(Done { request_id })
+    }
+
+    async fn instance_refreshes(&self, group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
+        Ok(self.ec2("DescribeInstanceRefreshes", |w| w.instance_refreshes(group)).await?.0)
+    }
+
+    async fn scheduled_actions(&self, group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
+        Ok(self.ec2("DescribeScheduledActions", |w| w.scheduled_actions(group)).await?.0)
+    }
+
+    async fn launch_type(&self, source: &LaunchSource) -> Result<Option<InstanceType>, FleetError> {
+        Ok(Some(self.ec2("DescribeLaunchTemplateVersions", |w| w.launch_type(source)).await?.0))
+    }
+
+    async fn target_states(&self, balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {
+        Ok(self.ec2("DescribeTargetHealth", |w| w.target_states(balancer)).await?.0)
+    }
+
+    async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        Ok(self.ec2("DescribeInstanceStatus", |w| w.status_checks(ids)).await?.0)
+    }
+
+    async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
+        Ok(self.ec2("DescribeVolumes", |w| w.attached_volumes(ids)).await?.0)
     }
 }

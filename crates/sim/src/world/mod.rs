@@ -6,6 +6,7 @@
 //! Behaviour follows the source of EventStoreDB 23.10 and, where they differ, recordings of real clusters.
 
 mod account;
+mod auto_scaling;
 mod capacity;
 mod disk;
 mod ec2;
@@ -33,6 +34,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+pub use auto_scaling::GroupSettings;
 pub use facts::{Facts, InstanceFacts};
 pub use filter::CompiledFilter;
 pub use handle::SimWorld;
@@ -96,6 +98,7 @@ impl World {
             acknowledged_log: Vec::new(),
             injected: vec![0; config.faults.len()],
             capacity: capacity::Capacity::default(),
+            auto_scaling: auto_scaling::AutoScaling::default(),
             scavenges_succeeded: BTreeSet::new(),
             scavenge_work: BTreeMap::new(),
             impaired: BTreeSet::new(),
@@ -292,6 +295,7 @@ impl World {
             | Event::HeartbeatMissed { .. }
             | Event::ElectionRound { .. }
             | Event::ForwardTimesOut { .. }
+            | Event::GroupsCheck
             | Event::Load => None,
         }
     }
@@ -347,6 +351,7 @@ impl World {
             Event::ForwardArrives { write } => self.forward_arrives(write),
             Event::ForwardTimesOut { write } => self.forward_times_out(write),
             Event::ScavengeEnds { n, scavenge, .. } => self.scavenge_ends(n, scavenge),
+            Event::GroupsCheck => self.check_groups(),
             Event::Load => self.load(),
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::auto_scaling::AutoScaling;
 use super::capacity::Capacity;
 use super::facts::Facts;
 use super::log::Stored;
@@ -67,6 +68,7 @@ pub struct World {
     pub(super) fault_started: Vec<Option<Duration>>,
     pub(super) facts: Facts,
     pub(super) capacity: Capacity,
+    pub(super) auto_scaling: AutoScaling,
     /// The ids of completed scavenges.
     pub(super) scavenges_succeeded: BTreeSet<String>,
     pub(super) scavenge_work: BTreeMap<NodeIx, super::scavenge::ScavengeWork>,

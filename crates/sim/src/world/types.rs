@@ -49,6 +49,7 @@ pub(super) enum Event {
     ForwardArrives { write: WriteId },
     ForwardTimesOut { write: WriteId },
     ScavengeEnds { n: NodeIx, generation: u64, scavenge: Uuid },
+    GroupsCheck,
     Load,
 }
 
