@@ -336,9 +336,9 @@ fn instance_is_running(input: &AuditInput<'_>) -> Result<(), String> {
 }
 
 fn tag_matches_intent(input: &AuditInput<'_>) -> Result<(), String> {
-    let asked_for = if let Some(Call::Untag { value, .. }) = input.call {
-        let asked = input.current.fence.as_ref().and_then(|fence| fence.remove.as_ref());
-        asked == Some(value) && is_fence_of(value, input.observed.update) && !input.current.step.out_of_service()
+    let is_requested = if let Some(Call::Untag { value, .. }) = input.call {
+        let to_remove = input.current.fence.as_ref().and_then(|fence| fence.remove.as_ref());
+        to_remove == Some(value) && is_fence_of(value, input.observed.update) && !input.current.step.out_of_service()
     } else if let (Some(Call::Tag { value, .. }), Warrant::Intent(revision)) = (input.call, input.warrant) {
         // The tag may continue with the cluster name after this prefix.
         let by_this_intent = format!("{}@{revision}", input.observed.update);
@@ -347,12 +347,12 @@ fn tag_matches_intent(input: &AuditInput<'_>) -> Result<(), String> {
     } else {
         false
     };
-    ensure(asked_for, "the intent does not request this tag or its removal")
+    ensure(is_requested, "the intent does not request this tag or its removal")
 }
 
 fn a_reboot_is_allowed(input: &AuditInput<'_>) -> Result<(), String> {
-    let asked = input.state.request.as_ref().and_then(|r| r.on_silent_node) == Some(OnSilentNode::Reboot);
-    ensure(asked && input.current.step == Step::Rebooting, "the request does not allow a reboot")
+    let is_allowed = input.state.request.as_ref().and_then(|r| r.on_silent_node) == Some(OnSilentNode::Reboot);
+    ensure(is_allowed && input.current.step == Step::Rebooting, "the request does not allow a reboot")
 }
 
 /// The node has been unresponsive for the whole timeout while other nodes responded, and none of those reports it as

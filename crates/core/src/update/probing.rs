@@ -40,7 +40,7 @@ impl Probing {
     /// Removes the probe option from a request's JSON. The `probe` field enables it even without the strategy suffix.
     pub(super) fn take(data: &mut Value) -> Result<Option<Self>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
-        let how = fields.remove(FIELD).filter(|how| !how.is_null());
+        let options = fields.remove(FIELD).filter(|options| !options.is_null());
         let strategy = fields.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
         let (name, end) =
             strategy.split_at_checked(strategy.len().saturating_sub(WITH_PROBE.len())).unwrap_or_default();
@@ -49,9 +49,9 @@ impl Probing {
             let name = json!(name);
             fields.insert("strategy".into(), name);
         }
-        match how {
+        match options {
             None => Ok(is_named.then(Self::default)),
-            Some(how) => limit(&how).map(|limit| Some(Self::new(limit))),
+            Some(options) => limit(&options).map(|limit| Some(Self::new(limit))),
         }
     }
 
@@ -70,8 +70,9 @@ impl Probing {
     }
 }
 
-fn limit(how: &Value) -> Result<Option<Duration>, String> {
-    let fields = how.as_object().ok_or_else(|| format!("`{FIELD}` is {how}: expected an object, such as {{}}"))?;
+fn limit(options: &Value) -> Result<Option<Duration>, String> {
+    let fields =
+        options.as_object().ok_or_else(|| format!("`{FIELD}` is {options}: expected an object, such as {{}}"))?;
     if let Some(unknown) = fields.keys().find(|name| *name != "maxWriteGapSeconds") {
         return Err(format!("`{FIELD}`: unknown field `{unknown}`, expected `maxWriteGapSeconds`"));
     }
@@ -96,12 +97,12 @@ mod tests {
             let mut left = plain.clone();
             let task = Task::take(&mut left).unwrap();
             let probing = Task::Probed(Probing::new(Some(Duration::from_secs(5))).with(task.clone()));
-            let mut asked = left.clone();
-            probing.put(&mut asked);
-            assert_eq!(asked["strategy"], format!("{strategy}WithProbe"));
-            assert!(serde_json::from_value::<Strategy>(asked["strategy"].clone()).is_err(), "{asked}");
-            assert_eq!(Task::take(&mut asked), Ok(Some(probing.clone())), "{strategy}");
-            assert_eq!(asked, left, "{strategy}");
+            let mut request = left.clone();
+            probing.put(&mut request);
+            assert_eq!(request["strategy"], format!("{strategy}WithProbe"));
+            assert!(serde_json::from_value::<Strategy>(request["strategy"].clone()).is_err(), "{request}");
+            assert_eq!(Task::take(&mut request), Ok(Some(probing.clone())), "{strategy}");
+            assert_eq!(request, left, "{strategy}");
             let (probing, of_node) = probing.parted();
             assert_eq!((probing.unwrap().max_write_gap, of_node), (Some(Duration::from_secs(5)), task));
         }
@@ -112,7 +113,7 @@ mod tests {
         let mut document = json!({ "cluster": "p", "probe": {} });
         assert_eq!(Task::take(&mut document), Ok(Some(Task::Probed(Probing::default()))));
         assert_eq!(document, json!({ "cluster": "p" }));
-        let mistake = |how| Task::take(&mut json!({ "cluster": "p", "probe": how })).unwrap_err();
+        let mistake = |options| Task::take(&mut json!({ "cluster": "p", "probe": options })).unwrap_err();
         assert!(mistake(json!(true)).contains("expected an object"));
         assert!(mistake(json!({ "maxGap": 5 })).contains("unknown field `maxGap`"));
         assert!(mistake(json!({ "maxWriteGapSeconds": 0 })).contains("must be from 0.1 to 3600"));

@@ -142,12 +142,12 @@ impl Task {
             let run = fields.remove("run").unwrap_or_default();
             Task::Command(serde_json::from_value(run).map_err(|error| format!("`run`: {error}"))?)
         } else if strategy.eq_ignore_ascii_case(Self::SCAVENGE) {
-            let how = fields.remove("scavenge").unwrap_or_else(|| json!({}));
-            let how: Scavenge = serde_json::from_value(how).map_err(|error| format!("`scavenge`: {error}"))?;
-            if let Some(percent) = how.throttle_percent.filter(|percent| !(1..=100).contains(percent)) {
+            let options = fields.remove("scavenge").unwrap_or_else(|| json!({}));
+            let options: Scavenge = serde_json::from_value(options).map_err(|error| format!("`scavenge`: {error}"))?;
+            if let Some(percent) = options.throttle_percent.filter(|percent| !(1..=100).contains(percent)) {
                 return Err(format!("`scavenge`: throttlePercent is {percent}, but must be from 1 to 100"));
             }
-            Task::Scavenge(how)
+            Task::Scavenge(options)
         } else {
             return Ok(None);
         };
@@ -164,9 +164,9 @@ impl Task {
                 fields.insert("strategy".into(), json!(Self::COMMAND));
                 fields.insert("run".into(), json!(run));
             }
-            Task::Scavenge(how) => {
+            Task::Scavenge(options) => {
                 fields.insert("strategy".into(), json!(Self::SCAVENGE));
-                fields.insert("scavenge".into(), json!(how));
+                fields.insert("scavenge".into(), json!(options));
             }
             Task::HoldCapacity => {
                 let strategy = fields.get("strategy").and_then(Value::as_str).unwrap_or(Strategy::NAMES[0]);
@@ -214,27 +214,27 @@ mod tests {
     #[test]
     fn a_task_round_trips_through_a_request() {
         let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
-        for (asked, name) in [
+        for (request, name) in [
             (json!({ "cluster": "p", "strategy": "Ec2InstanceReboot" }), "reboot"),
             (json!({ "cluster": "p", "strategy": "Command", "run": run }), "upgrade"),
             (json!({ "cluster": "p", "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } }), "scavenge"),
         ] {
-            let mut data = asked.clone();
+            let mut data = request.clone();
             let task = Task::take(&mut data).unwrap().unwrap();
             assert_eq!(task.name(), name);
             assert_eq!(data, json!({ "cluster": "p", "strategy": "Ec2InstanceRestart" }));
             task.put(&mut data);
-            assert_eq!(data, asked);
+            assert_eq!(data, request);
         }
         for strategy in Strategy::NAMES {
-            let asked = json!({ "cluster": "p", "strategy": format!("{strategy}WithCapacity") });
-            let mut data = asked.clone();
+            let request = json!({ "cluster": "p", "strategy": format!("{strategy}WithCapacity") });
+            let mut data = request.clone();
             assert_eq!(Task::take(&mut data), Ok(Some(Task::HoldCapacity)));
             assert_eq!(data, json!({ "cluster": "p", "strategy": strategy }));
             Task::HoldCapacity.put(&mut data);
-            assert_eq!(data, asked);
+            assert_eq!(data, request);
             assert!(
-                serde_json::from_value::<Strategy>(asked["strategy"].clone()).is_err(),
+                serde_json::from_value::<Strategy>(request["strategy"].clone()).is_err(),
                 "an older worker refuses it"
             );
         }

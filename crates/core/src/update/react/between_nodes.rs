@@ -44,9 +44,9 @@ impl UpdateContext<'_> {
     fn delay_between_nodes(&self) -> Option<Next> {
         let dwell = self.state.request.as_ref().filter(|_| !self.state.goes_back())?.dwell_seconds?;
         // Measured on the monotonic clock, because the wall clock can be set back by hours.
-        let rested = self.now.since(self.state.turn_ended?).as_secs_f64();
-        let left = vec![number("seconds left", round_ms(dwell - rested))];
-        (rested < dwell).then(|| self.delayed(DWELLING, "waiting for the requested delay between nodes", left))
+        let waited = self.now.since(self.state.turn_ended?).as_secs_f64();
+        let left = vec![number("seconds left", round_ms(dwell - waited))];
+        (waited < dwell).then(|| self.delayed(DWELLING, "waiting for the requested delay between nodes", left))
     }
 
     /// Lists the nodes that are down, or reports that every node is running.

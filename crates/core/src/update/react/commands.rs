@@ -24,7 +24,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         let reasons = vec![Reason::new(code, found, wanted, remedy)];
         Some(CommandRefused { command: command(), reasons }.into())
     };
-    let asked = match &unanswered.command {
+    let requested = match &unanswered.command {
         Err(problem) => {
             return refuse("unreadable", problem, "a documented command, as JSON", "append a corrected command");
         }
@@ -36,7 +36,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
     }
     let see = format!("check the update's status: esdb-rollout status {id}");
     let is_granted = state.granting.first() == Some(&unanswered.revision);
-    match &**asked {
+    match &**requested {
         Event::UpdateRequested(_) => refuse(
             "secondRequest",
             "this stream already has a request",

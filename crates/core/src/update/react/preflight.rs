@@ -40,10 +40,10 @@ pub fn left_to_do(state: &State) -> Option<UpdateRequested> {
 
 /// Returns the wait that the preflight checks impose before a node is disrupted, or `None` if they pass.
 ///
-/// `observed.survey` holds EC2's responses from the last minute. `asked_for` is how long some of the queries have gone
+/// `observed.survey` holds EC2's responses from the last minute. `unanswered_for` is how long some of the queries have gone
 /// without a response.
-pub fn held_by_checks(state: &State, observed: &Observed<'_>, asked_for: Duration, now: Moment) -> Option<Next> {
-    held_by_checks_for(state, &super::released_spec(state), observed, asked_for, now)
+pub fn held_by_checks(state: &State, observed: &Observed<'_>, unanswered_for: Duration, now: Moment) -> Option<Next> {
+    held_by_checks_for(state, &super::released_spec(state), observed, unanswered_for, now)
 }
 
 /// Like [`held_by_checks`], with the checks that apply to `spec`.
@@ -51,7 +51,7 @@ pub(crate) fn held_by_checks_for(
     state: &State,
     spec: &ResolvedSpec,
     observed: &Observed<'_>,
-    asked_for: Duration,
+    unanswered_for: Duration,
     now: Moment,
 ) -> Option<Next> {
     let request = left_to_do(state)?;
@@ -86,7 +86,7 @@ pub(crate) fn held_by_checks_for(
     }
     // As in a plan, a check that gets no response counts as unknown. The delay is recorded first, so that the history
     // shows which checks were unknown when the node was selected.
-    let timed_out = asked_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded("surveying"));
+    let timed_out = unanswered_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded("surveying"));
     let detail = || format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
     (!unanswered.is_empty() && !timed_out).then(|| delayed(state, "surveying", detail(), vec![]))
 }

@@ -122,16 +122,17 @@ impl UpdateContext<'_> {
         let (state, node) = (self.state, &next.member.node);
         let approved = |gate: Gate| state.approved.contains(&(gate, Some(node.clone())));
         // During a rollback, the request's gates need no approval.
-        let asked =
+        let is_required =
             |gate: Gate| !state.goes_back() && request.gates.iter().flatten().any(|g| *g == gate) && !approved(gate);
-        let begun = state.results.values().any(|r| matches!(r.result, NodeResult::Updated | NodeResult::RolledBack));
+        let has_started =
+            state.results.values().any(|r| matches!(r.result, NodeResult::Updated | NodeResult::RolledBack));
         let done = state.results.values().filter(|r| r.result == NodeResult::Updated).count();
         let gates = [
             // Each node that may have lost its data needs an approval before the next voter is stopped.
             (Gate::DataUnknown, !state.data_unknown.is_empty() && next.standing.role != Role::ReadOnlyReplica),
-            (Gate::AfterFirst, asked(Gate::AfterFirst) && done == 1),
-            (Gate::EachNode, asked(Gate::EachNode) && begun),
-            (Gate::BeforeLeader, asked(Gate::BeforeLeader) && next.standing.role == Role::Leader),
+            (Gate::AfterFirst, is_required(Gate::AfterFirst) && done == 1),
+            (Gate::EachNode, is_required(Gate::EachNode) && has_started),
+            (Gate::BeforeLeader, is_required(Gate::BeforeLeader) && next.standing.role == Role::Leader),
         ];
         let (gate, _) = gates.into_iter().find(|(_, open)| *open)?;
         let detail = match gate {

@@ -77,10 +77,10 @@ impl NodeContext<'_> {
         }
         // A new process alone does not prove a stop. If a supervisor restarted it, EC2 has reported `running` ever
         // since the stop was requested.
-        let asked = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
+        let requested_at = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
         let restarted = self.own_entry().is_some_and(|own| Some(own.process) != self.current.process_before)
             && self.current.process_before.is_some()
-            && seen.state_since > asked;
+            && seen.state_since > requested_at;
         let runs_again = restarted || self.observed.ticket_called.is_some();
         // The instance was stopped and started while nothing could be recorded, by a recovery start or by an operator.
         (seen.instance.state == InstanceState::Running && runs_again).then(|| self.stopped_and_started(seen))
@@ -110,8 +110,8 @@ impl NodeContext<'_> {
     pub(super) fn may_have_stopped(&self) -> Option<Next> {
         let seen = self.description()?;
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
-        let asked = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
-        let is_conclusive = settled && seen.at.since(asked) >= ACT_WINDOW + EC2_CALL_TIMEOUT + 2 * SETTLE_AFTER;
+        let requested_at = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
+        let is_conclusive = settled && seen.at.since(requested_at) >= ACT_WINDOW + EC2_CALL_TIMEOUT + 2 * SETTLE_AFTER;
         if is_conclusive && self.has_run()
             || settled && seen.times >= 2 && self.own_entry().is_some() && self.refreshed_since_intent()
         {

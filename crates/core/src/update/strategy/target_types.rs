@@ -22,7 +22,8 @@ impl UpdateRequested {
     /// The target type of `node`, or `None` if it keeps its type.
     pub fn wanted_type(&self, node: &NodeName) -> Option<InstanceType> {
         let wanted = self.wanted_types();
-        let of = |whose: Option<&NodeName>| wanted.iter().find(|(of, _)| of.as_ref() == whose).map(|(_, t)| t.clone());
+        let of =
+            |target: Option<&NodeName>| wanted.iter().find(|(of, _)| of.as_ref() == target).map(|(_, t)| t.clone());
         of(Some(node)).or_else(|| of(None))
     }
 }
