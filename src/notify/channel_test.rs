@@ -72,7 +72,7 @@ pub struct TrialOutcome {
 enum TestEvent {
     /// An operator has requested a test of these channels.
     Asked { test: Uuid, receivers: Vec<String> },
-    /// A worker has started to test those of the channels that it is configured with.
+    /// A worker has started to test the requested channels that are in its configuration.
     Begun { test: Uuid, worker: WorkerName, receivers: Vec<String> },
     /// A worker has finished its tests.
     Done { test: Uuid, worker: WorkerName, outcomes: Vec<TrialOutcome> },

@@ -145,7 +145,7 @@ impl Checkpoint {
         Self { update, ended: true, ..Self::default() }
     }
 
-    /// The next notification, if any. `duration` is how long the update has had its current problem, or has had none.
+    /// The next notification, if any. `duration` is the time since the update's problem appeared, changed or cleared.
     pub fn due(&self, snapshot: &Snapshot, duration: Duration) -> Option<Due> {
         if self.ended {
             return None;

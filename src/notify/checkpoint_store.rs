@@ -18,7 +18,7 @@ pub(super) const PREFIX: &str = "updateWorkerNotified-";
 /// The stored event type.
 const EVENT_TYPE: &str = "PeopleNotified";
 
-/// The attempts to write the checkpoint after conflicts, each at the latest revision.
+/// The maximum attempts to write the checkpoint. After a conflict, the next attempt uses the latest revision.
 const SAVE_ATTEMPTS: u32 = 3;
 
 /// The delay before retrying a write that failed for another reason.
@@ -150,8 +150,8 @@ impl CheckpointStore {
     }
 }
 
-/// Parses a checkpoint. One that is unreadable, for example from a newer worker, is ignored, because a duplicate
-/// notification is better than a lost one.
+/// Parses a checkpoint. An unreadable checkpoint, for example from a newer worker, is ignored, because a duplicate
+/// notification is better than a lost notification.
 fn read(event: &StoredEvent) -> Option<Checkpoint> {
     serde_json::from_value(event.data.clone()).ok().filter(|_| event.event_type == EVENT_TYPE)
 }

@@ -85,7 +85,7 @@ const PERMANENT_ERRORS: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::GONE, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
 impl HttpReceiver {
-    /// The requests for a message, and their host. There are none if the service has no use for the message.
+    /// The requests for a message, and their host. The list is empty if the service does not use this kind of message.
     fn requests(&self, message: &Message) -> Result<(Vec<RequestBuilder>, String), NotTaken> {
         let never = |error: serde_json::Error| NotTaken::Never(error.to_string());
         let post = |url: &str, body: &Value| self.client.post(url).json(body);

@@ -39,7 +39,7 @@ pub enum Incident {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Message {
-    /// The idempotency key. A redelivery has the same id, and no other message does.
+    /// The idempotency key. It is unique to this message, and stays the same when the message is redelivered.
     pub id: Uuid,
     /// `started`, `needsPerson`, `goesOn` or `ended`.
     pub moment: &'static str,

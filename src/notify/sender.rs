@@ -1,8 +1,9 @@
 //! Delivers the notifications for one cluster to one channel, independently of other channels.
 //!
-//! Only one worker sends: the one that has claimed the message, or else the lease holder. Another worker steps in if
-//! that one is unresponsive. The sender claims the message in the checkpoint first, so that two workers never start
-//! together, and records the delivery afterwards. A crash between those writes causes at most one duplicate.
+//! One worker is responsible for a message: the worker that has claimed it or, without a claim, the lease holder.
+//! Another worker takes over if the responsible worker is unresponsive. The sender claims the message in the checkpoint
+//! first, so that two workers never start together, and records the delivery afterwards. A crash between those writes
+//! causes at most one duplicate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,23 +27,25 @@ use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::views::trouble::Heard;
 use crate::worker::read_history;
 
-/// The interval between checks for a due notification. Some become due with time alone.
+/// The interval between checks for a due notification. A notification can become due without a new event.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The timeout for one delivery attempt. Each transport also has a shorter timeout of its own.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// If the event store rejects the claim for this long, the responsible worker sends without recording it.
+/// If the claim cannot be written for this long, the responsible worker sends the message without a stored claim.
 const UNRECORDED_SEND_DELAY: Duration = Duration::from_secs(10);
 
-/// How long other workers wait before they take over from a live worker that has not claimed the message. Also how long
-/// they retry a failing claim before they send without one.
+/// How long the other workers wait for a live lease holder to claim a message before they take over. They also retry
+/// a failing claim for this long before they send the message without a stored claim.
 const STANDBY_DELAY: Duration = Duration::from_secs(120);
 
-/// How long other workers wait for a live worker that has claimed the message. It may be unable to reach the receiver.
+/// How long the other workers wait for a live worker that has claimed a message. The limit is needed because that
+/// worker may be unable to reach the receiver.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// An update that ended longer ago than this is not reported, unless it is the latest and its end raises an alert.
+/// An update that ended longer ago than this is not reported. The exception is the cluster's latest update, if its end
+/// raises an alert.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// The delivery loop for one channel and one cluster.
@@ -334,14 +337,14 @@ impl ChannelSender {
         delivery.claimed
     }
 
-    /// Whether this process should send: it is the claimant or, without a claim, the lease holder, or that worker is
-    /// unresponsive.
+    /// Whether this process should send the message. The responsible worker is the claimant or, without a claim, the
+    /// lease holder. Returns true if that is this worker, or if that worker is unresponsive.
     async fn is_responsible(&mut self, delivery: &mut Delivery, snapshot: &Snapshot) -> bool {
         let claimant = self.store.checkpoint.as_ref().and_then(|checkpoint| checkpoint.sending.as_ref());
         let claimant =
             claimant.map(|sending| WorkerProcess { worker: sending.worker.clone(), incarnation: sending.incarnation });
         let Some(other) = claimant.or_else(|| snapshot.holder.clone()) else { return true };
-        // Worker names are unique among live processes, so this is either this process or a dead predecessor.
+        // Worker names are unique among live processes, so `other` is this process or its dead predecessor.
         if other.worker == self.store.me().worker {
             return true;
         }

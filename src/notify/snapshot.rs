@@ -68,8 +68,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// The incident key if the update ended with a node down or with data lost. Such an end raises an alert, because
-    /// there may have been none before.
+    /// The incident key if the update ended with a node down or with data lost. Such an end raises its own alert,
+    /// because the update may not have raised any while it ran.
     pub fn final_alert_key(&self) -> Option<&'static str> {
         let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
         if self.ended.is_none() {
@@ -115,8 +115,8 @@ impl Snapshot {
     }
 }
 
-/// The command that resolves the problem, if there is exactly one and it does not end the update. Otherwise `status`,
-/// which shows the whole remedy.
+/// The command that an alert suggests. If a single command resolves the problem without ending the update, returns that
+/// command. Otherwise returns `status`, which shows the whole remedy.
 fn next_command(update: UpdateId, history: &History, problem: Option<&Trouble>) -> String {
     let state = history.state();
     let code = problem.map(|problem| problem.why.code.as_str());

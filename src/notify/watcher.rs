@@ -51,7 +51,7 @@ pub(super) struct ClusterView {
 #[derive(Clone, Debug)]
 pub(super) struct UpdateView {
     pub snapshot: Snapshot,
-    /// Since when the update has had its current problem, or has had none.
+    /// When the update's problem last changed: it appeared, cleared, or was replaced by another.
     pub since: Moment,
 }
 
@@ -180,8 +180,7 @@ impl Watcher {
         }
     }
 
-    /// Logs a read error and returns whether it is a response. A refused read still shows that the event store is
-    /// available.
+    /// Logs a read error, and returns whether the event store responded. A refused read counts as a response.
     fn is_response(&self, error: &ReadError) -> bool {
         tracing::debug!(cluster = %self.cluster, %error, "cannot read updates for notifications");
         !matches!(error, ReadError::Unavailable { .. })

@@ -79,7 +79,8 @@ const ATTENTION_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait after a transient fault clears. It exceeds the worker's maximum backoff of five minutes.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(6 * 60);
-/// The minimum timeout for an unresponsive node at any speed, because a node that truncates its log starts three times.
+/// The minimum timeout for an unresponsive node, at any speed. It allows for a node that truncates its log, which has
+/// to start three times.
 const MIN_FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The UUID namespace of a rehearsal's ids. Each rehearsal has an empty store, so a seed can always yield the same ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0003);
@@ -89,7 +90,8 @@ pub fn first_answer_timeout(speed: f64) -> Duration {
     FIRST_ANSWER_TIMEOUT.div_f64(speed.max(1.0)).max(MIN_FIRST_RESPONSE_TIMEOUT)
 }
 
-/// Returns how long an update may need attention. This is longer with a transient fault, from which it can recover.
+/// Returns how long an update may need attention before the rehearsal ends. A transient fault extends the time, so that
+/// the update can recover.
 fn attention_timeout(faults: &[Fault]) -> Duration {
     let passes = faults.iter().filter_map(Fault::passes_after).max();
     passes.map_or(ATTENTION_TIMEOUT, |after| after + RECOVERY_TIMEOUT)

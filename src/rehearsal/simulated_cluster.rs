@@ -83,7 +83,8 @@ pub struct BadWish {
 pub struct Wishes {
     /// The seed for all of the simulator's random choices.
     pub seed: u64,
-    /// The speed-up of EC2 transitions and boot, and so of catch-up. Everything else runs in real time.
+    /// The factor by which EC2 transitions and boot are sped up. A node then misses less data, so its catch-up is
+    /// shorter too. Everything else runs in real time.
     pub speed: f64,
     /// The number of voters.
     pub voters: usize,

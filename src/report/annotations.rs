@@ -86,7 +86,7 @@ impl Note {
     }
 }
 
-/// The kind, code and description of the wait that an update in this state is in, if any.
+/// If an update in this state is waiting, returns the kind, code and description of the wait.
 fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
     let why = why(update, state, at)?;
     let is_down = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
@@ -157,7 +157,7 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
             }
         }
         let Some((kind, code, description)) = found else { continue };
-        // A blocking check is recorded only after it has lasted a while, so the wait started at the previous event.
+        // A blocking check is recorded with a delay, so such a wait started at the previous event.
         let idle = waits.last().map_or(before, |last| last.to.max(before));
         let from = if kind == WaitKind::Blocked { idle.min(recorded.at) } else { recorded.at };
         // No event marks the end of a delay between nodes.
@@ -187,7 +187,8 @@ fn note_of(wait: &Wait) -> Option<Note> {
     is_reported.then_some(Note { at: wait.from, description, is_trouble: wait.kind == WaitKind::Parked })
 }
 
-/// The leader over time. An election that the update did not cause shows only when the new leader is selected.
+/// Each leader with the start and end of its term. If the update did not cause an election, the change appears only
+/// when the update selects the new leader as its current node.
 pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp, Timestamp)> {
     let mut leads: Vec<(&NodeName, Timestamp, Timestamp)> = Vec::new();
     for (recorded, event) in events(history) {

@@ -235,8 +235,8 @@ fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup 
     }
 }
 
-/// The row for writes: the probe's longest write gap if there is one, otherwise the periods in which writes may have
-/// been blocked.
+/// The row for writes. With a write probe, it shows the longest measured gap. Without a probe, it shows the periods in
+/// which writes may have been blocked.
 fn writes(context: &ChartContext<'_>) -> Markup {
     let unmeasured = context.progress.unmeasured_seconds.map(|gap| format!(", {} not measured", short_seconds(gap)));
     let (label, spans, total) = match &context.progress.writes {

@@ -1,8 +1,8 @@
 //! Authenticates API requests.
 //!
-//! With a token file, every request needs a bearer token. It goes in a header, which another site cannot make a browser
-//! send. Without a token file, the server listens only on loopback and is read-only. It then also refuses any other
-//! host name, to prevent DNS rebinding.
+//! With a token file, every request needs a bearer token. The token goes in a header, which another site cannot make a
+//! browser send. Without a token file, the server is read-only and listens only on loopback. To prevent DNS rebinding,
+//! it then also refuses requests whose `Host` is not a loopback name.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

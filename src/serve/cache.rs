@@ -128,7 +128,7 @@ impl LoadedUpdate {
 /// The updates of one cluster.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClusterUpdates {
-    /// Every admitted update, oldest first, followed by the one that is waiting to supersede the active update.
+    /// Every admitted update, oldest first. If an update is waiting to supersede the active update, it comes last.
     pub order: Vec<UpdateId>,
     /// The active update.
     pub active: Option<UpdateId>,
@@ -157,7 +157,7 @@ impl ClusterUpdates {
         self.order.len() == self.loaded.len() + self.ended.len()
     }
 
-    /// Whether some updates are still being read. After a failed read they are missing, but not loading.
+    /// Whether some updates are still being read. Returns false after a failed read, although updates are missing.
     pub fn is_loading(&self) -> bool {
         !self.is_complete() && self.read_error.is_none() && !self.ended_unreadable
     }
@@ -181,7 +181,7 @@ pub(super) struct UpdateCache {
     pub clusters: BTreeMap<ClusterName, ClusterUpdates>,
     /// The last heartbeat of this worker and of each lease holder.
     pub heartbeats: BTreeMap<WorkerName, jiff::Timestamp>,
-    /// The start of the last successful refresh, for the cluster where that is oldest.
+    /// When the least recently refreshed cluster started its last successful refresh.
     pub read: Option<Moment>,
 }
 
@@ -214,7 +214,7 @@ struct ClusterReader {
     updates: ClusterUpdates,
     /// The start of the last successful refresh.
     read: Option<Moment>,
-    /// The start of the first refresh that has failed since then.
+    /// The start of the first of the consecutive failed refreshes.
     failing_since: Option<Moment>,
 }
 
@@ -336,8 +336,8 @@ impl ReadContext {
         Ok(loaded)
     }
 
-    /// Determines why queued updates have no worker. This reads other clusters' streams and rarely changes, so it is
-    /// rate-limited.
+    /// Determines why queued updates have no worker. The check is rate-limited, because it reads other clusters'
+    /// streams and its result rarely changes.
     async fn explain_queued(&self, unassigned: Vec<&mut LoadedUpdate>, (queue, read): &mut (Queue, Option<Moment>)) {
         let now = self.clock.now();
         if unassigned.is_empty() || read.is_some_and(|read| now.since(read) < QUEUE_CHECK_INTERVAL) {

@@ -15,8 +15,8 @@ use tokio::sync::Semaphore;
 /// Maximum concurrent connections. An open page uses one or two.
 const MAX_CONNECTIONS: usize = 100;
 
-/// Idle timeout of a connection. AWS load balancers and nginx keep idle connections for 60 s, and must close them
-/// first. Otherwise they can send a request on a closing connection, and respond with 502.
+/// Idle timeout of a connection. It must exceed the 60 s for which AWS load balancers and nginx keep idle connections.
+/// Otherwise they can send a request on a connection that this server is closing, and respond with 502.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
 /// Delay between attempts to bind the address.

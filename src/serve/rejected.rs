@@ -1,6 +1,6 @@
 //! Tracks the requests that were rejected before a worker was assigned.
 //!
-//! No other stream lists them. The end of `$all` is read once, on the first client request. A subscription then
+//! No stream lists these requests, so the end of `$all` is read once, on the first client request. A subscription then
 //! delivers new rejections for as long as clients keep polling.
 
 use std::sync::Arc;

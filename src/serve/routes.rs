@@ -295,7 +295,7 @@ fn zone(query: Result<Query<TimeZoneQuery>, QueryRejection>) -> Result<Option<Ti
 
 const HTML: &str = "text/html; charset=utf-8";
 
-/// Returns the report as a download, because the content security policy would block its inline styles here.
+/// Returns the report as a download, because this server's content security policy would block its inline styles.
 async fn report(
     State(server): State<Arc<ServerState>>,
     path: Id,

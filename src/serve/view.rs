@@ -84,7 +84,7 @@ pub(super) fn account(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock: &dyn C
     account
 }
 
-/// The current node, as it was just polled.
+/// The result of the latest poll for the update's current node.
 fn current_node<'a>(state: &State, nodes: &'a [NodeStatus]) -> Option<&'a NodeStatus> {
     let member = state.member(&state.in_hand.as_ref()?.node)?;
     nodes.iter().find(|node| node.address == member.address)

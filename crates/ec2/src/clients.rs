@@ -22,9 +22,9 @@ use super::profile::ProfileCredentials;
 use super::region;
 use crate::ports::{CallClass, FleetError};
 
-/// The timeout for one read attempt. EC2 responds within a second or two, and a call has time for two timeouts.
+/// The timeout for one read attempt. EC2 responds within a second or two, and two timeouts fit into [`CALL_TIME`].
 const READ_TRY_TIME: Duration = Duration::from_secs(4);
-/// The SDK's maximum attempts for a read. These cover brief failures; the worker's observer retries lasting ones.
+/// The SDK's maximum attempts for a read. They cover brief failures. After a longer one, the worker polls again.
 const READ_TRIES: u32 = 3;
 /// The SDK's initial backoff between read attempts, which doubles and has jitter.
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);

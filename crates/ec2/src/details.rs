@@ -34,7 +34,7 @@ pub(super) fn instance(found: &types::Instance) -> InstanceDetails {
     });
     let mappings = found.block_device_mappings().iter();
     let tags = found.tags().iter();
-    // Prefer the image's `uefi-preferred` to the current boot mode, which the next type then need not support.
+    // An image with `uefi-preferred` boots in either mode, so the next type need not support the current boot mode.
     let of_image = found.boot_mode.as_ref().map(|m| m.as_str().to_owned());
     let current = found.current_instance_boot_mode.as_ref().map(|m| m.as_str().to_owned());
     let either = of_image.clone().filter(|m| m == UEFI_PREFERRED);

@@ -26,9 +26,9 @@ use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
 use crate::ports::{CallClass, Done, Fleet, FleetError, Wanted};
 
 /// The timeout for one call, including the SDK's retries (of reads only) and fetching credentials. EC2 responds within
-/// a second or two. A mutating call must have ended before the worker considers its time window closed.
+/// a second or two. It must not exceed `EC2_CALL_TIMEOUT`, after which a worker assumes that a call has ended.
 pub(super) const CALL_TIME: Duration = Duration::from_secs(10);
-/// The connection timeout. It allows for two lost packets to a region a third of a second away.
+/// The connection timeout. It allows for two lost packets at a latency of a third of a second.
 pub(super) const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// The states of an instance that is not being terminated.
 const LIVE_INSTANCE_STATES: [&str; 4] = ["pending", "running", "stopping", "stopped"];
@@ -89,8 +89,8 @@ impl Ec2Fleet {
     async fn matching(&self, ids: &[InstanceId], filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
         let ids = (!ids.is_empty()).then(|| ids.iter().map(|id| id.0.clone()).collect());
         let filters = (!filters.is_empty()).then_some(filters);
-        // Renew the client only here. Instances are always described before any other call, and a mutating call has no
-        // time for a renewal.
+        // The client is renewed only here, because instances are always described before any other call. A renewal
+        // during a mutating call would use up that call's time limit.
         let ec2 = self.clients.renewed().await;
         let request = ec2.describe_instances().set_instance_ids(ids).set_filters(filters);
         let mut reservations = request.into_paginator().items().send();

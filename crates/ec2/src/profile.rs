@@ -1,5 +1,6 @@
-//! Gives a configured profile's credentials precedence. The SDK's default chain prefers environment variables even when
-//! a profile is named. If private networks overlap, such keys could stop instances in the wrong account.
+//! Gives a configured profile's credentials precedence. The SDK's default chain prefers keys in the environment even
+//! when a profile is named. Those keys may belong to another account, and if that account uses the same private
+//! addresses, the worker would stop its instances.
 
 use aws_config::profile::{self, ProfileFileCredentialsProvider};
 use aws_config::provider_config::ProviderConfig;
