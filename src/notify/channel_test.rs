@@ -258,11 +258,11 @@ pub async fn ask_workers(
     receivers: Vec<String>,
 ) -> Result<(BTreeSet<WorkerName>, Vec<TrialOutcome>), String> {
     let test = writer.incarnation.0;
-    let ask = TestEvent::Asked { test, receivers };
-    let asked = tokio::time::timeout(RESPONSE_TIMEOUT, record(log, clock, writer, &ask)).await;
-    let asked =
-        asked.map_err(|_| format!("the event store did not respond within {} s", RESPONSE_TIMEOUT.as_secs()))??;
-    let began = clock.now();
+    let request = TestEvent::Asked { test, receivers };
+    let request_revision = tokio::time::timeout(RESPONSE_TIMEOUT, record(log, clock, writer, &request)).await;
+    let request_revision = request_revision
+        .map_err(|_| format!("the event store did not respond within {} s", RESPONSE_TIMEOUT.as_secs()))??;
+    let started = clock.now();
     if let Err(error) = log.set_max_count(&stream(), MAX_EVENTS).await {
         tracing::debug!(%error, "cannot limit the length of the notification test stream");
     }
@@ -270,10 +270,10 @@ pub async fn ask_workers(
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         // A failed read is retried in the next iteration.
-        if let Ok(events) = read_all(log, &stream(), asked.next()).await {
+        if let Ok(events) = read_all(log, &stream(), request_revision.next()).await {
             responses = Responses::to(test, &events);
         }
-        let waited = clock.now().since(began);
+        let waited = clock.now().since(started);
         let is_complete = responses.begun.keys().all(|worker| responses.done.contains_key(worker));
         let timeout = match (responses.begun.is_empty(), is_complete) {
             (true, _) => RESPONSE_TIMEOUT,

@@ -77,7 +77,7 @@ pub(super) fn incident(update: UpdateId, key: &str) -> Uuid {
 
 impl OpenAlert {
     fn add(&mut self, key: &str) {
-        if !self.keys.iter().any(|told| told == key) {
+        if !self.keys.iter().any(|known| known == key) {
             self.keys.truncate(KEYS_MAX - 1);
             self.keys.push(key.to_owned());
         }
@@ -160,8 +160,9 @@ impl Checkpoint {
             (Some(problem), trouble) => {
                 // If a worker crashed while sending the alert, it may not have been delivered.
                 let is_confirmed = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
-                let told = is_confirmed && trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(&problem.key));
-                (!told && duration >= ALERT_DELAY).then_some(Due::NeedsPerson)
+                let is_sent =
+                    is_confirmed && trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(&problem.key));
+                (!is_sent && duration >= ALERT_DELAY).then_some(Due::NeedsPerson)
             }
             (None, Some(trouble)) => {
                 let still_down = snapshot.down.iter().any(|down| trouble.down.contains(&down.node));
@@ -175,11 +176,11 @@ impl Checkpoint {
 
     /// The checkpoint to write before sending, which claims the message for `by`.
     pub fn sending(&self, what: Due, snapshot: &Snapshot, by: &WorkerProcess) -> Self {
-        let mut told = self.clone();
-        told.sending = Some(Claim { what, worker: by.worker.clone(), incarnation: by.incarnation });
+        let mut next = self.clone();
+        next.sending = Some(Claim { what, worker: by.worker.clone(), incarnation: by.incarnation });
         if let (Due::NeedsPerson, Some(problem)) = (what, &snapshot.problem) {
             // The alert may be delivered from here on, so it must be resolved later.
-            let trouble = told.trouble.get_or_insert_default();
+            let trouble = next.trouble.get_or_insert_default();
             trouble.add(&problem.key);
             for down in &snapshot.down {
                 if !trouble.down.contains(&down.node) {
@@ -187,7 +188,7 @@ impl Checkpoint {
                 }
             }
         }
-        told
+        next
     }
 
     /// Merges in another worker's checkpoint for the same update.
@@ -208,19 +209,19 @@ impl Checkpoint {
 
     /// The checkpoint to write after sending.
     pub fn sent(&self, what: Due, snapshot: &Snapshot) -> Self {
-        let mut told = Self { sending: None, ..self.clone() };
+        let mut next = Self { sending: None, ..self.clone() };
         match what {
-            Due::Started => told.started = true,
+            Due::Started => next.started = true,
             Due::NeedsPerson => {
-                if let (Some(trouble), Some(problem)) = (&mut told.trouble, &snapshot.problem) {
+                if let (Some(trouble), Some(problem)) = (&mut next.trouble, &snapshot.problem) {
                     trouble.unsure.retain(|unsure| *unsure != problem.key);
                 }
             }
-            Due::GoesOn => (told.trouble, told.troubles_over) = (None, told.troubles_over + 1),
-            Due::TookOver => told.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
-            Due::Ended => (told.ended, told.trouble) = (true, None),
+            Due::GoesOn => (next.trouble, next.troubles_over) = (None, next.troubles_over + 1),
+            Due::TookOver => next.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
+            Due::Ended => (next.ended, next.trouble) = (true, None),
         }
-        told
+        next
     }
 }
 

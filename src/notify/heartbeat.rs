@@ -85,7 +85,7 @@ pub(super) async fn run(target: HeartbeatUrl, log: Arc<dyn EventLog>, clock: Arc
     // A worker that has just started has no heartbeat yet, which needs no warning.
     let mut was_unhealthy = true;
     loop {
-        let began = clock.now();
+        let started = clock.now();
         if !health.is_healthy().await {
             if !std::mem::replace(&mut was_unhealthy, true) {
                 tracing::warn!(to, "skipping the heartbeat URL: the event store has no new heartbeat from this worker");
@@ -98,7 +98,7 @@ pub(super) async fn run(target: HeartbeatUrl, log: Arc<dyn EventLog>, clock: Arc
             Ok(answer) => tracing::debug!(answer, "pinged the heartbeat URL"),
             Err(error) => tracing::warn!(%error, "cannot ping the heartbeat URL"),
         }
-        tokio::time::sleep(PING_INTERVAL.saturating_sub(clock.now().since(began))).await;
+        tokio::time::sleep(PING_INTERVAL.saturating_sub(clock.now().since(started))).await;
     }
 }
 

@@ -112,9 +112,9 @@ impl ChannelSender {
             let is_last = self.view.has_changed().is_err();
             let seen = self.next_update(&view, &mut past).await;
             // After a takeover, reload the checkpoint, which the previous lease holder may have advanced.
-            let holds = seen.as_ref().and_then(|seen| seen.snapshot.holder.clone());
-            if holds.is_some() && holds != holder && self.store.read().await.is_ok() {
-                holder = holds;
+            let current_holder = seen.as_ref().and_then(|seen| seen.snapshot.holder.clone());
+            if current_holder.is_some() && current_holder != holder && self.store.read().await.is_ok() {
+                holder = current_holder;
                 continue;
             }
             match seen.as_ref().and_then(|seen| Some((seen, self.due(seen)?))) {
@@ -315,7 +315,7 @@ impl ChannelSender {
             }
             return false;
         }
-        let began = self.clock.now();
+        let started = self.clock.now();
         match self.store.claim(delivery.due, snapshot).await {
             Ok(()) => delivery.claimed = true,
             Err(AppendError::Conflict { .. }) => {
@@ -326,7 +326,7 @@ impl ChannelSender {
             }
             Err(error) => {
                 tracing::debug!(receiver = self.name, %error, "cannot claim the notification in its checkpoint");
-                let claim_failing = self.clock.now().since(*delivery.claim_failing.get_or_insert(began));
+                let claim_failing = self.clock.now().since(*delivery.claim_failing.get_or_insert(started));
                 let timeout = if is_responsible { UNRECORDED_SEND_DELAY } else { STANDBY_DELAY };
                 if claim_failing >= timeout {
                     self.store.claim_in_memory(delivery.due, snapshot);

@@ -114,11 +114,11 @@ impl Watcher {
             if is_last && followed.is_none() {
                 return;
             }
-            let began = self.clock.now();
+            let started = self.clock.now();
             let mut responded = true;
             let under_way = followed.as_ref().is_some_and(|f| f.history.state().end.is_none());
             // No other update can be admitted while one is in progress.
-            if !under_way || queue.read.is_none_or(|at| began.since(at) >= self.idle_interval()) {
+            if !under_way || queue.read.is_none_or(|at| started.since(at) >= self.idle_interval()) {
                 responded = self.read_admissions(&mut queue).await;
                 if followed.as_ref().map(|f| f.update) != queue.admissions.active {
                     followed = queue.admissions.active.map(FollowedUpdate::new);
@@ -127,7 +127,7 @@ impl Watcher {
             if let Some(followed) = followed.as_mut().filter(|_| responded) {
                 responded = self.read_on(followed).await;
             }
-            unavailable_since = if responded { None } else { unavailable_since.or(Some(began)) };
+            unavailable_since = if responded { None } else { unavailable_since.or(Some(started)) };
             let outage = unavailable_since
                 .map(|since| self.clock.now().since(since))
                 .filter(|outage| *outage >= OUTAGE_THRESHOLD);

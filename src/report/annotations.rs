@@ -89,7 +89,7 @@ impl Note {
 /// If an update in this state is waiting, returns the kind, code and description of the wait.
 fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
     let why = why(update, state, at)?;
-    let is_down = state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service());
+    let is_down = state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
     let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
     let (kind, description) = match why.code.as_str() {
         _ if state.parked.is_some() || state.broken.is_some() => {
@@ -128,7 +128,7 @@ fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<No
         _ if lacks_added_fields(history) => unresponsive_by_text(state),
         _ => Vec::new(),
     };
-    nodes.retain(|node| state.in_hand.as_ref().is_none_or(|hand| hand.node != *node));
+    nodes.retain(|node| state.in_hand.as_ref().is_none_or(|current| current.node != *node));
     nodes
 }
 
@@ -161,8 +161,9 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
         let idle = waits.last().map_or(before, |last| last.to.max(before));
         let from = if kind == WaitKind::Blocked { idle.min(recorded.at) } else { recorded.at };
         // No event marks the end of a delay between nodes.
-        let rest = state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| kind == WaitKind::Delay);
-        let to = rest.map_or(now, |rest| later(from, rest).min(now)).max(from);
+        let dwell =
+            state.request.as_ref().and_then(|request| request.dwell_seconds).filter(|_| kind == WaitKind::Delay);
+        let to = dwell.map_or(now, |dwell| later(from, dwell).min(now)).max(from);
         waits.push(Wait {
             kind,
             from,

@@ -25,17 +25,18 @@ pub struct LeaderTransfer<'a> {
 }
 
 pub fn leader_transfers(history: &[Recorded]) -> Vec<LeaderTransfer<'_>> {
-    let mut asked: Option<Timestamp> = None;
+    let mut requested_at: Option<Timestamp> = None;
     let mut leader_transfers = Vec::new();
     for recorded in history {
         let Body::Event(event) = &recorded.body else { continue };
         if let Event::ResignationRequested(_) = &**event {
-            asked.get_or_insert(recorded.at);
+            requested_at.get_or_insert(recorded.at);
         } else if let Event::LeadershipTransferred(e) = &**event {
-            let within = asked.take().map(|asked| recorded.at.duration_since(asked).as_secs_f64().max(0.0));
+            let within =
+                requested_at.take().map(|requested_at| recorded.at.duration_since(requested_at).as_secs_f64().max(0.0));
             leader_transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
         } else if let Event::WorkerAssigned(_) | Event::NodeSelected(_) = &**event {
-            asked = None;
+            requested_at = None;
         }
     }
     leader_transfers
@@ -69,7 +70,7 @@ pub fn elections(
     state: &State,
     history: &[Recorded],
     node_updates: &[NodeUpdate],
-    began: Timestamp,
+    started: Timestamp,
 ) -> Markup {
     let Some(plan) = &state.plan else { return html! {} };
     let leader_transfers = leader_transfers(history);
@@ -85,7 +86,7 @@ pub fn elections(
             }
             @for LeaderTransfer { from, to, seen, within } in &leader_transfers {
                 p {
-                    "Leadership moved from " bdi { (from) } " to " bdi { (to) } " at " (since(began, *seen)) "."
+                    "Leadership moved from " bdi { (from) } " to " bdi { (to) } " at " (since(started, *seen)) "."
                     // Rounded up, because it is an upper bound.
                     @if let Some(within) = within.filter(|_| measured.is_none()) {
                         " Writes may have been blocked for up to " (short_seconds(within.ceil())) " before that."

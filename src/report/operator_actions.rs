@@ -124,7 +124,7 @@ fn all(history: &[Recorded]) -> Vec<ActionRow<'_>> {
     actions
 }
 
-pub fn operator_actions(history: &[Recorded], began: Timestamp) -> Markup {
+pub fn operator_actions(history: &[Recorded], started: Timestamp) -> Markup {
     let actions = all(history);
     html! {
         section aria-labelledby="decisions" {
@@ -135,7 +135,7 @@ pub fn operator_actions(history: &[Recorded], began: Timestamp) -> Markup {
                 ol.rows {
                     @for ActionRow { at, what, why, refused } in &actions {
                         li {
-                            span.label { (since(began, *at)) }
+                            span.label { (since(started, *at)) }
                             div {
                                 p { (what) @if let Some(why) = why { ": " (quotation(why)) } }
                                 @for reason in *refused {

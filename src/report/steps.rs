@@ -131,8 +131,8 @@ impl StepKind {
             OnFailure::Hold => "the update waits for an operator",
         };
         let silent = state.request.as_ref().and_then(|request| request.on_silent_node);
-        let hand = state.in_hand.as_ref().filter(|hand| hand.node == *node);
-        let next = hand.and_then(|hand| hand.return_types.get(1..)).unwrap_or_default();
+        let current = state.in_hand.as_ref().filter(|current| current.node == *node);
+        let next = current.and_then(|current| current.return_types.get(1..)).unwrap_or_default();
         html! {
             @match self {
                 StepKind::PreStopChecks => "No node is stopped until all pre-stop checks pass.",
@@ -268,8 +268,8 @@ fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>]) -> Vec<f64> {
     ends.collect()
 }
 
-/// Renders the steps of a node update. `place` makes the element ids unique within the page.
-pub fn step_list(node_update: &NodeUpdate, place: &str, state: &State, history: &History) -> Markup {
+/// Renders the steps of a node update. `id_prefix` makes the element ids unique within the page.
+pub fn step_list(node_update: &NodeUpdate, id_prefix: &str, state: &State, history: &History) -> Markup {
     let (steps, operation) = (steps(node_update, history), &history.update().spec().operation);
     let now = steps.iter().position(|step| !step.is_over).filter(|_| !node_update.is_over);
     let lasted = durations(node_update, &steps);
@@ -278,7 +278,7 @@ pub fn step_list(node_update: &NodeUpdate, place: &str, state: &State, history: 
             @for (n, step) in steps.iter().enumerate() {
                 @let is = if node_update.is_over || now.is_some_and(|now| n < now) { "past" } else if now == Some(n) { "now" } else { "ahead" };
                 li class=(is) {
-                    details id=(format!("step-{place}-{n}")) {
+                    details id=(format!("step-{id_prefix}-{n}")) {
                         summary {
                             (step.kind.name(operation))
                             @if let Some(lasted) = lasted.get(n).filter(|_| is != "ahead") { " " span { (short_seconds(*lasted)) } }

@@ -102,7 +102,7 @@ fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartConte
     }
 }
 
-fn row(place: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup {
+fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup {
     let is_current = context.progress.in_hand.as_ref() == Some(&node.name);
     let is_left_down = context.progress.not_running.contains(&node.name) && !is_current;
     let node_updates: Vec<&NodeUpdate> =
@@ -113,7 +113,7 @@ fn row(place: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
         && node.phase != HOOKS_RAN
         && node.phase != HOOKS_UNDONE
         && context.state.end.is_none();
-    let became = match (is_left_down, is_current, is_pending) {
+    let status = match (is_left_down, is_current, is_pending) {
         (true, ..) => "not running",
         (_, true, _) => node.phase.as_str(),
         (.., true) => "not started",
@@ -124,12 +124,12 @@ fn row(place: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
         p.who { strong { (node.name) } " " span { (role) } }
         (track(node, &node_updates, context))
         p.became {
-            strong.alarm[is_left_down] { (became) } " "
+            strong.alarm[is_left_down] { (status) } " "
             span { (node.instance_type) @if out >= 0.5 { ", " (short_seconds(out)) " out" } }
         }
     };
     // The page keeps a row expanded across refreshes for as long as its id stays the same.
-    let id = format!("{place}-{}{}", node_updates.len(), if is_current { "-now" } else { "" });
+    let id = format!("{index}-{}{}", node_updates.len(), if is_current { "-now" } else { "" });
     html! {
         li {
             @if node_updates.is_empty() || !context.expandable { div.row { (row) } }
@@ -155,15 +155,15 @@ fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Markup {
         lines[free] = at;
         placed.push((at, free * MARKER_LINE_HEIGHT, note.is_trouble));
     }
-    let word = |wait: &Wait| {
-        let (from, to, word) = (axis.at(wait.from), axis.at(wait.to), wait.kind.names().1);
-        let each = (to - from) / word.len() as f64;
-        (each >= LETTER_WIDTH.1).then_some(((from + to) / 2.0, word, each < LETTER_WIDTH.0))
+    let label_of = |wait: &Wait| {
+        let (from, to, label) = (axis.at(wait.from), axis.at(wait.to), wait.kind.names().1);
+        let each = (to - from) / label.len() as f64;
+        (each >= LETTER_WIDTH.1).then_some(((from + to) / 2.0, label, each < LETTER_WIDTH.0))
     };
-    let words: Vec<(f64, &str, bool)> = waits.iter().filter_map(word).collect();
+    let labels: Vec<(f64, &str, bool)> = waits.iter().filter_map(label_of).collect();
     let below = lines.len() * MARKER_LINE_HEIGHT;
     html! {
-        svg.flags height=(below + if words.is_empty() { 0 } else { 18 }) aria-hidden="true" {
+        svg.flags height=(below + if labels.is_empty() { 0 } else { 18 }) aria-hidden="true" {
             @for (n, (at, y, is_trouble)) in placed.iter().enumerate() {
                 svg x=(percent(*at)) y=(y) overflow="visible" {
                     @if *is_trouble { rect.trouble x="-9" y="1" width="18" height="18" rx="3" {} }
@@ -171,7 +171,7 @@ fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Markup {
                     text.trouble[*is_trouble] y="14" text-anchor="middle" { (n + 1) }
                 }
             }
-            @for (at, word, is_wide) in words { text.word.wide[is_wide] x=(percent(at)) y=(below + 12) text-anchor="middle" { (word) } }
+            @for (at, label, is_wide) in labels { text.word.wide[is_wide] x=(percent(at)) y=(below + 12) text-anchor="middle" { (label) } }
         }
     }
 }
@@ -225,11 +225,11 @@ fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup 
     ];
     html! {
         ul.legend {
-            @for (class, word) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (word) } }
+            @for (class, label) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (label) } }
             @if context.node_updates.iter().any(|node_update| node_update.is_rollback) { li { i.back {} "rollback" } }
             @if !context.leads.is_empty() { li { i.leads {} "leader" } }
             @if waits.iter().any(|wait| !wait.silent.is_empty()) { li { i.silent {} "not responding" } }
-            @for (kind, word) in kinds.into_iter().filter(|(kind, _)| has(*kind)) { li { i class=(kind.names().0) {} (word) } }
+            @for (kind, label) in kinds.into_iter().filter(|(kind, _)| has(*kind)) { li { i class=(kind.names().0) {} (label) } }
             @if has_gaps { li { b { "//" } " long wait, not to scale" } }
         }
     }
@@ -295,7 +295,7 @@ pub fn chart(
             div.field {
                 (background(&waits, &notes, axis))
                 (markers(&notes, &waits, axis))
-                ol.turns { @for (place, node) in progress.nodes.iter().enumerate() { (row(place, node, &context)) } }
+                ol.turns { @for (index, node) in progress.nodes.iter().enumerate() { (row(index, node, &context)) } }
                 (writes(&context))
                 (times(axis, zone))
             }

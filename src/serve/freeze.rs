@@ -45,8 +45,7 @@ pub(super) async fn set_or_lift(
         ));
     }
     let invalid = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
-    let example =
-        "send JSON, such as {\"until\": \"2026-12-28T08:00:00Z\", \"why\": \"Christmas sales\"}, as application/json";
+    let example = r#"{"until": "2026-12-28T08:00:00Z", "why": "Christmas sales"}"#;
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, example))?;
     let why = Some(body.why.trim().to_owned()).filter(|why| !why.is_empty());
     let (log, clock) = (&*server.log, &*server.clock);
@@ -54,7 +53,9 @@ pub(super) async fn set_or_lift(
         lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
         return Ok(Json(json!({ "frozen": null })));
     }
-    let Some(until) = body.until else { return Err(invalid("`until` is missing".into(), example)) };
+    let Some(until) = body.until else {
+        return Err(invalid("`until` is missing".into(), &format!("send a body such as {example}")));
+    };
     if until <= clock.wall() {
         return Err(invalid(format!("{until} is in the past"), "use a time in the future"));
     }

@@ -1,5 +1,7 @@
 //! The API's error responses. Each states what is wrong and how to fix it.
 
+use std::error::Error;
+
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
@@ -30,15 +32,25 @@ impl ApiProblem {
         Self { status, error: error.into(), remedy: remedy.into() }
     }
 
-    /// Describes a JSON body that could not be read. `remedy` shows a valid body.
-    pub fn invalid_body(rejection: JsonRejection, remedy: &str) -> Self {
-        match rejection.status() {
-            status @ StatusCode::PAYLOAD_TOO_LARGE => {
-                let error = format!("the request body exceeds the limit of {MAX_BODY_KIB} KiB");
-                Self::new(status, error, "send a smaller body")
-            }
-            status => Self::new(status, rejection.body_text(), remedy),
+    /// Describes a JSON body that could not be read. `example` is a valid body.
+    pub fn invalid_body(rejection: JsonRejection, example: &str) -> Self {
+        let status = rejection.status();
+        if status == StatusCode::PAYLOAD_TOO_LARGE {
+            let error = format!("the request body exceeds the limit of {MAX_BODY_KIB} KiB");
+            return Self::new(status, error, "send a smaller body");
         }
+        // The source is the parser's message, without axum's introduction.
+        let cause = rejection.source().map_or_else(|| rejection.body_text(), ToString::to_string);
+        let send_example = format!("send a JSON body such as {example}");
+        let (error, remedy) = match rejection {
+            JsonRejection::MissingJsonContentType(_) => (
+                "the request's content type is not JSON".to_owned(),
+                format!("set the header `Content-Type: application/json`, and {send_example}"),
+            ),
+            JsonRejection::JsonSyntaxError(_) => (format!("the request body is not valid JSON: {cause}"), send_example),
+            _ => (format!("invalid request body: {cause}"), send_example),
+        };
+        Self::new(status, error, remedy)
     }
 }
 

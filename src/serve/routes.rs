@@ -73,13 +73,17 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
         .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
         .route_layer(from_fn_with_state(server.access.clone(), authenticate));
     api.merge(page::routes())
-        .fallback(|| async {
-            ApiProblem::new(StatusCode::NOT_FOUND, "path not found", format!("open {}", links::link("/")))
-        })
+        .fallback(not_found)
         .layer(from_fn(links::with_prefix))
         .layer(from_fn_with_state(server.access.clone(), check_host))
         .layer(map_response(add_security_headers))
         .with_state(server)
+}
+
+async fn not_found() -> ApiProblem {
+    let (page, api) = (links::link("/"), links::link("/api/openapi.json"));
+    let remedy = format!("the web page is at {page}, and {api} lists the API's paths");
+    ApiProblem::new(StatusCode::NOT_FOUND, "path not found", remedy)
 }
 
 async fn add_security_headers(mut response: Response) -> Response {
@@ -333,9 +337,7 @@ async fn steer(
     let loaded = server.update(update).await?;
     let state = loaded.tracked.state();
     let by = caller.authorize(wanted, state)?.to_owned();
-    let Json(body) = body.map_err(|error| {
-        ApiProblem::invalid_body(error, "send JSON, such as {\"why\": \"month-end run\"}, as application/json")
-    })?;
+    let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, r#"{"why": "month-end run"}"#))?;
     match outcome(update, loaded.tracked.history.update(), wanted, body, by)? {
         SteeringAction::Append(event) => {
             let revision = append_command(&*server.log, &*server.clock, update, &event).await?;

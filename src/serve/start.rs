@@ -69,8 +69,8 @@ impl StartBody {
 
 /// Extracts the JSON body of a start or plan request.
 pub(super) fn parse_body(body: Result<Json<StartBody>, JsonRejection>) -> Result<StartBody, ApiProblem> {
-    let remedy = "send a request as JSON, such as {\"targetInstanceType\": \"m6i.xlarge\"}, as application/json";
-    body.map(|Json(body)| body).map_err(|error| ApiProblem::invalid_body(error, remedy))
+    let example = r#"{"targetInstanceType": "m6i.xlarge"}"#;
+    body.map(|Json(body)| body).map_err(|error| ApiProblem::invalid_body(error, example))
 }
 
 /// Lists the configured clusters, as the remedy for a missing or unknown one.

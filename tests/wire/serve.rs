@@ -554,7 +554,7 @@ async fn a_repeated_request_starts_one_update() {
     assert_eq!(at, format!("/rollout/api/updates/{}", actual["update"].as_str().unwrap()));
     assert_eq!([&actual["status"], &actual["events"]], [&json!(at), &json!(format!("{at}/events"))]);
     let nothing: Value = below(served.request(Method::GET, "/old")).send().await.unwrap().json().await.unwrap();
-    assert_eq!(nothing["remedy"], "open /rollout/");
+    assert_eq!(nothing["remedy"], "the web page is at /rollout/, and /rollout/api/openapi.json lists the API's paths");
 }
 
 #[tokio::test(start_paused = true)]

@@ -119,8 +119,8 @@ impl Ec2Fleet {
         match self.describe(std::slice::from_ref(id)).await {
             Ok(found) if found.iter().any(|i| i.id == *id && wanted(i)) => Ok(Done { request_id: error.request_id }),
             Ok(_) => Err(error),
-            Err(look) => {
-                tracing::debug!(%look, "cannot describe the instance after a refused call");
+            Err(describe_error) => {
+                tracing::debug!(%describe_error, "cannot describe the instance after a refused call");
                 Err(error)
             }
         }

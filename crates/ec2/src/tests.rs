@@ -170,11 +170,7 @@ async fn lists_every_address_and_detects_an_elastic_ip_by_its_owner() {
     assert_eq!(details.public_dns.as_deref(), Some("ec2-54-1-2-3.compute.amazonaws.com"));
     assert!(!details.elastic_ip, "the Elastic IP is another one");
     assert_eq!(details.capacity_reservation.as_deref(), Some("capacity-reservations-only"));
-    assert_eq!(
-        details.boot_mode.as_deref(),
-        Some("uefi-preferred"),
-        "it boots either way, whatever it was started with"
-    );
+    assert_eq!(details.boot_mode.as_deref(), Some("uefi-preferred"), "the image supports both boot modes");
 }
 
 #[tokio::test]
@@ -447,7 +443,7 @@ async fn credential_errors_are_classified_and_name_the_remedy() {
     }
 }
 
-#[expect(deprecated, reason = "the files' new names are in a crate that is no dependency of ours")]
+#[expect(deprecated, reason = "the replacement types are in a crate that is not a direct dependency")]
 fn default_profile(file: &std::path::Path) -> ProfileFileCredentialsProvider {
     use aws_config::profile::profile_file::{ProfileFileKind, ProfileFiles};
     let files = ProfileFiles::builder().with_file(ProfileFileKind::Credentials, file).build();
@@ -578,17 +574,17 @@ async fn metadata_service_identifies_the_instance_or_times_out_quickly() {
     use super::instance_identity::{ask, with_timeouts};
     use aws_config::imds::Client;
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let nobody = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let table = [
         (metadata("i-0abc").await, Some(id("i-0abc"))),
         (metadata("no id").await, None),
         (format!("http://{}", silent.local_addr().unwrap()), None),
-        (format!("http://{nobody}"), None),
+        (format!("http://{closed}"), None),
     ];
     for (endpoint, instance_id) in table {
         let client = with_timeouts(Client::builder().endpoint(&endpoint).unwrap()).build();
-        let asked = tokio::time::timeout(std::time::Duration::from_secs(3), ask(&client)).await;
-        assert_eq!(asked, Ok(instance_id), "{endpoint}");
+        let found = tokio::time::timeout(std::time::Duration::from_secs(3), ask(&client)).await;
+        assert_eq!(found, Ok(instance_id), "{endpoint}");
     }
     let simulated_fleet = fleet("http://127.0.0.1:1").await;
     for simulated in [
@@ -598,7 +594,7 @@ async fn metadata_service_identifies_the_instance_or_times_out_quickly() {
         "http://[::1]:5000",
         "http://127.30.240.10:5000",
     ] {
-        assert!(fleet(simulated).await.is_moved(), "{simulated}: nobody runs on simulated instances");
+        assert!(fleet(simulated).await.is_moved(), "{simulated}: no worker runs on a simulated instance");
     }
     for real in [
         "https://ec2.eu-west-1.amazonaws.com",
@@ -656,5 +652,5 @@ async fn invalid_region_is_rejected_before_any_call() {
     assert!(error.message.starts_with("the region is empty; set its code, such as eu-west-1, in"), "{error}");
     assert!(Ec2Fleet::connect(of("xy-north-7", None)).await.is_ok(), "a region may be new");
     let elsewhere = Ec2Fleet::connect(of("RegionOne", Some("http://127.0.0.1:1"))).await;
-    assert!(elsewhere.is_ok(), "other clouds that speak EC2's API name regions as they like");
+    assert!(elsewhere.is_ok(), "a custom endpoint may use any region name");
 }
