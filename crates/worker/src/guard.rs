@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::perform::perform;
+use super::scope::Scope;
 use super::slots::WorkerSlots;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
 use crate::domain::ids::{ClusterName, InstanceId, UpdateId};
@@ -32,9 +33,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The instances that an update left stopped, and when EC2 first reported each as stopped.
 type Stopped = BTreeMap<InstanceId, Moment>;
 
-/// Guards the nodes of all configured clusters. Never returns.
+/// Guards the nodes of the clusters in `scope`. Never returns.
 pub(super) async fn run(
     worker: Worker,
+    scope: Scope,
     slots: Arc<WorkerSlots>,
     beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
@@ -46,7 +48,9 @@ pub(super) async fn run(
             stopped.clear();
             continue;
         }
-        for (name, cluster) in worker.clusters.iter().filter(|(_, cluster)| cluster.policy.fence) {
+        for (name, cluster) in
+            worker.clusters.iter().filter(|(name, cluster)| cluster.policy.fence && scope.guards(name))
+        {
             if let Err(error) = start_stopped_nodes(&worker, &slots, &beats, name, cluster, &mut stopped).await {
                 tracing::warn!(cluster = %name, %error, "the event store is not accepting writes, and the EC2 check for stopped nodes failed");
             }

@@ -12,7 +12,7 @@ use super::discovery::{GracePeriod, StoreFailure};
 use super::slots::{SlotState, WorkerSlots};
 use super::{HeartbeatStatus, Worker, WorkerError};
 use crate::codec::{HEARTBEAT, Heartbeat, SilentFor, WorkerHeartbeat, encode_record};
-use crate::domain::ids::{Incarnation, Revision, StreamName};
+use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::lease::{Elders, HEARTBEAT_EVERY};
 use crate::ports::{AppendError, Expected, StoredEvent};
@@ -56,10 +56,11 @@ pub fn beat_of(stored: Option<&StoredEvent>) -> Option<(Incarnation, Revision)> 
 /// `acknowledged`. Returns only with an error.
 pub(super) async fn run(
     worker: Worker,
+    served_clusters: Vec<ClusterName>,
     slots: Arc<WorkerSlots>,
     acknowledged: watch::Sender<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
-    let mut heartbeats = OwnHeartbeats::new(worker, slots, acknowledged);
+    let mut heartbeats = OwnHeartbeats::new(worker, served_clusters, slots, acknowledged);
     loop {
         let started = heartbeats.now();
         let result = heartbeats.beat().await;
@@ -85,6 +86,8 @@ pub(super) async fn run(
 /// The state of this worker's heartbeat loop.
 struct OwnHeartbeats {
     worker: Worker,
+    /// The clusters whose requests the worker accepts.
+    served_clusters: Vec<ClusterName>,
     stream: StreamName,
     slots: Arc<WorkerSlots>,
     /// The slot state to publish.
@@ -110,10 +113,16 @@ struct OwnHeartbeats {
 }
 
 impl OwnHeartbeats {
-    fn new(worker: Worker, slots: Arc<WorkerSlots>, acknowledged: watch::Sender<HeartbeatStatus>) -> Self {
+    fn new(
+        worker: Worker,
+        served_clusters: Vec<ClusterName>,
+        slots: Arc<WorkerSlots>,
+        acknowledged: watch::Sender<HeartbeatStatus>,
+    ) -> Self {
         Self {
             stream: worker.writer.worker.stream(),
             worker,
+            served_clusters,
             slot_state: slots.subscribe(),
             slots,
             acknowledged,
@@ -201,11 +210,11 @@ impl OwnHeartbeats {
 
     async fn append(&mut self, last: Option<&StoredEvent>, predecessors: &Elders) -> Result<(), WorkerError> {
         let slot_state = self.slot_state.borrow_and_update().clone();
-        let Worker { writer, clusters, log, clock, .. } = &self.worker;
+        let Worker { writer, log, clock, .. } = &self.worker;
         let beat = WorkerHeartbeat {
             worker: writer.worker.clone(),
             incarnation: writer.incarnation,
-            clusters: clusters.keys().cloned().collect(),
+            clusters: self.served_clusters.clone(),
             tool_version: env!("CARGO_PKG_VERSION").into(),
             updates_in_hand: u32::try_from(slot_state.in_hand.len()).ok(),
             handed_over: slot_state.handed_over.clone(),

@@ -25,6 +25,7 @@ mod probe_reports;
 mod queue;
 mod resolve;
 mod scheduled_events;
+mod scope;
 mod shared_instances;
 mod slots;
 mod store;
@@ -43,6 +44,7 @@ use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet, ReadError};
+use crate::scope::Scope;
 use crate::update::observed::Policy;
 
 pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
@@ -111,6 +113,7 @@ pub struct Worker {
 /// State shared by the tasks of one worker.
 #[derive(Clone)]
 struct Shared {
+    scope: Scope,
     slots: Arc<slots::WorkerSlots>,
     queue: Arc<Mutex<Queue>>,
     /// The number of queue reads started so far.
@@ -175,9 +178,33 @@ impl Worker {
     /// # Errors
     /// See [`Worker::run`].
     pub async fn run_with(
-        mut self,
+        self,
         commands: Arc<dyn Commands>,
         start: StartPoint,
+        stop: watch::Receiver<Stop>,
+    ) -> Result<(), WorkerError> {
+        self.run_in(Scope::Clusters(start), commands, stop).await
+    }
+
+    /// Like [`Worker::run_with`], for one requested update of `cluster`. The worker ignores all other requests, and
+    /// neither reads nor writes the checkpoint. It keeps running after the update has ended, until asked to stop.
+    ///
+    /// # Errors
+    /// See [`Worker::run`].
+    pub async fn run_update(
+        self,
+        commands: Arc<dyn Commands>,
+        cluster: ClusterName,
+        update: UpdateId,
+        stop: watch::Receiver<Stop>,
+    ) -> Result<(), WorkerError> {
+        self.run_in(Scope::Update { cluster, update }, commands, stop).await
+    }
+
+    async fn run_in(
+        mut self,
+        scope: Scope,
+        commands: Arc<dyn Commands>,
         mut stop: watch::Receiver<Stop>,
     ) -> Result<(), WorkerError> {
         self.clock = Arc::new(OffsetClock(self.clock));
@@ -187,6 +214,7 @@ impl Worker {
         let queue = Queue::default();
         let slots = Arc::new(slots::WorkerSlots::new(self.limits.own));
         let shared = Shared {
+            scope: scope.clone(),
             slots: slots.clone(),
             reads: queue.reads(),
             queue: Arc::new(Mutex::new(queue)),
@@ -196,25 +224,26 @@ impl Worker {
         };
         let mut services: JoinSet<Result<(), WorkerError>> = JoinSet::new();
         // Start the guard before anything that waits for the event store, which may itself need a stopped node back.
-        services.spawn(guard::run(self.clone(), slots.clone(), beats.clone()));
-        let position = tokio::select! {
-            biased;
-            // No update is running yet, so it is safe to stop.
-            () = stop_requested(&mut stop) => return Ok(()),
-            position = discovery::start_position(&self, start) => position?,
-        };
+        services.spawn(guard::run(self.clone(), scope.clone(), slots.clone(), beats.clone()));
+        let worker = || self.clone();
+        match scope {
+            Scope::Clusters(start) => {
+                let position = tokio::select! {
+                    biased;
+                    // No update is running yet, so it is safe to stop.
+                    () = stop_requested(&mut stop) => return Ok(()),
+                    position = discovery::start_position(&self, start) => position?,
+                };
+                let (commands, signal) = (shared.commands.clone(), shared.admission_signal.clone());
+                services.spawn(discovery::subscribe(worker(), commands, position, signal, wake.clone(), beats.clone()));
+            }
+            Scope::Update { update, .. } => {
+                services.spawn(discovery::poll_commands(worker(), shared.clone(), update));
+            }
+        }
         let clusters = self.clusters.keys().map(ClusterName::as_str).collect::<Vec<_>>().join(", ");
         tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "worker started");
-        let (worker, waker) = (|| self.clone(), shared.admission_signal.clone());
-        services.spawn(heartbeat::run(worker(), shared.slots.clone(), beats_tx));
-        services.spawn(discovery::subscribe(
-            worker(),
-            shared.commands.clone(),
-            position,
-            waker,
-            wake.clone(),
-            beats.clone(),
-        ));
+        services.spawn(heartbeat::run(worker(), scope.served_clusters(&self), shared.slots.clone(), beats_tx));
         // Keep a sender, so that the channel stays open while the drivers reach a safe point after the services end.
         services.spawn(discovery::poll_admissions(worker(), shared.clone(), wake.clone()));
         let ended = Drivers::new(self, shared).run(woken, &mut services, stop).await;

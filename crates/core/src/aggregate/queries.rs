@@ -7,7 +7,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult};
-use crate::update::state::OUTCOME_UNKNOWN;
+use crate::update::state::{OUTCOME_UNKNOWN, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -70,6 +70,25 @@ impl Update {
         let in_hand = self.state.in_hand.as_ref().filter(|current| current.step.out_of_service());
         self.awaited_restart().is_some()
             || in_hand.is_some_and(|current| !(current.has_a_task() && self.spec.operation.leaves_the_node_serving()))
+    }
+
+    /// Whether a worker has something to finish or undo for a node that is in service: a task or hook that is running,
+    /// a lowered priority, the fencing tag, `after_node` or a capacity reservation. What was prepared for the next node
+    /// counts only while the update is paused, because it is otherwise still needed.
+    pub fn has_pending_cleanup(&self) -> bool {
+        if self.state.end.is_some() {
+            return false;
+        }
+        if self.task_is_running() || self.running_hook().is_some() {
+            return true;
+        }
+        if let Some(current) = &self.state.in_hand {
+            return current.step >= Step::CaughtUp;
+        }
+        let is_paused = self.state.paused.is_some();
+        let cycle = self.hooks.cycle.as_ref().filter(|_| self.hooks().after_node.is_some());
+        cycle.is_some_and(|cycle| cycle.selected || is_paused)
+            || self.capacity.node.is_some() && (self.capacity.node_finished || is_paused)
     }
 
     /// Whether the current node has a `TaskStarted` without a `TaskEnded`.

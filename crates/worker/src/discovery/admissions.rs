@@ -43,7 +43,8 @@ pub(crate) async fn poll_admissions(
             checked_all_at = Some(now);
         }
         for (ahead, (update, cluster)) in queued.into_iter().enumerate() {
-            if ahead < worker.limits.fleet || checks_all && has_started_or_finished(&worker, update).await {
+            let is_due = ahead < worker.limits.fleet || checks_all && has_started_or_finished(&worker, update).await;
+            if is_due && shared.scope.includes(&worker, update, &cluster).await {
                 let _ = wake.send(WakeUp { update, cluster: Some(cluster) }).await;
             }
         }

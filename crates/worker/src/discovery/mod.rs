@@ -1,10 +1,11 @@
 //! Finds work for the worker. New commands come from a subscription to `$all` that starts at the checkpoint.
 //! Unfinished updates come from the admission streams of the configured clusters. Each command is processed before the
-//! checkpoint passes it.
+//! checkpoint passes it. A worker that is scoped to one update polls that update's stream instead of subscribing.
 
 mod admissions;
 mod checkpoint;
 mod commands;
+mod single_update;
 mod store_failure;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use crate::update::event::{Event, Kind};
 pub(super) use self::admissions::{admission_poll_interval, poll_admissions, release};
 pub(super) use self::checkpoint::start_position;
 pub use self::checkpoint::{StartPoint, checkpoint};
+pub(super) use self::single_update::poll_commands;
 pub(super) use self::store_failure::{GracePeriod, StoreFailure};
 
 /// The interval between polls of the admission streams. Each poll costs one small read per cluster.

@@ -123,6 +123,8 @@ impl Driver {
             self.drain_observations();
             let after = self.advance().await;
             match after {
+                // Release the cluster of a finished update even when stopping, because no other worker may be running.
+                NextIteration::Again if self.aggregate.state().end.is_some() => continue,
                 NextIteration::Again => {}
                 NextIteration::Exit => return,
                 NextIteration::Sleep(delay) => self.sleep(delay).await,

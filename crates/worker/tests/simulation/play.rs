@@ -349,6 +349,9 @@ impl Play {
     }
 
     fn spawn(&self, i: usize, life: u32) -> Running {
+        // Each `apply` has a new worker name, whereas a restarted service keeps its name.
+        let is_scoped = i < self.scenario.scoped_workers;
+        let name = if is_scoped { format!("w{}-apply-{life}", i + 1) } else { format!("w{}", i + 1) };
         let life = WorkerProcess::new(self.scenario.seed, i, life);
         let now = self.shared.cluster.with(|w| w.now());
         let node = self.node_under(i);
@@ -383,7 +386,7 @@ impl Play {
             fleet: ports.clone(),
         };
         let worker = Worker {
-            writer: Writer { worker: WorkerName::from(format!("w{}", i + 1).as_str()), incarnation: life.incarnation },
+            writer: Writer { worker: WorkerName(name), incarnation: life.incarnation },
             clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
             log: ports.clone(),
             clock: Arc::new(SteppedClock {
@@ -393,7 +396,11 @@ impl Play {
             limits: Limits::default(),
         };
         let (stop, stopped) = watch::channel(Stop::No);
-        let task = tokio::spawn(worker.run_with(ports, StartPoint::CheckpointOrBeginning, stopped));
+        let task = if is_scoped {
+            tokio::spawn(worker.run_update(ports, "prod".into(), UpdateId(self.update), stopped))
+        } else {
+            tokio::spawn(worker.run_with(ports, StartPoint::CheckpointOrBeginning, stopped))
+        };
         Running { life, task, _stop: stop }
     }
 

@@ -224,6 +224,8 @@ pub struct Scenario {
     pub workers: usize,
     /// The delay before each worker starts.
     pub worker_starts: Vec<Duration>,
+    /// How many of the workers are scoped to the scenario's update, like the worker of `apply`.
+    pub scoped_workers: usize,
     /// A worker that runs on the machine of a node, and that node.
     pub on_a_node: Option<(usize, usize)>,
     /// Whether the worker asks the nodes how many voters there are.
@@ -295,6 +297,7 @@ impl Scenario {
             store_elsewhere: false,
             workers: 1,
             worker_starts: vec![Duration::ZERO],
+            scoped_workers: 0,
             on_a_node: None,
             ask_voters: false,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
@@ -366,6 +369,7 @@ impl Scenario {
         rare::draw_rarest(&mut s);
         hold_capacity(&mut s);
         maintenance::draw(&mut s);
+        scope_workers(&mut s);
         s
     }
 }
@@ -386,6 +390,17 @@ fn hold_capacity(s: &mut Scenario) {
         }
     }
     s.acts.sort_by_key(|(at, _)| *at);
+}
+
+/// In some seeds, scopes some or all workers to the update. `ESDB_ROLLOUT_SCOPED` does so in every seed that allows it.
+/// Seeds with a second update are excluded, because the checker expects any live worker to take over any update.
+fn scope_workers(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "scope");
+    let acts = s.acts.iter().map(|(_, act)| act).chain(s.cued.iter().map(|(.., act)| act));
+    let requests = acts.filter(|act| matches!(act, Act::Command(Command::Supersede | Command::Rival))).count();
+    if (r.percent(20) || std::env::var_os("ESDB_ROLLOUT_SCOPED").is_some()) && requests == 0 {
+        s.scoped_workers = 1 + r.below(s.workers as u64) as usize;
+    }
 }
 
 fn request(r: &mut Random) -> serde_json::Value {

@@ -71,6 +71,8 @@ struct Setup {
     hooks: bool,
     probe: bool,
     capacity: bool,
+    /// Whether the worker is scoped to the update, as in `apply`.
+    scoped: bool,
 }
 
 /// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
@@ -100,8 +102,16 @@ fn setups() -> Vec<Setup> {
     for operation in [Resize, Restart, Reboot, Scavenge, Inspect, Upgrade, Patch] {
         // Capacity reservation applies only to operations that stop instances.
         let combinations = if matches!(operation, Resize | Restart) { 8 } else { 4 };
-        let setup = |bits: u8| Setup { operation, hooks: bits & 1 != 0, probe: bits & 2 != 0, capacity: bits & 4 != 0 };
+        let setup = |bits: u8| Setup {
+            operation,
+            hooks: bits & 1 != 0,
+            probe: bits & 2 != 0,
+            capacity: bits & 4 != 0,
+            scoped: false,
+        };
         all.extend((0..combinations).map(setup));
+        // The scope does not affect how the options work, so one setup with all of them is enough.
+        all.push(Setup { scoped: true, ..setup(combinations - 1) });
     }
     all
 }
@@ -109,8 +119,8 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity } = self.setup;
-        let options = [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity")];
+        let Setup { operation, hooks, probe, capacity, scoped } = self.setup;
+        let options = [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity"), (scoped, "+scoped")];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
@@ -141,6 +151,7 @@ impl Case {
         if self.setup.probe {
             add_option(&mut s, "WithProbe");
         }
+        s.scoped_workers = usize::from(self.setup.scoped);
         if self.setup.hooks {
             s.hooks = Hooks::ALL;
         }

@@ -1,0 +1,29 @@
+//! Finds the commands of a single update by polling its stream, for a worker that is scoped to that update.
+
+use std::time::Duration;
+
+use super::commands::PendingCommand;
+use crate::domain::ids::UpdateId;
+use crate::{Shared, Worker, WorkerError};
+
+/// The interval between reads of the stream's last event.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Processes the update's request and later commands, exactly as the subscription to `$all` would. Never returns.
+pub(crate) async fn poll_commands(worker: Worker, shared: Shared, update: UpdateId) -> Result<(), WorkerError> {
+    let mut processed = None;
+    loop {
+        match worker.log.read_last(&update.stream()).await {
+            Ok(Some(last)) if Some(last.revision) > processed => {
+                let mut pending = PendingCommand::new(update, last.revision, shared.commands.clone());
+                pending.settle(&worker, false).await;
+                processed = pending.seen;
+                // The request may have just been admitted.
+                shared.admission_signal.notify_one();
+            }
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%update, %error, "cannot read the update's last event"),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
