@@ -155,6 +155,7 @@
         UpdateRejected: obj({ reasons: list(reason) }),
         UpdatePlanned: obj({
             hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
+            licensed: def(list(str)),
             voters: u32, order: list(name), digest: str, checks: list(obj({
                 code: str, found: str, outcome: opt(one("passed", "failed", "unknown")), severity: opt(one("refuse", "warn", "info")),
                 node: opt(str), wanted: opt(str), remedy: opt(str), waivedBy: opt(str), why: opt(str), until: opt(time)
@@ -195,7 +196,8 @@
         CaughtUp: node({
             instanceIdOfProcess: uuid, state: process, epoch: i32, delaySeconds: num, indexDelaySeconds: num,
             samples: list(obj({ ageSeconds: num, delaySeconds: num, indexDelaySeconds: num, writer: i64 })),
-            dataKept: obj({ kept: one("yes", "no", "unknown"), how: str })
+            dataKept: obj({ kept: one("yes", "no", "unknown"), how: str }),
+            license: def(one("valid", "invalid", "unknown")), licenseError: opt(str)
         }),
         ForeignChangeSeen: node({ what: str, found: str, expected: str }),
         PriorityRestorationRequested: node({ priority: i32 }), PriorityRestored: node({ priority: i32, by: one("call", "restart") }),
@@ -569,7 +571,11 @@
             legal(h.fenced && !outOfService(h.step)); h.fenced = false; go(h, has(h.marks, "caught up") ? CAUGHT_UP : SELECTED, false, at);
         },
         NodeRejoined: function (s, h, b, at) { legal(h.step === STARTED || h.step === REJOINED); go(h, REJOINED, false, at); },
-        CaughtUp: function (s, h, b, at) { legal(h.step === REJOINED); go(h, CAUGHT_UP, false, at); },
+        CaughtUp: function (s, h, b, at) {
+            legal(h.step === REJOINED);
+            if (b.license && b.license !== "valid") { warn(s, "serverLicense", b.node); }
+            go(h, CAUGHT_UP, false, at);
+        },
         ForeignChangeSeen: function (s, h, b, at) {
             if (b.what === "instanceStopped" && (h.step === STARTED || h.step === REJOINED)) { go(h, STOPPED, false, at); }
             if (b.what === "stopNotDone" && (h.step === STOPPING || h.step === STARTED)) {
@@ -629,6 +635,7 @@
         if (type === "ForeignChangeSeen" && !s.inHand) {
             legal(member(s, body.node));
             if (["serverVersion", "serverUpgraded", "priorityLost", "projectionsStopped"].indexOf(body.what) >= 0) { cameBackWith(s, body); return; }
+            if (body.what === "serverLicense") { s.foreign = { node: body.node, what: body.what, found: body.found }; return; }
             if (body.what === "instanceType") { s.types[body.node] = take(s, body.found); }
             changedByOthers(s, body);
             return;

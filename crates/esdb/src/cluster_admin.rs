@@ -9,7 +9,7 @@ use reqwest::{Method, StatusCode};
 use super::admin::{HttpAdmin, refused_with, unreadable};
 use super::unary::{Empty, SetNodePriorityReq};
 use super::{gossip, projections};
-use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
+use esdb_rollout_core::domain::cluster::{ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::scavenge::{Scavenge, Scavenged};
@@ -88,7 +88,23 @@ impl ClusterAdmin for HttpAdmin {
     }
 
     async fn disk(&self, node: &Address) -> Result<Option<Disk>, NodeError> {
-        self.statistics(node, gossip::parse_disk).await
+        let disk = self.statistics(node, gossip::parse_disk).await?;
+        if disk.as_ref().is_none_or(|disk| disk.mount != "/") {
+            return Ok(disk);
+        }
+        // Trusting a server that always reports `/` would make an upgrade to it look like a lost volume.
+        let version = gossip::parse_version(&self.get_authenticated(node, "/info").await?);
+        Ok(disk.filter(|_| !version.is_some_and(ServerVersion::always_reports_root_disk)))
+    }
+
+    async fn has_license(&self, node: &Address) -> Result<bool, NodeError> {
+        // The body is not read. If the vendor's license server is unreachable, a node grants itself a temporary
+        // license that has `isValid: false` but enables every feature.
+        match self.get_authenticated(node, "/license").await {
+            Ok(_) => Ok(true),
+            Err(NodeError::Status { status: 404, .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     async fn usage(&self, node: &Address) -> Result<Option<Usage>, NodeError> {

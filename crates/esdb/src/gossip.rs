@@ -7,7 +7,7 @@ use prost::Message;
 use serde::Deserialize;
 use uuid::Uuid;
 
-use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
+use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::{Address, ProcessId};
 use esdb_rollout_core::domain::usage::Usage;
@@ -231,9 +231,21 @@ pub(super) fn parse_process_start(json: &[u8]) -> Option<jiff::Timestamp> {
 /// The database disk from the response to `GET /stats`. `None` if it is absent or the server could not determine it.
 pub(super) fn parse_disk(json: &[u8]) -> Option<Disk> {
     let response: serde_json::Value = serde_json::from_slice(json).ok()?;
-    let (mount, disk) = response.pointer("/sys/drive")?.as_object()?.iter().next()?;
+    // The server splits the mount point at its hyphens: `/mnt/esdb-data` becomes `{"/mnt/esdb": {"data": {…}}}`.
+    let (mut disk, mut parts) = (response.pointer("/sys/drive")?, Vec::new());
+    while !disk["totalBytes"].is_u64() {
+        let (part, nested) = disk.as_object()?.iter().next()?;
+        parts.push(part.as_str());
+        disk = nested;
+    }
     let bytes = |key: &str| disk.get(key)?.as_u64();
-    Disk::new(mount.as_str(), bytes("totalBytes")?, bytes("availableBytes")?)
+    Disk::new(parts.join("-"), bytes("totalBytes")?, bytes("availableBytes")?)
+}
+
+/// The server version from the response to `GET /info`, if present.
+pub(super) fn parse_version(json: &[u8]) -> Option<ServerVersion> {
+    let response: serde_json::Value = serde_json::from_slice(json).ok()?;
+    ServerVersion::parse(response.get("esVersion")?.as_str()?)
 }
 
 /// The load and memory usage from the response to `GET /stats`, if present. The CPU percentage that some versions

@@ -197,6 +197,9 @@ impl ClusterAdmin for Tapped<dyn ClusterAdmin> {
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.disk(n)).await
     }
+    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+        self.intercept(Kind::Node, &n.host, self.inner.has_license(n)).await
+    }
     async fn usage(&self, n: &Address) -> Result<Option<Usage>, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.usage(n)).await
     }

@@ -18,6 +18,7 @@ pub mod overview;
 pub mod plan;
 pub mod progress;
 pub mod projected;
+mod server_versions;
 pub mod task_failure;
 #[cfg(test)]
 mod test_history;

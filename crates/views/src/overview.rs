@@ -11,6 +11,7 @@ use serde::{Serialize, Serializer};
 use super::old_streams::{estimate_by_text, lacks_added_fields};
 use super::operation::{options, possibly_changed, rollback_limits, with_arguments};
 use super::progress::Progress;
+use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
 use super::{events, plain, short_seconds};
 use crate::aggregate::{History, Operation, Spec, Warning};
@@ -91,6 +92,9 @@ pub struct Overview {
     /// The estimated seconds left, based on the finished nodes or on past updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<f64>,
+    /// The last recorded server version of each member. Empty before the plan, and without the update's history.
+    #[serde(skip_serializing_if = "ServerVersions::is_empty")]
+    server_versions: ServerVersions,
     #[serde(skip)]
     all_running: bool,
     #[serde(skip)]
@@ -164,6 +168,7 @@ impl Overview {
             writes_warning: None,
             unmeasured_seconds: None,
             seconds_left: seconds_left(&progress, state, estimate),
+            server_versions: ServerVersions::default(),
             all_running: progress.not_running.is_empty(),
             possibly_changed: Vec::new(),
             rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
@@ -182,6 +187,7 @@ impl Overview {
             *changed = update.changed_nodes().cloned().collect();
             overview.possibly_changed = possibly_changed(update);
         }
+        overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
         overview.task_failure = TaskFailure::of(update);
         overview.warnings = update.warnings().to_vec();
         overview.unmeasured_seconds =
@@ -293,7 +299,8 @@ impl fmt::Display for Overview {
         }
         let options = self.spec.as_ref().map(options).unwrap_or_default();
         let options = if options.is_empty() { String::new() } else { format!("\noptions: {}", options.join(", ")) };
-        self.write(f, &(self.headline() + &options))?;
+        let versions = self.server_versions.line().map(|line| format!("\n{line}")).unwrap_or_default();
+        self.write(f, &(self.headline() + &options + &versions))?;
         let warnings = self.warnings.iter().map(|warning| format!("WARNING: {}: {}", warning.code, warning.message));
         let mut lines = self.not_undone_in_words().into_iter().chain(warnings).chain(self.writes_in_words());
         lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))

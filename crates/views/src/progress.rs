@@ -25,10 +25,10 @@ pub use super::overview::{Overview, Rollback};
 /// The phase of a node whose update was abandoned, when the operation has nothing to roll back.
 pub const NOT_COMPLETED: &str = "not completed";
 
-/// The phase of an unselected node for which `before_node` has started and has not been undone.
+/// The phase of a node that is not the current node, and whose `before_node` hook has started and has not been undone.
 pub const HOOKS_RAN: &str = "before_node started";
 
-/// The phase of an unselected node whose `before_node` has been undone by a successful `after_node`.
+/// The phase of a node that is not the current node, and whose `before_node` hook was undone by its `after_node` hook.
 pub const HOOKS_UNDONE: &str = "before_node undone";
 
 /// The phase of a node that has no result and whose task has an unknown outcome.
@@ -151,8 +151,8 @@ pub struct Progress {
     pub nodes: Vec<NodeProgress>,
     /// The number of leader elections that the update has caused.
     pub elections: u32,
-    /// Nodes that are not running: those listed in the final event or, before that, the current node from its stop
-    /// until it responds again.
+    /// The nodes that are not running. After the update has ended, they are those listed in its final event. While it
+    /// runs, the current node is listed from its stop until it responds again.
     pub not_running: Vec<NodeName>,
     /// The waivers in effect. Empty once the update has ended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -405,16 +405,16 @@ fn types(from: &InstanceType, to: &InstanceType) -> String {
     if from == to { from.to_string() } else { format!("{from} → {to}") }
 }
 
-/// The node that is down: the current node from its stop until it responds to the worker or to other nodes, or else a
-/// node that was last reported as stopped externally.
+/// The node that is down, if any. The current node counts as down from its stop until it responds to the worker or to
+/// other nodes. If the current node is up, returns a node that was last reported as stopped outside the update.
 fn down(state: &State, history: &History) -> Option<NodeName> {
     let is_down = Condition::of(state, history) == Some(Condition::Down);
-    let ours = state.in_hand.as_ref().filter(|_| is_down).map(|h| h.node.clone());
-    ours.or_else(|| state.delayed.as_ref().filter(|d| d.reason == OTHER_OFF)?.node.clone())
+    let current = state.in_hand.as_ref().filter(|_| is_down).map(|h| h.node.clone());
+    current.or_else(|| state.delayed.as_ref().filter(|d| d.reason == OTHER_OFF)?.node.clone())
 }
 
 /// The phase of the current node.
-fn doing(current: &InHand, state: &State, history: &History) -> String {
+fn current_phase(current: &InHand, state: &State, history: &History) -> String {
     let task = history.update().spec().operation.task_name();
     let phase = match Condition::of(state, history) {
         Some(Condition::Unreachable) => "unreachable",
@@ -448,7 +448,7 @@ fn node(
     let is_abandoned = result == NodeResult::RolledBack && !is_reversible(state);
     let unfinished = update.last_run(name).map(|run| run.outcome).filter(|_| result == NodeResult::Pending);
     let phase = match current {
-        Some(current) => doing(current, state, history),
+        Some(current) => current_phase(current, state, history),
         None if is_abandoned => NOT_COMPLETED.to_owned(),
         None if unfinished == Some(Outcome::Unknown) => TASK_UNKNOWN.to_owned(),
         None if unfinished == Some(Outcome::Suspended) => TASK_STOPPED.to_owned(),
@@ -456,7 +456,7 @@ fn node(
         None if result == NodeResult::Pending && update.before_node_ran(name) => HOOKS_RAN.to_owned(),
         None => result.to_string(),
     };
-    // A failure records no durations, so any recorded ones belong to an earlier update of the node.
+    // `NodeFailed` records no durations. If a failed node has any, they are from an earlier, successful pass.
     let recorded = state.phases.get(name).filter(|_| result != NodeResult::Failed);
     let seconds = match (current, recorded) {
         (Some(current), _) => phases_so_far(current, now),
@@ -525,8 +525,8 @@ impl Progress {
     pub(super) fn write(&self, f: &mut fmt::Formatter<'_>, headline: &str) -> fmt::Result {
         writeln!(f, "update {}", self.update)?;
         writeln!(f, "{headline}")?;
-        let asked = [("by", &self.by), ("why", &self.why)];
-        for (name, text) in asked.into_iter().filter_map(|(n, t)| t.as_ref().map(|t| (n, t))) {
+        let fields = [("by", &self.by), ("why", &self.why)];
+        for (name, text) in fields.into_iter().filter_map(|(n, t)| t.as_ref().map(|t| (n, t))) {
             writeln!(f, "{name}: {}", plain(text))?;
         }
         match (self.silence(), &self.worker) {
@@ -660,9 +660,9 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         assert_eq!((progress.silence(), progress.trouble()), (None, None), "it is about to be started");
         progress.worker_silent_seconds = Some(31.0);
         let shown = progress.to_string();
-        let says =
+        let expected =
             "NO HEARTBEAT: worker w1 has sent no heartbeat for 31s; NOT RUNNING as last recorded: esdb-2; restart it";
-        assert!(shown.contains(says) && !shown.contains("worker: w1"), "{shown}");
+        assert!(shown.contains(expected) && !shown.contains("worker: w1"), "{shown}");
         assert!(shown.contains("waiting: stopAwaited"), "{shown}");
         assert_eq!(progress.trouble(), progress.silence());
     }

@@ -112,8 +112,8 @@ fn join(parts: impl IntoIterator<Item = String>) -> String {
 }
 
 /// Formats an optional value, or returns an empty string.
-fn optional<T>(of: &Option<T>, tell: impl Fn(&T) -> String) -> String {
-    of.as_ref().map(tell).unwrap_or_default()
+fn optional<T>(of: &Option<T>, describe: impl Fn(&T) -> String) -> String {
+    of.as_ref().map(describe).unwrap_or_default()
 }
 
 /// The outcome of a task, and its last line of output.
@@ -158,7 +158,7 @@ fn rebooted(e: &InstanceRebooted, ec2_message: Option<&str>) -> String {
     let outcome = optional(&e.code, |code| match code.as_str() {
         NODE_ANSWERS => "not rebooted: the node is responding again".to_owned(),
         NOT_RUNNING => "not rebooted: the instance is not running".to_owned(),
-        code => format!("refused: {}", ec2_error(code, ec2_message)),
+        code => format!("rejected by EC2: {}", ec2_error(code, ec2_message)),
     });
     join([e.instance.to_string(), outcome])
 }

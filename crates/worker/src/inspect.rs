@@ -8,12 +8,13 @@ use super::store::{read_all, read_update};
 use super::survey::SurveyRequest;
 use crate::aggregate::{Entry, Operation};
 use crate::codec::Admissions;
-use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName, Revision};
+use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
-use crate::ports::EventLog;
+use crate::ports::{ClusterAdmin, EventLog};
 use crate::update::event::{NodeResult, UpdateRequested};
+use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::update::observed::{PastChange, Survey, SurveyedMember};
 use crate::update::plan::to_be_done;
 use crate::update::state::fold;
@@ -66,6 +67,14 @@ pub(super) async fn query_scavenges_and_history(
         Ok(past) => past,
         Err(_) => Err(format!("past updates could not be read within {} s", HISTORY_TIMEOUT.as_secs())),
     };
+}
+
+/// Queries whether a node has a valid license. `Err` describes why the query failed.
+pub(super) async fn has_license(admin: &dyn ClusterAdmin, node: &Address) -> Result<bool, String> {
+    match tokio::time::timeout(NODE_CALL_TIMEOUT, admin.has_license(node)).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no response within {} s", NODE_CALL_TIMEOUT.as_secs())),
+    }
 }
 
 /// The types that an instance may be started with, including its current type for a rollback. Empty if the request

@@ -16,6 +16,8 @@ pub const RESTART_NOT_SEEN: &str = "restartNotSeen";
 pub const INSTANCE_STOPPED: &str = "instanceStopped";
 /// The task of a node failed, or its outcome is unknown.
 pub const TASK_FAILED: &str = "taskFailed";
+/// A licensed node has caught up, but has not reported a valid license yet.
+pub(crate) const LICENSE_AWAITED: &str = "licenseAwaited";
 /// The worker's configuration lacks the command.
 pub const COMMAND_UNKNOWN: &str = "commandUnknown";
 /// A node does not respond. The node lifecycle uses the same code.

@@ -129,6 +129,11 @@ pub struct CommandJob {
 pub enum Query {
     Freeze,
     Reservations,
+    /// Whether the node has a valid license.
+    License {
+        node: NodeName,
+        address: Address,
+    },
     /// The node's running scavenge, and the result of the scavenge with this id.
     Scavenge {
         node: Address,

@@ -117,6 +117,29 @@ stored! {
         hooks: HookNames,
         /// The estimated time per node, from past updates, in seconds.
         seconds_per_node?: f64,
+        /// The nodes whose server license is checked after their update.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        licensed: Vec<NodeName>,
+    }
+
+    /// What a node reports about its server license.
+    #[non_exhaustive]
+    enum LicenseStatus {
+        /// The node has a valid license.
+        Valid,
+        /// The node reports no license.
+        Invalid,
+        /// The license could not be read.
+        Unknown,
+    }
+
+    /// Added to `CaughtUp` of a node that the plan lists as licensed.
+    #[non_exhaustive]
+    struct CheckedLicense {
+        /// The node's server license after its update. Present only if the plan lists the node as licensed.
+        license: LicenseStatus,
+        /// Why the license could not be read.
+        license_error?: String,
     }
 
     /// Added to `TaskStarted` of a command.
@@ -390,6 +413,7 @@ extensions! {
         ParkedWithout(UnresponsiveNodes): "UpdateParked" if "unresponsive",
         StartFailed(Ec2Explanation): "InstanceStartFailed" if "ec2Message",
         RebootRefused(Ec2Explanation): "InstanceRebooted" if "ec2Message",
+        CaughtUp(CheckedLicense): "CaughtUp" if "license",
         Probed(ProbeInterval): "WritesProbed" if "measuredFrom",
     }
     types {
@@ -463,6 +487,18 @@ impl Extension {
         match self {
             Self::DelayedWithout(nodes) | Self::ParkedWithout(nodes) => &nodes.unresponsive,
             _ => &[],
+        }
+    }
+}
+
+impl CheckedLicense {
+    /// Describes the problem with the license, or returns `None` if it is valid.
+    pub fn problem(&self) -> Option<String> {
+        let error = self.license_error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+        match self.license {
+            LicenseStatus::Valid => None,
+            LicenseStatus::Invalid => Some("the server has no valid license".to_owned()),
+            LicenseStatus::Unknown => Some(format!("the server's license could not be read{error}")),
         }
     }
 }

@@ -36,6 +36,8 @@ pub struct Update {
     capacity: fold::CapacityState,
     probe: fold::ProbeState,
     overrides: fold::Overrides,
+    license: fold::LicenseState,
+    versions: fold::ChangedVersions,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
 }
@@ -63,6 +65,8 @@ impl Update {
             self.task.evolve(folded);
             self.hooks.evolve(folded);
             self.overrides.evolve(folded, &self.state);
+            self.license.evolve(folded);
+            self.versions.evolve(folded);
             self.note_warning(folded);
         }
     }

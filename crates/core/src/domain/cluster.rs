@@ -1,8 +1,11 @@
 //! Gossip and replication data, as the nodes of a cluster report it.
 
+mod version;
+
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::version::ServerVersion;
 use super::ids::{Address, ProcessId};
 use super::stored::shown_as_stored;
 

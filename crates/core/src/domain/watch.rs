@@ -4,9 +4,12 @@
 //! A *refresh* is a new version of a node's own gossip entry, recognised by its timestamp. Memory is bounded, because
 //! only a fixed number of refreshes is kept per node.
 
+mod license;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use self::license::LicensePoll;
 use super::catch_up::{Delay, LeaderSamples};
 use super::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use super::disk::Disk;
@@ -131,6 +134,8 @@ pub struct NodeTrack {
     disks: VecDeque<(ProcessId, Disk)>,
     /// The database disk before the stop, according to the update's history.
     disk_before: Option<Disk>,
+    /// The latest query of the license.
+    license: Option<LicensePoll>,
     /// The error of the last poll, if it failed.
     pub silent_why: Option<String>,
     /// Whether the last poll failed with a TLS error.
@@ -182,6 +187,11 @@ impl NodeTrack {
     /// The database disk of the current process, if it has reported one.
     pub fn disk(&self) -> Option<&Disk> {
         self.disk_of(self.firsts.back()?.process)
+    }
+
+    /// The latest query of the node's license.
+    pub(crate) fn license(&self) -> Option<&LicensePoll> {
+        self.license.as_ref()
     }
 
     fn disk_of(&self, process: ProcessId) -> Option<&Disk> {
@@ -452,6 +462,14 @@ impl ClusterWatch {
         if let Some(track) = self.nodes.get_mut(name) {
             track.disk_before = disk;
         }
+    }
+
+    /// Records whether a node's current process has a valid license, or why the query failed.
+    pub fn absorb_license(&mut self, name: &NodeName, at: Moment, is_valid: Result<bool, String>) {
+        let Some(track) = self.nodes.get_mut(name) else { return };
+        let process = track.last_own().map(|own| own.process);
+        let first_at = track.license.as_ref().filter(|poll| poll.process == process).map_or(at, |poll| poll.first_at);
+        track.license = Some(LicensePoll { process, first_at, at, is_valid });
     }
 
     /// Records the replication subscriptions. The caller must pass only the leader's report.

@@ -102,6 +102,11 @@ pub trait ClusterAdmin: Send + Sync {
     async fn usage(&self, _node: &Address) -> Result<Option<Usage>, NodeError> {
         Ok(None)
     }
+    /// Whether the node has a valid license (`GET /license`). False while a starting node is still validating its
+    /// license, and by default. Needs credentials on a secure cluster.
+    async fn has_license(&self, _node: &Address) -> Result<bool, NodeError> {
+        Ok(false)
+    }
     /// Sets the node's priority in memory. Success does not prove that it took effect.
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError>;
     /// Requests that the node resign. Success does not prove that it did: a node that is not the leader accepts the

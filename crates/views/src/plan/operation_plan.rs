@@ -8,6 +8,7 @@ use super::{PlanView, Wording};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
 use crate::operation::{preposition, with_arguments};
 use crate::plain;
+use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
 use crate::update::state::FROZEN;
@@ -59,6 +60,7 @@ pub struct OperationPlan {
     spec: ResolvedSpec,
     hooks: HookNames,
     freeze: Option<PlannedFreeze>,
+    server_versions: ServerVersions,
 }
 
 impl OperationPlan {
@@ -73,7 +75,8 @@ impl OperationPlan {
     ) -> Self {
         let binding = freeze.as_ref().filter(|_| spec.spec().rolls_back.is_none());
         refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
-        Self { view: PlanView::of(request, found, refused), spec, hooks, freeze }
+        let server_versions = ServerVersions::of(found.plan.as_ref(), |_| None);
+        Self { view: PlanView::of(request, found, refused), spec, hooks, freeze, server_versions }
     }
 
     /// The verdict, the nodes and the checks.
@@ -89,7 +92,7 @@ impl OperationPlan {
         let wording = Wording {
             update: if operation.stops_the_instance() { self.view.update() } else { task },
             keeps_serving: self.spec.disruption() == Disruption::None,
-            details: self.details().iter().map(|line| plain(line)).collect(),
+            details: self.server_versions.line().into_iter().chain(self.details().map(|line| plain(&line))).collect(),
         };
         let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
         self.view.render(&wording, verbose) + capacity
@@ -151,6 +154,7 @@ impl Serialize for OperationPlan {
         json["strategy"] = self.spec.operation().strategy_name().into();
         json["spec"] = json!(self.spec.spec());
         json["nodeSteps"] = json!(self.node_steps());
+        json["serverVersions"] = json!(self.server_versions);
         json["hooks"] = json!(self.hooks);
         json["freeze"] = json!(self.freeze);
         json.serialize(serializer)

@@ -18,8 +18,8 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::HookEnded(e) => hook_ended(e),
         Extension::HookSkipped(e) => format!("WARNING: {} was skipped: {}", e.hook.key(), e.reason),
         Extension::HealthChanged(e) => {
-            let answer = if e.healthy { "healthy" } else { "UNHEALTHY" };
-            format!("{}: {answer}{}", hook(Hook::WhileOut, &e.command), because(&e.reason))
+            let health = if e.healthy { "healthy" } else { "UNHEALTHY" };
+            format!("{}: {health}{}", hook(Hook::WhileOut, &e.command), because(&e.reason))
         }
         Extension::RestartAwaited(_) => "still serving; waiting for the machine to restart".to_owned(),
         Extension::RestartSeen(_) => "restarted: a new process is responding".to_owned(),
@@ -62,6 +62,10 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
         (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
         (Event::InstanceStartFailed(e), Extension::StartFailed(why)) => start_failed(e, Some(&why.ec2_message)),
         (Event::InstanceRebooted(e), Extension::RebootRefused(why)) => rebooted(e, Some(&why.ec2_message)),
+        (_, Extension::CaughtUp(checked)) => {
+            let license = checked.problem().map_or("license valid".to_owned(), |problem| format!("WARNING: {problem}"));
+            join([released, license])
+        }
         (_, Extension::Parked(e)) => format!("at the {} gate: {released}", gate_name(e.gate)),
         (_, Extension::Probed(interval)) => {
             let seconds = interval.measured_until.duration_since(interval.measured_from).as_secs_f64();
@@ -111,8 +115,8 @@ fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
     join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
 }
 
-/// Whether this event is the exit of a command that declares a restart, with no restart left to wait for: the command
-/// signalled that none is needed, or the restart has already happened.
+/// Whether this event ends a command that declares a restart, and leaves no restart to wait for. Either the command
+/// signalled that no restart is needed, or the restart has already happened.
 pub(super) fn ended_without_pending_restart(recorded: &Recorded, history: &History) -> bool {
     let Some(Extension::TaskEnded(result)) = history.extension(recorded.revision) else { return false };
     let earlier = history.recorded().iter().rev().skip_while(|other| other.revision >= recorded.revision);

@@ -13,6 +13,7 @@ use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
+use crate::inspect::has_license;
 use crate::observer::{Cadence, Observer, PollResult};
 use crate::own_instance::is_own_instance;
 use crate::ports::{Clock, Fleet};
@@ -304,6 +305,12 @@ impl Observations {
         if !nodes.is_empty() && !self.watch.nodes().map(|(n, _)| n).eq(nodes.keys()) {
             let instances = found.members.values().map(|m| m.instance.id.clone()).collect();
             self.start_observers(nodes, instances, clock, handle);
+        }
+        if request.is_some_and(|(_, operation, _)| !operation.leaves_the_node_serving()) {
+            for (node, member) in &found.members {
+                let is_valid = has_license(&*handle.admin, &member.address).await;
+                self.watch.absorb_license(node, clock.now(), is_valid);
+            }
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));
         self.keep(found, clock.now());

@@ -11,6 +11,7 @@ use crate::aggregate::{CommandJob, CommandReport, Polls, Query, ScavengePoll};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
 use crate::freeze::frozen;
+use crate::inspect::has_license;
 use crate::perform::query_node;
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 use crate::update::react::left_to_do;
@@ -42,6 +43,11 @@ impl Driver {
                 self.signals.reservations.observe(started, self.now(), listed);
             }
             Query::Scavenge { node, id } => self.poll_scavenge(&node, id.as_deref()).await,
+            Query::License { node, address } => {
+                let is_valid = has_license(&*self.handle.admin, &address).await;
+                let now = self.now();
+                self.observations.watch.absorb_license(&node, now, is_valid);
+            }
             other => tracing::error!(query = ?other, "this worker does not support the query"),
         }
     }

@@ -9,6 +9,7 @@ mod gates;
 mod health;
 mod hooks;
 mod intent;
+mod license;
 mod operation;
 mod probe;
 mod reboot;

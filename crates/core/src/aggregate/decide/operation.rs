@@ -30,8 +30,9 @@ impl Deciding<'_> {
             Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
             Event::UpdatePlanned(plan) => {
                 let seconds_per_node = self.observed.survey.and_then(|survey| seconds_per_node(survey, &plan.order));
-                (hooks != Default::default() || seconds_per_node.is_some())
-                    .then(|| Extension::Planned(PlannedFields { hooks: hooks.clone(), seconds_per_node }))
+                let licensed = self.licensed_members(plan);
+                (hooks != Default::default() || seconds_per_node.is_some() || !licensed.is_empty())
+                    .then(|| Extension::Planned(PlannedFields { hooks: hooks.clone(), seconds_per_node, licensed }))
             }
             _ => None,
         };
@@ -54,7 +55,9 @@ impl Deciding<'_> {
                 Err(blocked) => return *blocked,
             };
             let is_end = entry.event().is_some_and(Event::ends_the_update);
+            let license_lost = self.license_lost(&entry);
             entries.push(entry);
+            entries.extend(license_lost);
             if is_end {
                 break;
             }
@@ -86,6 +89,7 @@ impl Deciding<'_> {
                 let explanation = reboot.code.as_ref().and_then(|code| self.ec2_explanation(&reboot.instance, code));
                 NewEntry::Released(Box::new(reboot.into()), explanation.map(Extension::RebootRefused))
             }
+            (Event::CaughtUp(caught_up), _) => self.with_license(caught_up)?,
             (Event::NodeUpdated(updated), Some(task)) => self.node_result(task, current, updated).into(),
             (event, Some(task)) => self.noting_unfinished_task(task, current, event).into(),
             (event, None) => event.into(),
@@ -166,11 +170,13 @@ impl Deciding<'_> {
             unknown => {
                 let why = unknown.and_then(|run| run.output.last()).map(|why| format!(" ({why})")).unwrap_or_default();
                 let found = format!("the outcome of {task} on {node} is unknown{why}");
-                return failed(found, format!("running, outcome of {task} unknown"));
+                return failed(found, format!("in service, but the outcome of {task} is unknown"));
             }
         };
         match failure {
-            Some(why) => failed(format!("{task} failed on {node} ({why})"), format!("running, {task} failed")),
+            Some(why) => {
+                failed(format!("{task} failed on {node} ({why})"), format!("in service, but {task} did not succeed"))
+            }
             None => updated.into(),
         }
     }

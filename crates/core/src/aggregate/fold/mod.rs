@@ -4,6 +4,7 @@ mod capacity;
 mod hooks;
 mod overrides;
 mod probe;
+mod server;
 mod task;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ pub(super) use capacity::*;
 pub(super) use hooks::*;
 pub(super) use overrides::*;
 pub(super) use probe::*;
+pub(super) use server::*;
 pub(super) use task::*;
 
 use super::Extension;

@@ -44,6 +44,7 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         ("UpdateParked", define::<UnresponsiveNodes>(g)),
         ("InstanceStartFailed", define::<Ec2Explanation>(g)),
         ("InstanceRebooted", define::<Ec2Explanation>(g)),
+        ("CaughtUp", define::<CheckedLicense>(g)),
         ("WritesProbed", define::<ProbeInterval>(g)),
     ];
     let types = [

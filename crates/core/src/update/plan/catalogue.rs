@@ -3,7 +3,7 @@
 use super::check::Applies::{Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, ShutsDown, Stops, Tasks};
 use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Survey};
 use super::check::{Check, Theme};
-use super::{account, automation, cluster, estimate, instance, instance_type, mapping, recovery, request};
+use super::{account, automation, cluster, estimate, instance, instance_type, mapping, recovery, request, server};
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
@@ -133,6 +133,17 @@ pub const CATALOGUE: &[Check] = &[
         "same server version",
         "the same server version on every node",
         "finish the server upgrade first, unless this update is part of it"]),
+    check(Theme::Cluster, "secondaryIndexes", Warn, W, Node(server::secondary_indexes), [
+        "no secondary indexes are rebuilt",
+        "no rebuild of secondary indexes; queries that use them get incomplete results meanwhile, and the update \
+         does not wait for the rebuild",
+        "if applications use these indexes, add `--gates eachNode` and approve each node after the previous one has \
+         finished indexing; leave a quarter of the memory free for indexing"]).only(Tasks),
+    check(Theme::Cluster, "kontrolPlane", Info, 0, Node(server::kontrol_plane), [
+        "no Kontrol Plane",
+        "a leader that the nodes elect themselves",
+        "if the Kontrol Plane is enabled (it is off by default), add `--gates eachNode` and check its quorum before \
+         you approve each node"]),
     check(Theme::Cluster, "scavengeRunning", Warn, W, Node(cluster::scavenge_running), [
         "no scavenge in progress",
         "no scavenge in progress; a restart would interrupt it, and a scavenge on another node would overlap with \
@@ -145,8 +156,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, "diskUnknown", Info, 0, Node(cluster::disk_unknown), [
         "database disks are known",
         "disk statistics from every node, to detect a volume that is missing after the start",
-        "allow the worker's database user to read GET /stats; otherwise a missing volume may go undetected if the \
-         database is small"]).only(Stops),
+        "allow the worker's database user to read GET /stats, and upgrade servers 24.10.0 and 24.10.1, which report \
+         the wrong disk; otherwise a missing volume may go undetected if the database is small"]).only(Stops),
     check(Theme::Cluster, "restartPolicy", Info, 0, Cluster(cluster::restart_policy), [
         "nodes restart after any exit",
         "a supervisor that restarts the server process after any exit",
@@ -332,6 +343,11 @@ pub const CATALOGUE: &[Check] = &[
         "memory does not shrink",
         "at least as much memory as the current type",
         "make sure that the server's caches and index fit in memory"]),
+    check(Theme::Type, "licensedMachineChanges", Warn, W, Changed(server::licensed_machine_changes), [
+        "licensed machines keep their size",
+        "the same vCPUs and memory on every node that has a server license",
+        "confirm with the vendor that the license allows another machine of this size for each node; without a \
+         valid license, a node may shut down or deny clients access"]),
     // The account.
     check(Theme::Account, "ec2Denied", Refuse, A, Survey, [
         "permission to describe instances and types",

@@ -19,6 +19,7 @@ mod recovery;
 mod remedy;
 mod request;
 pub(crate) mod resolved;
+mod server;
 mod waiver;
 
 pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan};

@@ -6,7 +6,7 @@ use super::super::limits::SETTLE_AFTER;
 use super::super::observed::InstanceSeen;
 use super::super::state::{
     FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange,
-    INSTANCE_NOT_THE_NODES, OTHER_OFF, SERVER_VERSION, STOP_NOT_DONE, State, TURNED_BACK,
+    INSTANCE_NOT_THE_NODES, OTHER_OFF, SERVER_LICENSE, SERVER_VERSION, STOP_NOT_DONE, State, TURNED_BACK,
 };
 use super::{Next, UpdateContext};
 use crate::domain::ec2::attributed;
@@ -71,6 +71,9 @@ impl<'a> UpdateContext<'a> {
             ),
             (FOREIGN_STOP, None) => "; it is running again".to_owned(),
             (FOREIGN_START, _) => "; if a schedule or a script did that, disable it before you resume".to_owned(),
+            (SERVER_LICENSE, _) => {
+                "; check its log, and correct the license before you resume; or roll back a resize".to_owned()
+            }
             (SERVER_VERSION, _) => {
                 let had = member.and_then(|m| m.version.as_deref()).unwrap_or("an older version");
                 return format!(

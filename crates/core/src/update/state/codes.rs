@@ -50,6 +50,8 @@ pub const OTHER_OFF: &str = "otherInstanceOff";
 pub const SERVER_VERSION: &str = "serverVersion";
 /// `ForeignChangeSeen::what`: the node rejoined with a different server version, as expected. The update continues.
 pub const SERVER_UPGRADED: &str = "serverUpgraded";
+/// `ForeignChangeSeen::what` and warning code: a licensed node rejoined without a valid license. The update pauses.
+pub(crate) const SERVER_LICENSE: &str = "serverLicense";
 /// `ForeignChangeSeen::what`: projections that ran before the leader change have stopped. The update continues.
 pub const PROJECTIONS_STOPPED: &str = "projectionsStopped";
 /// `ForeignChangeSeen::what`: the restart reset a priority that was set at run time. The update continues.

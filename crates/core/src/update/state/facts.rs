@@ -3,7 +3,7 @@
 use super::super::event::*;
 use super::{
     AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, Recorded,
-    SERVER_VERSION, State, Step, WINDOW_CLOSED, side_effect,
+    SERVER_LICENSE, SERVER_VERSION, State, Step, WINDOW_CLOSED, side_effect,
 };
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
@@ -128,6 +128,10 @@ impl State {
                 // still reported.
                 self.foreign = Some(ForeignChange::of(e));
             }
+            return Ok(());
+        }
+        if e.what == SERVER_LICENSE {
+            self.foreign = Some(ForeignChange::of(e));
             return Ok(());
         }
         if e.what == FOREIGN_TYPE {

@@ -1,0 +1,74 @@
+//! Checks that a node which had a license still has one after its update.
+//!
+//! The result is a field of `CaughtUp`, and a lost license is a `ForeignChangeSeen`, which pauses the update. No event
+//! type is added, so an older worker can still read a resize.
+
+use std::time::Duration;
+
+use super::Deciding;
+use crate::aggregate::codes::LICENSE_AWAITED;
+use crate::aggregate::{CheckedLicense, Decision, Extension, LicenseStatus, NewEntry, Query};
+use crate::domain::ids::NodeName;
+use crate::update::event::{CaughtUp, Event, ForeignChangeSeen, UpdatePlanned};
+use crate::update::state::SERVER_LICENSE;
+
+/// How long a node may take to report a valid license. A starting server reports none until the vendor's license
+/// server has responded, or until that request has timed out after 100 s.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The interval between queries. An older result is not used.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Deciding<'_> {
+    /// The members whose license is checked after their update. In a licensed cluster, this includes a member whose
+    /// license could not be read.
+    pub(super) fn licensed_members(&self, plan: &UpdatePlanned) -> Vec<NodeName> {
+        let result = |node: &NodeName| Some(&self.observed.watch.node(node)?.license()?.is_valid);
+        let nodes = || plan.members.iter().map(|member| &member.node);
+        let is_licensed = nodes().any(|node| result(node) == Some(&Ok(true)));
+        nodes().filter(|node| is_licensed && result(node) != Some(&Ok(false))).cloned().collect()
+    }
+
+    /// Adds the node's license to `CaughtUp`. `Err`: the query or the wait that must come first.
+    pub(super) fn with_license(&self, caught_up: CaughtUp) -> Result<NewEntry, Box<Decision>> {
+        let node = &caught_up.node;
+        let Some(member) = self.state.member(node).filter(|_| self.update.license.licensed.contains(node)) else {
+            return Ok(Event::from(caught_up).into());
+        };
+        let poll = self.observed.watch.node(node).and_then(|track| track.license()).filter(|poll| {
+            poll.process == Some(caught_up.instance_id_of_process) && self.now.since(poll.at) < POLL_INTERVAL
+        });
+        let Some(poll) = poll else {
+            let query = Query::License { node: node.clone(), address: member.address.clone() };
+            return Err(Box::new(Decision::Observe(query)));
+        };
+        let license = match poll.is_valid {
+            Ok(true) => LicenseStatus::Valid,
+            _ if poll.at.since(poll.first_at) < VALIDATION_TIMEOUT => {
+                let detail =
+                    format!("{node} has caught up; waiting up to two minutes for it to report a valid license");
+                return Err(Box::new(self.delay(Some(node), LICENSE_AWAITED, detail)));
+            }
+            Ok(false) => LicenseStatus::Invalid,
+            Err(_) => LicenseStatus::Unknown,
+        };
+        let checked = CheckedLicense { license, license_error: poll.is_valid.clone().err() };
+        Ok(NewEntry::extended(caught_up, Extension::CaughtUp(checked)))
+    }
+
+    /// The event that follows `entry` if it finishes a node without a valid license. It pauses the update, because the
+    /// next node would probably lose its license too. A rollback is not paused.
+    pub(super) fn license_lost(&self, entry: &NewEntry) -> Option<NewEntry> {
+        let Some(Event::NodeUpdated(updated)) = entry.event() else { return None };
+        let problem = self.update.license.current.as_ref()?.problem().filter(|_| !self.state.goes_back())?;
+        let lost = ForeignChangeSeen {
+            node: updated.node.clone(),
+            attempt: updated.attempt,
+            what: SERVER_LICENSE.into(),
+            found: problem,
+            expected: "a valid license".into(),
+            observed: vec![],
+        };
+        Some(Event::from(lost).into())
+    }
+}

@@ -1,0 +1,54 @@
+//! What the stream records about the nodes' servers: their licenses and their versions.
+
+use std::collections::BTreeMap;
+
+use super::Folded;
+use crate::aggregate::{CheckedLicense, Extension, Update};
+use crate::domain::ids::NodeName;
+use crate::update::event::{Event, NodeRolledBack, NodeUpdated};
+use crate::update::state::{SERVER_UPGRADED, SERVER_VERSION};
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct LicenseState {
+    /// The nodes whose license is checked after their update.
+    pub licensed: Vec<NodeName>,
+    /// The license of the node that caught up last, if it was checked.
+    pub current: Option<CheckedLicense>,
+}
+
+impl LicenseState {
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        match (folded.event, folded.extension) {
+            (_, Some(Extension::Planned(planned))) => self.licensed.clone_from(&planned.licensed),
+            (_, Some(Extension::CaughtUp(checked))) => self.current = Some(checked.clone()),
+            (Some(Event::NodeSelected(_) | Event::CaughtUp(_)), _) => self.current = None,
+            _ => {}
+        }
+    }
+}
+
+/// The server version of each node that has rejoined with another version than the plan records.
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct ChangedVersions(BTreeMap<NodeName, String>);
+
+impl Update {
+    /// The server version with which a node last rejoined, if it differs from the version in the plan.
+    pub fn changed_version(&self, node: &NodeName) -> Option<&str> {
+        self.versions.0.get(node).map(String::as_str)
+    }
+}
+
+impl ChangedVersions {
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        match folded.event {
+            // If the version still differs from the plan, a `ForeignChangeSeen` follows in the same append.
+            Some(Event::NodeUpdated(NodeUpdated { node, .. }) | Event::NodeRolledBack(NodeRolledBack { node, .. })) => {
+                self.0.remove(node);
+            }
+            Some(Event::ForeignChangeSeen(e)) if [SERVER_UPGRADED, SERVER_VERSION].contains(&e.what.as_str()) => {
+                self.0.insert(e.node.clone(), e.found.clone());
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Server versions, and the behaviour that depends on them.
+
+/// The release that a server runs: the first three numbers of its version. Builds append other text, as in
+/// `23.10.5.0` and `26.1.0-prerelease`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServerVersion {
+    /// The release line, such as 24.10.
+    line: (u32, u32),
+    patch: Option<u32>,
+}
+
+/// The release lines against which this program has been run.
+const TESTED_LINES: [(u32, u32); 3] = [(23, 10), (24, 10), (26, 0)];
+
+impl ServerVersion {
+    /// Parses a version such as `26.0.3`, or a release line such as `26.0`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split(['.', '-', '+']).map_while(|part| part.parse().ok());
+        Some(Self { line: (numbers.next()?, numbers.next()?), patch: numbers.next() })
+    }
+
+    /// Whether this program has updated real servers of this release line.
+    pub fn is_tested(self) -> bool {
+        TESTED_LINES.contains(&self.line)
+    }
+
+    /// Whether `/stats` describes the root disk, wherever the database is. This is a bug of 24.10.0 and 24.10.1.
+    pub fn always_reports_root_disk(self) -> bool {
+        self.line == (24, 10) && matches!(self.patch, Some(0 | 1))
+    }
+
+    /// Whether the server can have a license key.
+    pub(crate) fn supports_licenses(self) -> bool {
+        self.line >= (24, 10)
+    }
+
+    /// Whether the server can leave leader elections to the Kontrol Plane.
+    pub(crate) fn supports_kontrol_plane(self) -> bool {
+        self.line >= (26, 2)
+    }
+
+    /// Whether an upgrade to `target` builds secondary indexes. Servers have them from 25.1, and a new release line
+    /// may change their format.
+    pub(crate) fn upgrade_builds_secondary_indexes(self, target: Self) -> bool {
+        target.line >= (25, 1) && target.line > self.line
+    }
+}

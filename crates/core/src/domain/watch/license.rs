@@ -1,0 +1,17 @@
+//! What a node reports about its license (`GET /license`).
+
+use crate::domain::ids::ProcessId;
+use crate::domain::time::Moment;
+
+/// The latest query of a node's license.
+#[derive(Clone, Debug)]
+pub(crate) struct LicensePoll {
+    /// The node's process at the time of the query, if its gossip had been read by then.
+    pub process: Option<ProcessId>,
+    /// When that process was first queried.
+    pub first_at: Moment,
+    /// When the latest query returned.
+    pub at: Moment,
+    /// Whether the node has a valid license, or why the query failed.
+    pub is_valid: Result<bool, String>,
+}

@@ -1,0 +1,68 @@
+//! Preflight checks that depend on the server's version: its license, its secondary indexes and the Kontrol Plane.
+
+use super::check::{CheckInput, NodeInput};
+use super::finding::{Finding, not_reported};
+use crate::domain::cluster::ServerVersion;
+use crate::domain::disk::gigabytes;
+use crate::domain::instance::TypeInfo;
+use crate::update::spec::Operation;
+
+/// The server version of a node, parsed and as the node reports it.
+fn version<'a>(input: &'a CheckInput<'_>, node: &NodeInput<'_>) -> Option<(ServerVersion, &'a str)> {
+    let text = input.planned(node.name)?.version.as_deref()?;
+    Some((ServerVersion::parse(text)?, text))
+}
+
+/// The vCPUs and the MiB of memory of an instance type.
+fn size(info: &TypeInfo) -> Option<(u32, u64)> {
+    info.details.vcpus.zip(info.details.memory_mib)
+}
+
+fn describe((vcpus, memory_mib): (u32, u64)) -> String {
+    format!("{vcpus} vCPUs and {}", gigabytes(memory_mib.saturating_mul(1 << 20)))
+}
+
+/// A license identifies a machine by its MAC address, its number of processors and its memory.
+pub(super) fn licensed_machine_changes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let supports_licenses = version(input, node).is_some_and(|(version, _)| version.supports_licenses());
+    let poll = input.observed.watch.node(node.name).and_then(|track| track.license());
+    let Some(poll) = poll.filter(|poll| supports_licenses && poll.is_valid != Ok(false)) else {
+        return Finding::NOT_APPLICABLE;
+    };
+    let current = input.current_type(node.instance).and_then(size);
+    node.each_type(input, |target| match (current.zip(size(target)), &poll.is_valid) {
+        (Some((before, after)), _) if before == after => Finding::passed(describe(before)),
+        (_, Err(error)) => Finding::unknown(format!("cannot read the license of {}: {error}", node.name)),
+        (Some((before, after)), Ok(_)) => Finding::failed(format!(
+            "the license counts a change from {} to {} as a new machine",
+            describe(before),
+            describe(after)
+        )),
+        (None, Ok(_)) => not_reported(format!(
+            "the vCPUs and memory of {} and {}",
+            node.instance.instance_type, target.instance_type
+        )),
+    })
+}
+
+/// A command counts as an upgrade if it expects a version, or else if it has an argument named `version`.
+pub(super) fn secondary_indexes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let Operation::Run(run) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
+    let target = run.expect_version.as_ref().or(run.arguments.get("version"));
+    let target = target.and_then(|text| Some((ServerVersion::parse(text)?, text)));
+    match version(input, node).zip(target) {
+        Some(((current, from), (target, to))) if current.upgrade_builds_secondary_indexes(target) => Finding::failed(
+            format!("an upgrade from {from} to {to} rebuilds the secondary indexes, which can take hours"),
+        ),
+        Some(_) | None => Finding::NOT_APPLICABLE,
+    }
+}
+
+pub(super) fn kontrol_plane(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    match version(input, node) {
+        Some((version, text)) if version.supports_kontrol_plane() => {
+            Finding::unknown(format!("server {text} may use the Kontrol Plane, whose quorum is not checked"))
+        }
+        Some(_) | None => Finding::NOT_APPLICABLE,
+    }
+}
