@@ -1,4 +1,4 @@
-# Three EventStoreDB nodes, a read-only replica, a mock EC2 (moto) and a worker. See docs/compose.md.
+# Three KurrentDB nodes, a read-only replica, a mock EC2 (moto) and a worker. See docs/compose.md.
 #
 # For evaluation only: there is no TLS or authentication. Ports are published only on the loopback interface.
 name: esdb-rollout
@@ -14,9 +14,9 @@ x-ec2: &ec2
   AWS_EC2_METADATA_DISABLED: "true"
 
 x-node: &node
-  image: eventstore/eventstore:23.10.2-bookworm-slim
+  image: docker.kurrent.io/kurrent-lts/kurrentdb:26.0.3
   # Runs the server only while the node's instance is running.
-  entrypoint: [/follow-instance.sh, /opt/eventstore/EventStore.ClusterNode]
+  entrypoint: [/follow-instance.sh, /opt/kurrentdb/KurrentDB]
   restart: unless-stopped
   stop_grace_period: 30s
   depends_on:
@@ -31,12 +31,12 @@ x-node: &node
 
 x-server: &server
   <<: *ec2
-  EVENTSTORE_INSECURE: "true"
-  EVENTSTORE_CLUSTER_SIZE: "3"
-  EVENTSTORE_DISCOVER_VIA_DNS: "false"
-  EVENTSTORE_NODE_IP: 0.0.0.0
-  EVENTSTORE_REPLICATION_IP: 0.0.0.0
-  EVENTSTORE_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.12:2113,172.30.240.13:2113
+  KURRENTDB_INSECURE: "true"
+  KURRENTDB_CLUSTER_SIZE: "3"
+  KURRENTDB_DISCOVER_VIA_DNS: "false"
+  KURRENTDB_NODE_IP: 0.0.0.0
+  KURRENTDB_REPLICATION_IP: 0.0.0.0
+  KURRENTDB_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.12:2113,172.30.240.13:2113
 
 x-moto: &moto
   image: motoserver/moto:5.2.5
@@ -85,12 +85,12 @@ services:
     environment:
       <<: *server
       INSTANCE_NAME: esdb-1
-      EVENTSTORE_NODE_HOST_ADVERTISE_AS: 172.30.240.11
-      EVENTSTORE_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.11
-      EVENTSTORE_GOSSIP_SEED: 172.30.240.12:2113,172.30.240.13:2113
+      KURRENTDB_NODE_HOST_ADVERTISE_AS: 172.30.240.11
+      KURRENTDB_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.11
+      KURRENTDB_GOSSIP_SEED: 172.30.240.12:2113,172.30.240.13:2113
     volumes:
       - ./compose/follow-instance.sh:/follow-instance.sh:ro
-      - esdb-1:/var/lib/eventstore
+      - esdb-1:/var/lib/kurrentdb
     ports:
       - 127.0.0.1:2111:2113
     networks:
@@ -102,12 +102,12 @@ services:
     environment:
       <<: *server
       INSTANCE_NAME: esdb-2
-      EVENTSTORE_NODE_HOST_ADVERTISE_AS: 172.30.240.12
-      EVENTSTORE_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.12
-      EVENTSTORE_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.13:2113
+      KURRENTDB_NODE_HOST_ADVERTISE_AS: 172.30.240.12
+      KURRENTDB_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.12
+      KURRENTDB_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.13:2113
     volumes:
       - ./compose/follow-instance.sh:/follow-instance.sh:ro
-      - esdb-2:/var/lib/eventstore
+      - esdb-2:/var/lib/kurrentdb
     ports:
       - 127.0.0.1:2112:2113
     networks:
@@ -119,12 +119,12 @@ services:
     environment:
       <<: *server
       INSTANCE_NAME: esdb-3
-      EVENTSTORE_NODE_HOST_ADVERTISE_AS: 172.30.240.13
-      EVENTSTORE_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.13
-      EVENTSTORE_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.12:2113
+      KURRENTDB_NODE_HOST_ADVERTISE_AS: 172.30.240.13
+      KURRENTDB_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.13
+      KURRENTDB_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.12:2113
     volumes:
       - ./compose/follow-instance.sh:/follow-instance.sh:ro
-      - esdb-3:/var/lib/eventstore
+      - esdb-3:/var/lib/kurrentdb
     ports:
       - 127.0.0.1:2113:2113
     networks:
@@ -136,12 +136,12 @@ services:
     environment:
       <<: *server
       INSTANCE_NAME: esdb-4
-      EVENTSTORE_READ_ONLY_REPLICA: "true"
-      EVENTSTORE_NODE_HOST_ADVERTISE_AS: 172.30.240.14
-      EVENTSTORE_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.14
+      KURRENTDB_READ_ONLY_REPLICA: "true"
+      KURRENTDB_NODE_HOST_ADVERTISE_AS: 172.30.240.14
+      KURRENTDB_REPLICATION_HOST_ADVERTISE_AS: 172.30.240.14
     volumes:
       - ./compose/follow-instance.sh:/follow-instance.sh:ro
-      - esdb-4:/var/lib/eventstore
+      - esdb-4:/var/lib/kurrentdb
     ports:
       - 127.0.0.1:2114:2113
     networks:
