@@ -14,7 +14,7 @@ use toml::{Table, Value};
 
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
 
-mod address;
+pub(crate) mod address;
 pub mod capacity;
 pub mod commands;
 mod compat;
@@ -692,7 +692,7 @@ tls = false
             ("[store]\n", "dir/x.toml: store.connection: expected a connection string"),
             (
                 "[stoer]\nconnection = \"x\"\n",
-                "dir/x.toml: stoer: expected one of store, clusters, notify, heartbeat, commands, found an unknown key",
+                "dir/x.toml: stoer: expected one of store, clusters, notify, heartbeat, commands, standing_worker, found an unknown key",
             ),
             (
                 "[store]\nconnection = \"x\"\nmax_concurrent_updates = 0\n",

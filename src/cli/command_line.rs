@@ -12,7 +12,7 @@ use crate::cli::{
 use crate::cli::{notify, probe, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::{
-    cli::{projections, rehearse, sim},
+    cli::{completions, doctor, projections, rehearse, setup, sim},
     serve,
 };
 
@@ -48,6 +48,12 @@ pub(crate) struct CommandLine {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub(crate) enum CliCommand {
+    /// Discover a cluster and write its configuration
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    Setup(setup::SetupArgs),
+    /// Check the configuration, connections, certificates and permissions
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    Doctor(doctor::DoctorArgs),
     /// Run the preflight checks and show what an update would do
     #[command(mut_arg("strategy", operation::with_every_strategy))]
     Plan {
@@ -152,6 +158,9 @@ pub(crate) enum CliCommand {
     /// Measure the write availability of a cluster
     #[cfg(feature = "store")]
     Probe(probe::ProbeArgs),
+    /// Print a shell completion script
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    Completions(completions::CompletionsArgs),
 }
 
 impl CommandLine {

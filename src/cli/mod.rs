@@ -3,9 +3,15 @@
 //! Data goes to stdout, and everything else to stderr. Most subcommands are clients that need only the event store.
 //! `worker` and `plan` also call the nodes and EC2, and `probe` writes to the cluster.
 
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod certificate;
 pub mod command;
 mod command_line;
 mod compat;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod completions;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod doctor;
 pub mod failure;
 #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
@@ -17,6 +23,8 @@ pub mod init;
 pub mod list;
 #[cfg(feature = "store")]
 pub mod log_lines;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod membership;
 pub mod named;
 #[cfg(feature = "store")]
 pub mod notify;
@@ -32,6 +40,8 @@ pub mod rehearse;
 #[cfg(feature = "store")]
 pub mod report;
 pub mod request;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod setup;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub mod sim;
 pub mod start;
@@ -136,6 +146,11 @@ pub fn note(text: &str) {
 
 /// Loads the settings from the file and overrides that the options and the environment specify.
 pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
+    Settings::load(&overrides(global)).map_err(Failure::from)
+}
+
+/// Collects the options and environment variables that select or override the configuration file.
+fn overrides(global: &Global) -> Overrides {
     let overrides = Overrides {
         file: global.config.clone(),
         store: global.store.clone(),
@@ -149,7 +164,7 @@ pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
              is not intended",
         );
     }
-    Settings::load(&overrides).map_err(Failure::from)
+    overrides
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     (&["follow", "tail", "wait"], "`watch` follows an update until it ends"),
     (&["check", "preview", "dry-run", "diff"], "`plan` runs the preflight checks and shows what an update would do"),
     (&["serve", "server", "daemon", "agent"], "`worker` runs the process that executes updates"),
-    (&["setup", "install", "prepare"], "`init` initialises the event store"),
+    (&["install", "prepare"], "`init` initialises the event store"),
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     (
         &["demo", "simulate", "try"],

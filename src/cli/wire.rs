@@ -11,8 +11,8 @@ pub use crate::cli::compat::entry_points::{run_cli as run, run_today};
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
-    cluster_or_only, command, freeze, fresh_id, history, init, list, log_lines, named, notify, plan, probe,
-    projections, rehearse, report, settings, sim, start, status, watch, worker,
+    cluster_or_only, command, completions, doctor, freeze, fresh_id, history, init, list, log_lines, named, notify,
+    plan, probe, projections, rehearse, report, settings, setup, sim, start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -46,9 +46,15 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
-    // A simulation does not use the configuration, so an error in it must not stop the simulation.
-    let is_simulated = matches!(command, CliCommand::Rehearse { .. } | CliCommand::Sim { .. });
-    let mut settings = if is_simulated { Settings::default() } else { settings(&global)? };
+    let mut settings = match command {
+        // These subcommands must run even if the configuration is missing or invalid.
+        CliCommand::Rehearse { .. }
+        | CliCommand::Sim { .. }
+        | CliCommand::Setup(_)
+        | CliCommand::Doctor(_)
+        | CliCommand::Completions(_) => Settings::default(),
+        _ => settings(&global)?,
+    };
     if let CliCommand::Init(init::InitArgs { credentials_file: Some(path), .. }) = &command
         && let Some(store) = &mut settings.config.store
     {
@@ -62,6 +68,9 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
     }
     match command {
+        CliCommand::Setup(args) => setup::run(&args, &global).await,
+        CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
+        CliCommand::Completions(args) => completions::run(&args),
         CliCommand::Plan { args, display, operation } => {
             show_plan(args, &display, &operation, &settings, log().await?, clock).await
         }
@@ -154,7 +163,7 @@ async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClo
     probe::run(args, name, client, store, Arc::new(clock)).await
 }
 
-fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failure> {
+pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failure> {
     let login = login.map(LoginSource::load).transpose()?;
     Ok(login.map(|l| Credentials::new(l.user, l.password)))
 }
@@ -283,7 +292,7 @@ impl OwnInstance {
 }
 
 /// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
-async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
+pub(super) async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     let aws = &cluster.aws;
     Ec2Fleet::connect(AwsConfig {
         region: aws.region.clone(),
@@ -311,7 +320,7 @@ async fn warn_if_denied(cluster: ClusterName, fleet: Ec2Fleet) {
 }
 
 /// Returns the configured node addresses of all other clusters.
-fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
+pub(super) fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
     let addresses = |cluster: &Cluster| {
         let named = cluster.nodes.values().filter_map(|node| node.address.clone());
         cluster.seeds.iter().cloned().chain(named).collect()
@@ -320,7 +329,7 @@ fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
     others.map(|(name, cluster)| (name.clone(), addresses(cluster))).collect()
 }
 
-fn handle(cluster: &Cluster, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
+pub(super) fn handle(cluster: &Cluster, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
     let admin = HttpAdmin::new(AdminConfig {
         tls: cluster.tls,
         ca_file: cluster.ca_file.clone(),

@@ -10,27 +10,27 @@ const DEFAULT_PORT: u16 = 2113;
 
 /// A node address, and the TLS setting that its URL scheme implies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ParsedAddress {
-    pub(super) address: Address,
+pub(crate) struct ParsedAddress {
+    pub(crate) address: Address,
     /// `true` for `https://`, `false` for `http://`, and `None` without a scheme.
-    pub(super) tls: Option<bool>,
+    pub(crate) tls: Option<bool>,
 }
 
 /// The reason why a string is not a valid address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct InvalidAddress {
+pub(crate) struct InvalidAddress {
     /// A description of the input, without secrets.
-    pub(super) found: String,
-    pub(super) remedy: &'static str,
+    pub(crate) found: String,
+    pub(crate) remedy: &'static str,
 }
 
 /// Parses a list of addresses separated by commas (as in EventStoreDB's settings), semicolons or whitespace.
-pub(super) fn parse_list(text: &str) -> impl Iterator<Item = Result<ParsedAddress, InvalidAddress>> {
+pub(crate) fn parse_list(text: &str) -> impl Iterator<Item = Result<ParsedAddress, InvalidAddress>> {
     text.split(|c: char| c == ',' || c == ';' || c.is_whitespace()).filter(|part| !part.is_empty()).map(parse)
 }
 
 /// Parses a single address.
-pub(super) fn parse(text: &str) -> Result<ParsedAddress, InvalidAddress> {
+pub(crate) fn parse(text: &str) -> Result<ParsedAddress, InvalidAddress> {
     let text = unquoted(text);
     if text.contains('@') {
         let found = "credentials before the host".to_owned();

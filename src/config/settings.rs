@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use toml::Table;
+use toml::{Table, Value};
 
 use super::capacity::Places;
 use super::commands::{self, ConfiguredCommand};
@@ -16,7 +16,7 @@ use super::{
 use crate::domain::ids::ClusterName;
 
 /// The whole configuration. New sections and keys belong here: [`Config`] is public and cannot grow.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The store and the clusters.
     pub config: Config,
@@ -28,6 +28,21 @@ pub(crate) struct Settings {
     pub hooks: BTreeMap<ClusterName, Hooks>,
     /// `max_reserved_places` of each cluster.
     pub places: Places,
+    /// `standing_worker`: whether a worker is expected to run as a service.
+    pub standing_worker: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            config: Config::default(),
+            notify: Notify::default(),
+            commands: BTreeMap::new(),
+            hooks: BTreeMap::new(),
+            places: Places::new(),
+            standing_worker: true,
+        }
+    }
 }
 
 impl Settings {
@@ -80,11 +95,14 @@ impl Settings {
         let notify = notify::read(&mut reader, &mut root, &names);
         let commands = commands::read(&mut reader, &mut root, &names);
         hooks::validate(&mut reader, &hooks, &commands);
+        let standing_worker =
+            root.take(&mut reader, "standing_worker", "true or false", Value::as_bool).unwrap_or(true);
         root.end(&mut reader);
         check_unique_instances(&mut reader, &clusters);
         if !reader.problems.is_empty() {
             return Err(ConfigError { problems: reader.problems });
         }
-        Ok(Self { config: Config { file: Some(file.to_owned()), store, clusters }, notify, commands, hooks, places })
+        let config = Config { file: Some(file.to_owned()), store, clusters };
+        Ok(Self { config, notify, commands, hooks, places, standing_worker })
     }
 }

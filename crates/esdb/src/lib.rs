@@ -12,10 +12,12 @@ mod clients;
 mod cluster_admin;
 mod config;
 mod connection;
+mod connection_string;
 mod diagnosis;
 mod error;
 mod events;
 mod gossip;
+mod login;
 mod node_reads;
 mod probe;
 mod projections;
@@ -26,15 +28,18 @@ mod seeds;
 mod store;
 mod subscription;
 mod tls;
+mod transport;
 mod unary;
 mod users;
 
 pub use admin::{AdminConfig, HttpAdmin};
 pub use config::{ClientConfigError, Credentials};
 pub use connection::StoreConfig;
+pub use connection_string::ConnectionString;
 pub use probe::{PROBE_EVENT, ProbeError, ProbeEvent, Seen, WriteProbe, probe_id};
 pub use projections::{ProjectionStatus, ProjectionText, Projections, ProjectionsError, ProjectionsLeader};
 pub use store::EventStoreLog;
+pub use transport::{CertificateRejection, Transport, TransportProbe};
 
 // The name under which this type was first released.
 #[doc(hidden)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use axum::extract::{RawForm, State};
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, routing};
 use uuid::Uuid;
@@ -25,11 +25,11 @@ pub(super) fn router(world: SimWorld) -> Router {
     Router::new().route("/", routing::get(query).post(query)).with_state(world)
 }
 
-async fn query(State(world): State<SimWorld>, RawForm(form): RawForm) -> Response {
+async fn query(State(world): State<SimWorld>, headers: HeaderMap, RawForm(form): RawForm) -> Response {
     let parameters = Parameters::parse(&form);
     let request = request_id();
     let action = parameters.get("Action").unwrap_or_default().to_owned();
-    let (status, body) = match world.with(|w| perform(w, &action, &parameters)) {
+    let (status, body) = match world.with(|w| perform(w, &action, &parameters, signed_region(&headers))) {
         Ok(inside) => {
             let body = element(
                 &format!("{action}Response xmlns=\"{NAMESPACE}\""),
@@ -71,7 +71,13 @@ fn status_of(code: &str) -> StatusCode {
     }
 }
 
-fn perform(world: &mut World, action: &str, parameters: &Parameters) -> Result<String, Ec2Fault> {
+/// Returns the region for which a request is signed, from `Credential=KEY/DATE/REGION/ec2/aws4_request`.
+fn signed_region(headers: &HeaderMap) -> Option<&str> {
+    let (scope, _) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once("/ec2/aws4_request")?;
+    scope.rsplit('/').next()
+}
+
+fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Option<&str>) -> Result<String, Ec2Fault> {
     let dry = match action {
         "DescribeInstances"
         | "StopInstances"
@@ -107,7 +113,7 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters) -> Result<S
         return world.dry_run(action, &ids, &types.iter().collect::<Vec<_>>()).map(|()| String::new());
     }
     match action {
-        "DescribeInstances" => describe_instances(world, parameters),
+        "DescribeInstances" => describe_instances(world, parameters, region),
         "StopInstances" => Ok(state_changes(&world.stop_instances(&parameters.instances()?)?)),
         "StartInstances" => Ok(state_changes(&world.start_instances(&parameters.instances()?)?)),
         "RebootInstances" => {
@@ -130,7 +136,8 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters) -> Result<S
     }
 }
 
-fn describe_instances(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+/// Lists the matching instances. One endpoint serves every region, so those outside the request's `region` are omitted.
+fn describe_instances(world: &mut World, parameters: &Parameters, region: Option<&str>) -> Result<String, Ec2Fault> {
     let ids: Vec<InstanceId> = parameters.list("InstanceId").into_iter().map(InstanceId).collect();
     if !ids.is_empty() && parameters.get("MaxResults").is_some() {
         return Err(fault(
@@ -141,7 +148,8 @@ fn describe_instances(world: &mut World, parameters: &Parameters) -> Result<Stri
     let filters = parameters.filters();
     let mut found = Vec::new();
     for instance in world.describe_instances(&ids)? {
-        if matches_all(&instance, &filters)? {
+        let is_in_region = region.zip(instance.zone.as_ref()).is_none_or(|(region, zone)| zone.starts_with(region));
+        if matches_all(&instance, &filters)? && is_in_region {
             found.push(instance);
         }
     }

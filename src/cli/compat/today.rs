@@ -81,7 +81,7 @@ impl Today {
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn parse() -> Self {
-        Self::of(CommandLine::read())
+        Self::of(CommandLine::read()).unwrap_or_else(|error| error.exit())
     }
 
     /// Parses a command line that begins with the program's name.
@@ -89,10 +89,11 @@ impl Today {
     /// # Errors
     /// Returns a usage error, or the requested help text as an error.
     pub fn try_parse_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
-        CommandLine::read_from(line).map(Self::of)
+        CommandLine::read_from(line).and_then(Self::of)
     }
 
-    fn of(CommandLine { global, command, short_id }: CommandLine) -> Self {
+    /// Fails for a subcommand that was added after [`Verb`] was released.
+    fn of(CommandLine { global, command, short_id }: CommandLine) -> Result<Self, clap::Error> {
         let mut added = Added { update: short_id, ..Added::default() };
         let verb = match command {
             CliCommand::Plan { args, display, operation } => {
@@ -144,8 +145,13 @@ impl Today {
             CliCommand::Report(args) => Verb::Report(args),
             #[cfg(feature = "store")]
             CliCommand::Probe(args) => Verb::Probe(args),
+            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            CliCommand::Setup(_) | CliCommand::Doctor(_) | CliCommand::Completions(_) => {
+                let message = "this subcommand is available only through `cli::wire::program`";
+                return Err(Self::command().error(clap::error::ErrorKind::InvalidSubcommand, message));
+            }
         };
-        Self { global, verb, added }
+        Ok(Self { global, verb, added })
     }
 
     #[cfg(all(feature = "esdb", feature = "ec2"))]

@@ -1,0 +1,146 @@
+//! Detects whether a node uses TLS, and whether its certificate is trusted. No request carries credentials.
+
+use std::error::Error;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use reqwest::tls::TlsInfo;
+use reqwest::{Client, ClientBuilder};
+use tokio_rustls::rustls::{self, CertificateError};
+
+use super::config::{ClientConfigError, chain};
+use super::tls::Roots;
+use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::ports::NodeError;
+
+/// The timeout for one request, including the name lookup. A healthy node responds in milliseconds.
+const REQUEST_TIMEOUT_MS: u64 = 3000;
+
+/// How a node accepts connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Transport {
+    /// The node's certificate in DER form, or `None` if the node does not use TLS.
+    pub certificate: Option<Vec<u8>>,
+    /// Why the certificate is rejected, if it is.
+    pub rejection: Option<CertificateRejection>,
+}
+
+/// The reason why a node's certificate is rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CertificateRejection {
+    /// No trusted CA signed the certificate.
+    UnknownIssuer,
+    /// The certificate does not cover the host name or IP address at which the node was reached.
+    WrongName,
+    /// The certificate has expired, or is not valid yet.
+    OutsideValidity,
+    /// Another reason, as the TLS library describes it.
+    Other(String),
+}
+
+/// A client that detects the [`Transport`] of nodes.
+#[derive(Clone, Debug)]
+pub struct TransportProbe {
+    verifying: Client,
+    /// Accepts any certificate, so that a rejected one can be described.
+    unverifying: Client,
+}
+
+impl TransportProbe {
+    /// Creates a probe that trusts the CAs in `ca_file`, or else the system's.
+    ///
+    /// # Errors
+    /// Fails if the CA file is unusable.
+    pub fn new(ca_file: Option<&Path>) -> Result<Self, ClientConfigError> {
+        let build = |builder: ClientBuilder| {
+            let builder = builder.timeout(Duration::from_millis(REQUEST_TIMEOUT_MS)).http1_only().tls_info(true);
+            let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
+            builder.build().map_err(|error| {
+                let remedy = "check the CA file and the system's certificates";
+                ClientConfigError::new("the HTTP client", "a valid TLS configuration", chain(&error), remedy)
+            })
+        };
+        Ok(Self {
+            verifying: build(Roots::load(ca_file)?.apply(Client::builder()))?,
+            unverifying: build(Client::builder().danger_accept_invalid_certs(true).tls_built_in_root_certs(false))?,
+        })
+    }
+
+    /// Tries TLS first, and plain HTTP only if the node accepts the connection but TLS fails.
+    ///
+    /// # Errors
+    /// Fails if the node responds to neither.
+    pub async fn detect(&self, node: &Address) -> Result<Transport, NodeError> {
+        let get = |client: &Client, scheme: &str| client.get(format!("{scheme}://{node}/health/live")).send();
+        let response = match get(&self.unverifying, "https").await {
+            Ok(response) => response,
+            Err(error) if error.is_timeout() || is_refused(&error) => return Err(node_error(node, error)),
+            Err(error) => {
+                return match get(&self.unverifying, "http").await {
+                    Ok(_) => Ok(Transport { certificate: None, rejection: None }),
+                    Err(_) => Err(node_error(node, error)),
+                };
+            }
+        };
+        let certificate = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
+        let no_certificate = || NodeError::Tls { node: node.clone(), found: "the node sent no certificate".to_owned() };
+        let certificate = Some(certificate.ok_or_else(no_certificate)?.to_vec());
+        let Err(error) = get(&self.verifying, "https").await else {
+            return Ok(Transport { certificate, rejection: None });
+        };
+        let tls_error = causes(&error).find_map(|cause| cause.downcast_ref::<rustls::Error>());
+        match tls_error {
+            Some(rustls::Error::InvalidCertificate(reason)) => {
+                Ok(Transport { certificate, rejection: Some(rejection(reason)) })
+            }
+            _ => Err(node_error(node, error)),
+        }
+    }
+}
+
+fn rejection(error: &CertificateError) -> CertificateRejection {
+    match error {
+        // The signature is bad if the trusted CA only has the same name as the issuer, which is common for generated CAs.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => CertificateRejection::UnknownIssuer,
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            CertificateRejection::WrongName
+        }
+        CertificateError::Expired
+        | CertificateError::ExpiredContext { .. }
+        | CertificateError::NotValidYet
+        | CertificateError::NotValidYetContext { .. } => CertificateRejection::OutsideValidity,
+        other => CertificateRejection::Other(other.to_string()),
+    }
+}
+
+/// Returns an error and its causes, outermost first. `io::Error::source` would skip the error that it wraps.
+fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(Some(error as &(dyn Error + 'static)), |&error| {
+        match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+            Some(wrapped) => Some(wrapped as &(dyn Error + 'static)),
+            None => error.source(),
+        }
+    })
+}
+
+fn is_refused(error: &reqwest::Error) -> bool {
+    causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|io| io.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+fn node_error(node: &Address, error: reqwest::Error) -> NodeError {
+    let node = node.clone();
+    if error.is_timeout() {
+        NodeError::TimedOut { node, after_ms: REQUEST_TIMEOUT_MS }
+    } else if is_refused(&error) {
+        NodeError::Refused { node }
+    } else {
+        // The outer errors only repeat that a request failed.
+        let found = causes(&error).last().map(ToString::to_string).unwrap_or_default();
+        NodeError::Other { node, what: "cannot connect to a node".to_owned(), found }
+    }
+}

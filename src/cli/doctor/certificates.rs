@@ -1,0 +1,141 @@
+//! Checks that nodes respond with the configured TLS setting, and that their certificates are trusted and current.
+
+use std::path::Path;
+
+use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+
+use super::file::without_remedy;
+use super::findings::{Findings, list};
+use super::machine::Reported;
+use crate::cli::certificate::{Certificate, date, explain_rejection};
+use crate::cli::membership::CHECK_ROUTE;
+use crate::config::text;
+use crate::domain::ids::Address;
+use crate::esdb::TransportProbe;
+
+/// How long before its expiry a certificate gets a warning. Renewing it takes a rolling restart, which needs planning.
+const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+const SET_CA: &str = "set `ca_file` to the certificate of the CA that signed it";
+
+/// The TLS settings with which nodes are called.
+pub(super) struct TlsSettings<'a> {
+    pub enabled: bool,
+    pub verified: bool,
+    pub ca_file: Option<&'a Path>,
+}
+
+/// Connects to each node, and returns those that accept the settings.
+///
+/// # Errors
+/// Fails if there is no such node, or if the CA file is unusable.
+pub(super) async fn check_nodes(
+    nodes: &[Address],
+    tls: &TlsSettings<'_>,
+    now: Timestamp,
+    findings: &mut Findings,
+) -> Result<Vec<Address>, Reported> {
+    let ca_file = tls.ca_file.filter(|_| tls.enabled);
+    let probe = TransportProbe::new(ca_file).map_err(|error| {
+        findings.fail("certificates", without_remedy(&error), error.remedy);
+        Reported
+    })?;
+    let (mut usable, mut certificates) = (Vec::new(), Vec::new());
+    for (node, response) in nodes.iter().zip(join_all(nodes.iter().map(|node| probe.detect(node))).await) {
+        match response {
+            Err(error) => findings.fail("connection", error, CHECK_ROUTE),
+            Ok(transport) if transport.certificate.is_some() != tls.enabled => {
+                let uses = if tls.enabled { "does not use" } else { "uses" };
+                findings.fail("connection", format!("{node} {uses} TLS"), format!("set `tls` to {}", !tls.enabled));
+            }
+            Ok(transport) => match explain_rejection(node, &transport, SET_CA).filter(|_| tls.verified) {
+                Some((problem, fix)) => findings.fail("certificates", problem, fix),
+                None => {
+                    usable.push(node.clone());
+                    certificates.push((format!("the certificate of {node}"), Certificate::of_node(&transport)));
+                }
+            },
+        }
+    }
+    if usable.is_empty() {
+        return Err(Reported);
+    }
+    findings.ok("connection", format!("{} {} TLS", list(&usable), if tls.enabled { "with" } else { "without" }));
+    if tls.enabled {
+        // A CA file may be a bundle, in which only the issuers of the nodes' certificates matter.
+        let issuers: Vec<String> = certificates.iter().flat_map(|(_, found)| found).map(|c| c.issuer.clone()).collect();
+        let authorities = ca_file.and_then(|file| text::read(file).ok()).map(|pem| Certificate::all_in(&pem));
+        let authorities = relevant_authorities(authorities.unwrap_or_default(), &issuers);
+        certificates.extend(authorities.into_iter().map(|ca| (format!("the CA {}", ca.subject), Some(ca))));
+        check_expiry(&certificates, now, findings);
+    }
+    Ok(usable)
+}
+
+/// Selects the CAs whose expiry matters: the latest certificate of each issuer, because during a rotation the file has
+/// both the old and the new one. If the file has none of the issuers, they are intermediate CAs, and all are selected.
+fn relevant_authorities(authorities: Vec<Certificate>, issuers: &[String]) -> Vec<Certificate> {
+    let has_issuer = authorities.iter().any(|ca| issuers.contains(&ca.subject));
+    let is_renewed = |ca: &Certificate| {
+        authorities.iter().any(|other| other.subject == ca.subject && other.not_after > ca.not_after)
+    };
+    let is_relevant = |ca: &&Certificate| (!has_issuer || issuers.contains(&ca.subject)) && !is_renewed(ca);
+    authorities.iter().filter(is_relevant).cloned().collect()
+}
+
+/// Reports each certificate that expires soon, or else the one that expires first. `None` is an unparsable certificate.
+fn check_expiry(certificates: &[(String, Option<Certificate>)], now: Timestamp, findings: &mut Findings) {
+    let mut all_current = true;
+    for (name, certificate) in certificates {
+        let fix = "renew it, and restart the nodes one at a time";
+        match certificate.as_ref().map(|found| (found.not_after.duration_since(now), date(found.not_after))) {
+            Some((left, _)) if left >= EXPIRY_NOTICE => continue,
+            Some((left, end)) if left.is_negative() => {
+                findings.fail("certificates", format!("{name} expired on {end}"), fix);
+            }
+            Some((_, end)) => findings.warn("certificates", format!("{name} expires on {end}"), fix),
+            None => findings.warn("certificates", format!("cannot parse {name}"), "check its expiry with openssl"),
+        }
+        all_current = false;
+    }
+    let first = certificates.iter().flat_map(|(_, found)| found).map(|found| found.not_after).min();
+    if let Some(first) = first.filter(|_| all_current) {
+        findings.ok("certificates", format!("the first expires on {}", date(first)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn certificate(subject: &str, not_after: &str) -> Certificate {
+        let (not_before, not_after) = (Timestamp::UNIX_EPOCH, format!("{not_after}T00:00:00Z").parse().unwrap());
+        Certificate { subject: subject.into(), issuer: "ca".into(), names: Vec::new(), not_before, not_after }
+    }
+
+    #[test]
+    fn a_certificate_gets_a_warning_in_its_last_thirty_days() {
+        for (end, status, detail) in [
+            ("2026-01-31", "ok", "the first expires on 2026-01-31"),
+            ("2026-01-30", "WARNING", "b expires on 2026-01-30"),
+            ("2025-12-31", "FAILED", "b expired on 2025-12-31"),
+        ] {
+            let all = [("a", "2030-01-01"), ("b", end)].map(|(name, end)| (name.into(), Some(certificate(name, end))));
+            let mut findings = Findings::of("store");
+            check_expiry(&all, "2026-01-01T00:00:00Z".parse().unwrap(), &mut findings);
+            let table = findings.table();
+            assert!(table.lines().count() == 1 && table.starts_with(status) && table.contains(detail), "{table}");
+        }
+    }
+
+    #[test]
+    fn replaced_and_unrelated_authorities_are_ignored() {
+        let bundle = [("ca", "2020-01-01"), ("ca", "2040-01-01"), ("other", "2021-01-01")];
+        let ends = |issuer: &str| {
+            let bundle = bundle.map(|(name, end)| certificate(name, end)).to_vec();
+            list(relevant_authorities(bundle, &[issuer.into()]).iter().map(|ca| date(ca.not_after)))
+        };
+        assert_eq!((ends("ca").as_str(), ends("intermediate").as_str()), ("2040-01-01", "2040-01-01, 2021-01-01"));
+    }
+}

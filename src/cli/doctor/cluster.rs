@@ -1,0 +1,122 @@
+//! Checks a cluster's nodes: connections, certificates, server versions and the user's permissions.
+
+use std::collections::BTreeSet;
+
+use futures::future::{join_all, select_ok};
+use jiff::Timestamp;
+
+use super::certificates::{TlsSettings, check_nodes};
+use super::ec2;
+use super::file::without_remedy;
+use super::findings::{Findings, list};
+use super::machine::{Reported, load_credentials};
+use crate::cli::membership::{Access, Members, access};
+use crate::config::{Cluster, Config};
+use crate::domain::ids::{Address, ClusterName};
+use crate::esdb::{AdminConfig, HttpAdmin};
+use crate::ports::{ClusterAdmin, NodeError};
+
+/// The server releases that this program is tested with, as `major.minor`.
+const TESTED_RELEASES: [&str; 2] = ["23.10", "24.10"];
+
+/// Checks a configured cluster in the database and in AWS.
+pub(super) async fn check(name: &ClusterName, config: &Config, now: Timestamp) -> Findings {
+    let mut findings = Findings::of(format!("clusters.{name}"));
+    let responsive = check_database(&config.clusters[name], now, &mut findings).await.ok();
+    ec2::check(name, config, responsive, &mut findings).await;
+    findings
+}
+
+/// Returns the nodes that respond, or an error if the user cannot list or manage them.
+async fn check_database(cluster: &Cluster, now: Timestamp, findings: &mut Findings) -> Result<Vec<Address>, Reported> {
+    let credentials = load_credentials(cluster.login.as_ref(), findings);
+    let config = AdminConfig {
+        tls: cluster.tls,
+        ca_file: cluster.ca_file.clone(),
+        credentials: credentials.as_ref().ok().cloned().flatten(),
+    };
+    let user = config.credentials.as_ref().map(|credentials| credentials.user.clone());
+    let admin = HttpAdmin::new(config).map_err(|error| {
+        findings.fail("certificates", without_remedy(&error), error.remedy);
+        Reported
+    })?;
+    // The configuration has at least one seed.
+    let gossip = select_ok(cluster.seeds.iter().map(|seed| admin.gossip(seed))).await;
+    let members = gossip.map(|(view, _)| Members::of(view));
+    let nodes: BTreeSet<Address> =
+        members.iter().flat_map(Members::addresses).chain(cluster.seeds.iter().cloned()).collect();
+    let tls = TlsSettings { enabled: cluster.tls, verified: true, ca_file: cluster.ca_file.as_deref() };
+    let responsive = check_nodes(&Vec::from_iter(nodes), &tls, now, findings).await?;
+    let user = credentials.and(Ok(user))?;
+    let allowed = check_user(&admin, &responsive, user.as_deref(), findings).await;
+    match members {
+        Ok(members) => {
+            check_members(&members, cluster.voters, findings);
+            check_versions(&members, findings);
+            allowed.map(|()| responsive)
+        }
+        // Gossip can require a user, whose failure is already reported.
+        Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => Err(Reported),
+        Err(error) => {
+            findings.fail("members", error, "check that `seeds` lists nodes, and that gossip over HTTP is enabled");
+            Err(Reported)
+        }
+    }
+}
+
+async fn check_user(
+    admin: &HttpAdmin,
+    nodes: &[Address],
+    user: Option<&str>,
+    findings: &mut Findings,
+) -> Result<(), Reported> {
+    let responses = join_all(nodes.iter().map(|node| access(admin, node))).await;
+    let any = |access: Access| responses.contains(&Ok(access));
+    let who = user.map_or("an anonymous user".to_owned(), |user| format!("user `{user}`"));
+    if any(Access::WrongPassword) {
+        findings.fail("user", format!("the name or password of {who} is wrong"), "correct the `credentials_file`");
+        return Err(Reported);
+    }
+    if any(Access::Denied) {
+        let fix = "set `credentials_file` to a user in $ops or $admins";
+        findings.fail("user", format!("{who} cannot manage nodes"), fix);
+        return Err(Reported);
+    }
+    if any(Access::Operator) {
+        findings.ok("user", format!("{who} can manage nodes"));
+    } else {
+        let error = responses.iter().find_map(|response| response.as_ref().err());
+        let cause = error.map_or("/info/options and /admin are disabled".to_owned(), ToString::to_string);
+        findings.warn("user", format!("cannot test {who}: {cause}"), "verify that the user is in $ops or $admins");
+    }
+    Ok(())
+}
+
+fn check_members(members: &Members, configured: Option<u32>, findings: &mut Findings) {
+    let voters = members.voters();
+    let down: Vec<&Address> = members.all().iter().filter(|m| !m.is_alive).map(|m| &m.address).collect();
+    if !down.is_empty() {
+        findings.warn("members", format!("gossip reports {} as down", list(down)), "start the server there");
+    } else if let Some(configured) = configured.filter(|configured| *configured != voters) {
+        let detail = format!("`voters` is {configured}, but gossip lists {voters}");
+        findings.fail("members", detail, "start the missing nodes, or correct `voters`");
+    } else {
+        findings.ok("members", format!("{} alive, of which {voters} voting", members.all().len()));
+    }
+}
+
+fn check_versions(members: &Members, findings: &mut Findings) {
+    let versions = members.versions();
+    let shown = list(versions.iter().map(|version| version.unwrap_or("older than 23.10")));
+    let is_tested = |version: &Option<&str>| {
+        version.is_some_and(|version| TESTED_RELEASES.iter().any(|release| version.starts_with(&format!("{release}."))))
+    };
+    if !versions.iter().all(is_tested) {
+        let detail = format!("{shown}; esdb-rollout is tested with {}", list(TESTED_RELEASES));
+        findings.warn("versions", detail, "try the update on a staging cluster first");
+    } else if versions.len() > 1 {
+        findings.warn("versions", format!("the nodes differ: {shown}"), "finish the server upgrade");
+    } else {
+        findings.ok("versions", shown);
+    }
+}

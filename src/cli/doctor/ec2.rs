@@ -1,0 +1,130 @@
+//! Checks a cluster in AWS: the credentials, the instance of each node, and the IAM permissions.
+
+use std::collections::BTreeMap;
+
+use super::findings::{Findings, list};
+use crate::cli::wire::{fleet, handle, neighbours};
+use crate::config::Config;
+use crate::domain::ids::{Address, ClusterName};
+use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
+use crate::domain::instance::Instance;
+use crate::ports::{CallClass, Fleet};
+use crate::worker::survey_among;
+
+const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints";
+
+/// Runs the checks. `responsive` lists the nodes that respond, and is `None` if the members cannot be listed. In that
+/// case only the credentials are checked.
+pub(super) async fn check(
+    name: &ClusterName,
+    config: &Config,
+    responsive: Option<Vec<Address>>,
+    findings: &mut Findings,
+) {
+    let cluster = &config.clusters[name];
+    let fleet = match fleet(cluster).await {
+        Ok(fleet) => fleet,
+        // The checks of the configuration file report an invalid region in the file.
+        Err(_) if cluster.aws.region.is_some() => return,
+        Err(error) => return findings.fail("aws", error.message, "set `aws.region`"),
+    };
+    let region = fleet.region().unwrap_or_default().to_owned();
+    if let Err(error) = fleet.check_credentials().await {
+        let fix = match error.class {
+            CallClass::Denied => APPLY_POLICY,
+            CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables",
+            _ => "check `aws.region` and this machine's route to AWS",
+        };
+        return findings.fail("aws", error, fix);
+    }
+    findings.ok("aws", format!("the credentials can describe instances in {region}"));
+
+    let Some(seeds) = responsive else {
+        return findings.warn("instances", "not checked, nor are the IAM permissions", "fix the failures above first");
+    };
+    let mut handle = match handle(cluster, fleet) {
+        Ok(handle) => handle,
+        Err(error) => return findings.fail("instances", error, "correct the cluster's section"),
+    };
+    // Unresponsive seeds are already reported, and each would delay the survey.
+    handle.seeds = seeds;
+    let survey = survey_among(&handle, &neighbours(config, name), None).await;
+    for reason in &survey.reasons {
+        findings.fail("instances", &reason.found, &reason.remedy);
+    }
+    for missing in &survey.missing {
+        findings.fail("instances", missing, "check the network, and run `doctor` again");
+    }
+    for absent in &survey.absent {
+        findings.warn("instances", absent, "start the node, or remove it from the configuration");
+    }
+    let instances: Vec<&Instance> = survey.members.values().map(|member| &member.instance).collect();
+    if instances.is_empty() {
+        return;
+    }
+    findings.ok("instances", list(survey.members.iter().map(|(node, m)| format!("{node} on {}", m.instance.id))));
+    check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
+}
+
+async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bool, findings: &mut Findings) {
+    // A type change is tested only for an instance with several types. Without a target, the current type stands in.
+    let resize = |instance: &&Instance| (instance.id.clone(), vec![instance.instance_type.clone(); 2]);
+    let inspection = fleet.inspect(&instances.iter().map(resize).collect::<BTreeMap<_, _>>()).await;
+    let types = match instances.first() {
+        Some(instance) => fleet.type_info(&instance.instance_type).await.err().map(Unanswered::from),
+        None => None,
+    };
+    if let Some(error) = types {
+        findings.fail("iam", error.why, APPLY_POLICY);
+    }
+    report_inspection(&inspection, fence, findings);
+}
+
+fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findings) {
+    let mut allowed = Vec::new();
+    for (action, right) in &inspection.rights {
+        match (action, right) {
+            (IamAction::Tag | IamAction::Untag, _) if !fence => {}
+            (_, Right::Allowed) => allowed.push(action),
+            (IamAction::Reboot, Right::Denied(_)) => {
+                findings.warn("iam", format!("ec2:{action} is denied, which only reboots need"), APPLY_POLICY);
+            }
+            (_, Right::Denied(_)) => findings.fail("iam", format!("ec2:{action} is denied"), APPLY_POLICY),
+            (_, Right::Unknown(error)) => {
+                findings.warn("iam", format!("cannot test ec2:{action}: {}", error.why), "run `doctor` again");
+            }
+        }
+    }
+    // An update runs without these queries, but its plan warns about the checks that need them.
+    let attributes = inspection.attributes.values().find_map(|attributes| attributes.stop_protected.as_ref().err());
+    let events = inspection.events.as_ref().and_then(|events| events.as_ref().err());
+    let volumes = inspection.volumes.as_ref().and_then(|volumes| volumes.as_ref().err());
+    for error in [attributes, events, volumes].into_iter().flatten() {
+        findings.warn("iam", &error.why, if error.may_pass() { "run `doctor` again" } else { APPLY_POLICY });
+    }
+    if !allowed.is_empty() {
+        findings.ok("iam", format!("allowed: {}", list(allowed)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::findings::Status;
+    use super::*;
+
+    #[test]
+    fn a_denied_action_fails_only_if_a_resize_needs_it() {
+        for (action, fence, expected) in [
+            (IamAction::Stop, true, (1, 0)),
+            (IamAction::Modify, true, (1, 0)),
+            (IamAction::Reboot, true, (0, 1)),
+            (IamAction::Tag, true, (1, 0)),
+            (IamAction::Tag, false, (0, 0)),
+        ] {
+            let rights = BTreeMap::from([(action, Right::Denied("no".into()))]);
+            let mut findings = Findings::of("clusters.prod");
+            report_inspection(&Inspection { rights, ..Inspection::default() }, fence, &mut findings);
+            assert_eq!((findings.count(Status::Failed), findings.count(Status::Warning)), expected, "{action}");
+        }
+    }
+}

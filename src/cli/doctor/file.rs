@@ -1,0 +1,86 @@
+//! The checks that need only the configuration file.
+
+use super::findings::{Findings, list};
+use crate::cli::wire::fleet;
+use crate::cli::{Global, overrides};
+use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Settings, Store};
+use crate::esdb::{ClientConfigError, ConnectionString};
+
+const CHECK: &str = "configuration";
+const RUN_SETUP: &str = "run `esdb-rollout setup ADDRESS`, or pass --config FILE";
+const UNENCRYPTED: &str = "credentials are configured without TLS, so the password is sent unencrypted";
+
+/// Loads and checks the configuration. Returns no settings if it is missing or invalid.
+pub(super) async fn check(global: &Global) -> (Findings, Option<Settings>) {
+    let mut findings = Findings::of("file");
+    let settings = match Settings::load(&overrides(global)) {
+        Ok(settings) => settings,
+        Err(error) => {
+            for Problem { file, key, expected, found, remedy } in error.problems {
+                let file = file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
+                findings.fail(CHECK, format!("{file}{key}: expected {expected}, found {found}"), remedy);
+            }
+            return (findings, None);
+        }
+    };
+    let Config { file, store, clusters } = &settings.config;
+    match file {
+        None if store.is_none() => {
+            findings.fail(CHECK, format!("there is no {DEFAULT_FILE} in this directory"), RUN_SETUP);
+            return (findings, None);
+        }
+        Some(file) if !clusters.is_empty() => {
+            findings.ok(CHECK, format!("{} is valid (clusters: {})", file.display(), list(clusters.keys())));
+        }
+        _ => findings.warn(CHECK, "no cluster is configured, so this machine cannot plan or run updates", RUN_SETUP),
+    }
+    findings.extend(check_store(store.as_ref()));
+    for (name, cluster) in clusters {
+        findings.extend(check_cluster(cluster, Findings::of(format!("clusters.{name}"))).await);
+    }
+    (findings, Some(settings))
+}
+
+fn check_store(store: Option<&Store>) -> Findings {
+    let mut findings = Findings::of("store");
+    let Some(store) = store else {
+        findings.fail(CHECK, "no event store is configured", "add [store] with `connection`");
+        return findings;
+    };
+    let connection = match ConnectionString::parse(&store.connection) {
+        Ok(connection) => connection,
+        Err(error) => {
+            findings.fail(CHECK, without_remedy(&error), error.remedy);
+            return findings;
+        }
+    };
+    if connection.credentials().is_some() {
+        let fix = "move it to a `credentials_file` with mode 0600";
+        findings.warn(CHECK, "the connection string contains a password", fix);
+    }
+    if connection.tls() && !connection.verifies_certificates() {
+        findings.warn(CHECK, "certificates are not verified", "remove tlsVerifyCert=false, and set `ca_file`");
+    }
+    if !connection.tls() && (store.login.is_some() || connection.credentials().is_some()) {
+        findings.warn(CHECK, UNENCRYPTED, "set tls=true in the connection string, or remove the credentials");
+    }
+    findings
+}
+
+async fn check_cluster(cluster: &Cluster, mut findings: Findings) -> Findings {
+    if !cluster.tls && cluster.login.is_some() {
+        findings.warn(CHECK, UNENCRYPTED, "set tls = true, or remove `credentials_file`");
+    }
+    if cluster.aws.region.is_none() {
+        findings.warn(CHECK, "no region is set, so it depends on the environment", "set `aws.region`");
+    // With an explicit region, creating the client only validates it and makes no request.
+    } else if let Err(error) = fleet(cluster).await {
+        findings.fail(CHECK, error.message, "correct `aws.region`");
+    }
+    findings
+}
+
+/// Formats an error for a finding's detail. The remedy goes into the finding's fix.
+pub(super) fn without_remedy(ClientConfigError { what, expected, found, .. }: &ClientConfigError) -> String {
+    format!("{what}: expected {expected}, found {found}")
+}

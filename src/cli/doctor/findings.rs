@@ -1,0 +1,88 @@
+//! The results of the checks, and their output formats.
+
+use std::fmt::Display;
+
+use serde::Serialize;
+
+use crate::views::columns;
+
+/// The outcome of a check. A check that cannot reach a conclusion is never `Ok`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Status {
+    Ok,
+    /// Updates can run, but something needs attention or could not be checked.
+    Warning,
+    Failed,
+}
+
+#[derive(Debug, Serialize)]
+struct Finding {
+    status: Status,
+    subject: String,
+    check: &'static str,
+    detail: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fix: Option<String>,
+}
+
+/// A list of results. New ones are recorded for the list's current subject.
+#[derive(Debug)]
+pub(super) struct Findings {
+    subject: String,
+    all: Vec<Finding>,
+}
+
+impl Findings {
+    /// Starts a list for a subject, such as `store` or `clusters.prod`.
+    pub fn of(subject: impl Display) -> Self {
+        Self { subject: subject.to_string(), all: Vec::new() }
+    }
+
+    pub fn ok(&mut self, check: &'static str, detail: impl Display) {
+        self.push(Status::Ok, check, detail, None);
+    }
+
+    pub fn warn(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
+        self.push(Status::Warning, check, detail, Some(fix.to_string()));
+    }
+
+    pub fn fail(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
+        self.push(Status::Failed, check, detail, Some(fix.to_string()));
+    }
+
+    fn push(&mut self, status: Status, check: &'static str, detail: impl Display, fix: Option<String>) {
+        self.all.push(Finding { status, subject: self.subject.clone(), check, detail: detail.to_string(), fix });
+    }
+
+    /// Appends another list, whose results keep their subject.
+    pub fn extend(&mut self, other: Findings) {
+        self.all.extend(other.all);
+    }
+
+    pub fn count(&self, status: Status) -> usize {
+        self.all.iter().filter(|finding| finding.status == status).count()
+    }
+
+    pub fn table(&self) -> String {
+        let row = |Finding { status, subject, check, detail, fix }: &Finding| {
+            let status = match status {
+                Status::Ok => "ok",
+                Status::Warning => "WARNING",
+                Status::Failed => "FAILED",
+            };
+            let fix = fix.as_ref().map(|fix| format!(". Fix: {fix}")).unwrap_or_default();
+            vec![status.to_owned(), subject.clone(), (*check).to_owned(), format!("{detail}{fix}")]
+        };
+        columns(&self.all.iter().map(row).collect::<Vec<_>>())
+    }
+
+    pub fn json_lines(&self) -> serde_json::Result<String> {
+        Ok(self.all.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?.join("\n"))
+    }
+}
+
+/// Joins items with commas.
+pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,117 @@
+//! Checks the programs and secret files that the configuration names, without running or printing them.
+
+use std::ffi::OsStr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use super::findings::Findings;
+use crate::config::notify::Way;
+use crate::config::{LoginSource, Settings, text};
+use crate::esdb::Credentials;
+
+/// Checks the commands and notification channels.
+pub(super) fn check(settings: &Settings) -> Findings {
+    let mut all = Findings::of("machine");
+    for (name, command) in &settings.commands {
+        let mut findings = Findings::of(format!("commands.{name}"));
+        let path = command.environment.get("PATH").map(OsStr::new).unwrap_or_default();
+        if let Some(program) = command.line.first() {
+            check_program(program, path, &mut findings);
+        }
+        if find_program("timeout", path).is_none() {
+            let fix = "install coreutils, or add its directory to `environment.PATH`";
+            findings.fail("program", "`timeout`, which limits every command, is not in the command's PATH", fix);
+        }
+        all.extend(findings);
+    }
+    for channel in &settings.notify.receivers {
+        let mut findings = Findings::of(format!("notify.{}", channel.name));
+        match &channel.way {
+            Way::Command(line) => {
+                let path = std::env::var_os("PATH").unwrap_or_default();
+                line.iter().take(1).for_each(|program| check_program(program, &path, &mut findings));
+            }
+            Way::Webhook { secret_file: None, .. } => {}
+            Way::Webhook { secret_file: Some(file), .. }
+            | Way::Slack { url_file: file }
+            | Way::Teams { url_file: file }
+            | Way::PagerDuty { key_file: file, .. } => check_secret(file, &mut findings),
+        }
+        all.extend(findings);
+    }
+    all
+}
+
+fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
+    match find_program(program, path) {
+        Some(found) if found.is_relative() => {
+            let detail = format!("{} is found only from this working directory", found.display());
+            findings.warn("program", detail, "use an absolute path");
+        }
+        Some(found) => findings.ok("program", found.display()),
+        None if Path::new(program).is_file() && program.contains('/') => {
+            findings.fail("program", format!("{program} is not executable"), format!("chmod +x {program}"));
+        }
+        None if program.contains('/') => {
+            findings.fail("program", format!("{program} does not exist"), "install it, or correct `command`");
+        }
+        None => {
+            let detail = format!("`{program}` is not in {}", path.display());
+            findings.fail("program", detail, "install it, or use its absolute path in `command`");
+        }
+    }
+}
+
+/// Finds an executable as `execvp` does: a name without a slash is searched for in `path`.
+fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
+    let is_executable =
+        |file: &PathBuf| file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
+    if program.contains('/') {
+        return Some(PathBuf::from(program)).filter(is_executable);
+    }
+    std::env::split_paths(path).map(|directory| directory.join(program)).find(is_executable)
+}
+
+fn check_secret(file: &Path, findings: &mut Findings) {
+    let shown = file.display();
+    match text::read(file) {
+        Err(error) => findings.fail("secret", format!("{shown}: {error}"), "create the file, or correct its path"),
+        Ok(bytes) if bytes.trim_ascii().is_empty() => {
+            findings.fail("secret", format!("{shown} is empty"), "write the secret into it");
+        }
+        Ok(_) => check_private("secret", file, findings),
+    }
+}
+
+/// Warns if every user of the machine can read a file. Group access is accepted, because the packaged worker needs it.
+fn check_private(check: &'static str, file: &Path, findings: &mut Findings) {
+    let shown = file.display();
+    if file.metadata().is_ok_and(|found| found.permissions().mode() & 0o004 != 0) {
+        findings.warn(check, format!("every user can read {shown}"), format!("chmod o-rwx {shown}"));
+    } else {
+        findings.ok(check, format!("{shown} is readable and private"));
+    }
+}
+
+/// An error that is already among the findings.
+pub(super) struct Reported;
+
+/// Loads the credentials of the event store or a cluster, and checks their file.
+pub(super) fn load_credentials(
+    source: Option<&LoginSource>,
+    findings: &mut Findings,
+) -> Result<Option<Credentials>, Reported> {
+    let Some(source) = source else { return Ok(None) };
+    let login = source.load().map_err(|error| {
+        for problem in error.problems {
+            let file = problem.file.unwrap_or_default();
+            let detail = format!("{}: expected {}, found {}", file.display(), problem.expected, problem.found);
+            findings.fail("credentials", detail, problem.remedy);
+        }
+        Reported
+    })?;
+    if let LoginSource::File(file) = source {
+        check_private("credentials", file, findings);
+    }
+    Ok(Some(Credentials::new(login.user, login.password)))
+}

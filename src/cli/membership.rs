@@ -1,0 +1,73 @@
+//! Read-only questions about a cluster's nodes that both `setup` and `doctor` ask.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::domain::cluster::{MemberEntry, NodeState, View};
+use crate::domain::ids::Address;
+use crate::esdb::HttpAdmin;
+use crate::ports::{ClusterAdmin, NodeError};
+
+/// The remedy for a node that does not respond.
+pub(super) const CHECK_ROUTE: &str = "check the host and the HTTP port (usually 2113), that the node is running, and \
+                                      that this machine has a route to it (VPN, security groups)";
+
+/// The members of a cluster, according to one node's gossip.
+pub(super) struct Members(Vec<MemberEntry>);
+
+impl Members {
+    /// Takes the members from a view, in address order. Seeds that the node has never reached are not members.
+    pub fn of(view: View) -> Self {
+        let members = view.members.into_iter().filter(|member| member.state != NodeState::Manager);
+        // A restarted node can be listed twice. The entry of its live process is inserted last, and so is kept.
+        let (alive, dead): (Vec<_>, Vec<_>) = members.partition(|member| member.is_alive);
+        let by_address: BTreeMap<_, _> = dead.into_iter().chain(alive).map(|m| (m.address.clone(), m)).collect();
+        Self(by_address.into_values().collect())
+    }
+
+    pub fn all(&self) -> &[MemberEntry] {
+        &self.0
+    }
+
+    pub fn addresses(&self) -> Vec<Address> {
+        self.0.iter().map(|member| member.address.clone()).collect()
+    }
+
+    /// The number of members that are not read-only replicas.
+    pub fn voters(&self) -> u32 {
+        self.0.iter().map(|member| u32::from(!member.is_read_only_replica)).sum()
+    }
+
+    /// The distinct server versions. `None` stands for a server before 23.10, whose gossip has no version.
+    pub fn versions(&self) -> BTreeSet<Option<&str>> {
+        self.0.iter().map(|member| member.version.as_deref()).collect()
+    }
+}
+
+/// What a client's user may do on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// The user can manage the node.
+    Operator,
+    /// The node requires a user in `$ops` or `$admins`, and the client has another user or none.
+    Denied,
+    /// The node rejects the user name or password.
+    WrongPassword,
+    /// The endpoints that would show the permission are disabled.
+    Unknown,
+}
+
+/// Tests the client's user with requests that need the same permission as resigning a leader, but change nothing.
+pub(super) async fn access(admin: &HttpAdmin, node: &Address) -> Result<Access, NodeError> {
+    let response = match admin.cluster_size(node).await {
+        Ok(None) => admin.scavenge(node).await.map(drop),
+        response => response.map(drop),
+    };
+    match response {
+        Ok(()) => Ok(Access::Operator),
+        Err(NodeError::Status { status: 404, .. }) => Ok(Access::Unknown),
+        Err(NodeError::Status { status: 401 | 403, .. }) => {
+            Ok(if admin.rejects_credentials(node).await? { Access::WrongPassword } else { Access::Denied })
+        }
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,148 @@
+//! Writes the configuration file and the credentials file. Neither ever replaces an existing file.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use toml::Value;
+
+use super::instances::Instances;
+use super::nodes::Nodes;
+use crate::cli::failure::Failure;
+use crate::config::{Login, LoginSource};
+use crate::domain::ids::{Address, ClusterName};
+
+/// The paths of the files to write.
+pub(super) struct Destination {
+    config: PathBuf,
+    /// The canonical path of the configuration's directory.
+    directory: PathBuf,
+}
+
+impl Destination {
+    /// Checks that `config` can be created, so that the user answers no questions in vain.
+    pub fn new(config: PathBuf) -> Result<Self, Failure> {
+        if config.symlink_metadata().is_ok() {
+            return Err(write_failure(&config, &ErrorKind::AlreadyExists.into()));
+        }
+        let parent = config.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let directory = parent.canonicalize().map_err(|error| write_failure(&config, &error))?;
+        Ok(Self { config, directory })
+    }
+
+    /// Writes the files, and returns their paths. After a failure, none of them remains.
+    pub fn write(&self, name: &ClusterName, nodes: &Nodes, instances: &Instances) -> Result<Vec<PathBuf>, Failure> {
+        let (credentials_file, secret) = match &nodes.login {
+            None => (None, None),
+            Some(LoginSource::File(path)) => (Some(path.clone()), None),
+            Some(LoginSource::Given(login)) => (Some(self.config.with_extension("cred")), Some(secret_line(login)?)),
+        };
+        let mut access = String::new();
+        for (key, path) in [("ca_file", &nodes.ca_file), ("credentials_file", &credentials_file)] {
+            if let Some(path) = path {
+                access += &format!("{key} = {}\n", self.path_value(path)?);
+            }
+        }
+        let mut written = vec![self.config.clone()];
+        create(&self.config, &configuration(name, nodes, instances, &access), 0o666)?;
+        if let Some((path, secret)) = credentials_file.zip(secret) {
+            create(&path, &secret, 0o600).inspect_err(|_| remove(&self.config))?;
+            written.push(path);
+        }
+        Ok(written)
+    }
+
+    /// Formats a path for the configuration: relative if the file is in the configuration's directory or below it, so
+    /// that the directory can be moved.
+    fn path_value(&self, path: &Path) -> Result<Value, Failure> {
+        let absolute = std::path::absolute(path).map_err(|error| write_failure(&self.config, &error))?;
+        // Only the directory is resolved: the file may not exist yet, or may be a link that changes on rotation.
+        let resolved = absolute.parent().and_then(|parent| Some(parent.canonicalize().ok()?.join(path.file_name()?)));
+        let relative = resolved.as_deref().and_then(|resolved| resolved.strip_prefix(&self.directory).ok());
+        let text = relative.unwrap_or(&absolute).to_str();
+        text.map(Value::from).ok_or_else(|| Failure::usage(format!("{} is not a UTF-8 path; move it", path.display())))
+    }
+}
+
+/// Formats the contents of a credentials file, if they would be read back unchanged.
+fn secret_line(Login { user, password }: &Login) -> Result<String, Failure> {
+    let line = format!("{user}:{password}");
+    if user.contains(':') || user.starts_with(['"', '\'']) || password.is_empty() || line.contains(['\r', '\n', '\0']) {
+        return Err(Failure::usage("these credentials cannot be saved as one line `user:password`; use another user"));
+    }
+    Ok(line + "\n")
+}
+
+/// Creates a file with these permissions (less the umask), unless it exists.
+fn create(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    let written = file.and_then(|mut file| file.write_all(text.as_bytes()).inspect_err(|_| remove(path)));
+    written.map_err(|error| write_failure(path, &error))
+}
+
+/// Removes a file that this command created before it failed.
+fn remove(path: &Path) {
+    if let Err(error) = fs::remove_file(path) {
+        tracing::error!(%error, path = %path.display(), "cannot remove an incomplete file");
+    }
+}
+
+fn write_failure(path: &Path, error: &io::Error) -> Failure {
+    let path = path.display();
+    Failure::usage(match error.kind() {
+        ErrorKind::AlreadyExists => {
+            format!("{path} already exists, and setup never overwrites a file; move it, or pass --config NEW_FILE")
+        }
+        _ => format!("cannot write {path}: {error}; choose another location with --config FILE"),
+    })
+}
+
+/// Formats the configuration. `access` holds the lines for the CA and the credentials, which both sections need.
+fn configuration(name: &ClusterName, nodes: &Nodes, instances: &Instances, access: &str) -> String {
+    let (addresses, tls, voters) = (nodes.members.addresses(), nodes.tls, instances.voters);
+    let connection = Value::from(connection_string(&addresses, tls));
+    let seeds = Value::from(addresses.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let mut aws = format!("region = {}", Value::from(instances.region.as_str()));
+    for (key, value) in [("profile", &instances.profile), ("role_arn", &instances.role_arn)] {
+        aws.extend(value.as_deref().map(|value| format!(", {key} = {}", Value::from(value))));
+    }
+    let mut text = format!(
+        "\
+# Written by `esdb-rollout setup`. Check it with `esdb-rollout doctor`. All keys: docs/configuration.md
+
+# No worker service is expected: `esdb-rollout apply` runs each update in the foreground.
+# Remove this line once you run `esdb-rollout worker` as a service.
+standing_worker = false
+
+# Where the history of updates is stored: in the cluster itself.
+[store]
+connection = {connection}
+{access}
+[clusters.{name}]
+# Every node, so that a missing one is detected.
+seeds = {seeds}
+# The number of nodes, excluding read-only replicas.
+voters = {voters}
+tls = {tls}
+{access}aws = {{ {aws} }}
+"
+    );
+    let is_matched = |address: &Address| instances.matched.values().any(|member| member.address == *address);
+    for (number, address) in (1..).zip(&addresses).filter(|(_, address)| !is_matched(address)) {
+        text += &format!(
+            "\n# This node matches no single instance. Fill in the instance id and uncomment the section.\n\
+             #[clusters.{name}.nodes.node-{number}]\n#address = \"{}\"\n#instance_id = \"i-\"\n",
+            address.to_string().escape_default()
+        );
+    }
+    text
+}
+
+fn connection_string(nodes: &[Address], tls: bool) -> String {
+    // The client library cannot parse several IPv6 hosts, so the other nodes are discovered from the first.
+    match nodes {
+        [first, ..] if nodes.iter().any(|node| node.host.contains(':')) => format!("esdb+discover://{first}?tls={tls}"),
+        _ => format!("esdb://{}?tls={tls}", nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")),
+    }
+}

@@ -1,0 +1,128 @@
+//! Finds the AWS region of a cluster, and matches its members to EC2 instances as a worker does.
+
+use std::collections::BTreeMap;
+
+use super::nodes::Nodes;
+use super::{SetupArgs, prompt};
+use crate::cli::failure::Failure;
+use crate::cli::wire::{fleet, handle};
+use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY};
+use crate::domain::ids::{Address, NodeName};
+use crate::ports::{CallClass, Fleet, FleetError};
+use crate::update::event::Reason;
+use crate::update::observed::{Survey, SurveyedMember};
+use crate::views::plain;
+use crate::worker::survey;
+
+const SET_REGION: &str = "pass the instances' region with --region, such as eu-west-1";
+
+/// The instances of a cluster, and the settings with which they were found.
+pub(super) struct Instances {
+    pub region: String,
+    pub profile: Option<String>,
+    pub role_arn: Option<String>,
+    pub voters: u32,
+    /// The members that match exactly one instance. There is at least one.
+    pub matched: BTreeMap<NodeName, SurveyedMember>,
+    pub warnings: Vec<String>,
+}
+
+/// Asks for a region until EC2 has an instance for at least one member.
+pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instances, Failure> {
+    let seeds = nodes.members.addresses();
+    let region = args.region.clone().or_else(|| seeds.iter().find_map(region_in_host_name));
+    let mut cluster = Cluster {
+        seeds,
+        voters: None,
+        tls: nodes.tls,
+        ca_file: nodes.ca_file.clone(),
+        login: nodes.login.clone(),
+        allowed_types: Vec::new(),
+        max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,
+        first_answer_timeout: None,
+        fence: true,
+        aws: Aws { region, profile: args.profile.clone(), role_arn: args.role_arn.clone(), endpoint: None },
+        nodes: BTreeMap::new(),
+    };
+    loop {
+        let (problem, remedy) = match fleet(&cluster).await {
+            Ok(fleet) => {
+                let region = fleet.region().unwrap_or_default().to_owned();
+                fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
+                let survey = survey(&handle(&cluster, fleet)?, None).await;
+                if !survey.members.is_empty() {
+                    return Ok(Instances::of(survey, region, cluster.aws, nodes));
+                }
+                check_only_instances_are_missing(&survey)?;
+                (
+                    format!("EC2 in {region} has no instance with the address or name of any node"),
+                    "pass the instances' region with --region, and their account with --profile or --role-arn; for \
+                     nodes behind NAT, write the configuration by hand (docs/configuration.md)",
+                )
+            }
+            Err(error) => match (error.code.as_str(), &cluster.aws.region) {
+                ("NoRegion", _) => ("no AWS region is set in AWS_REGION or the profile".to_owned(), SET_REGION),
+                ("BadRegion", Some(region)) => (format!("`{region}` is not an AWS region"), SET_REGION),
+                _ => (error.message, SET_REGION),
+            },
+        };
+        cluster.aws.region = Some(prompt::ask(&problem, "AWS region of the instances", remedy)?);
+    }
+}
+
+impl Instances {
+    fn of(survey: Survey, region: String, Aws { profile, role_arn, .. }: Aws, nodes: &Nodes) -> Self {
+        let warning = |reason: &Reason| match reason.code.as_str() {
+            "votersUnknown" => "the nodes do not report their ClusterSize, so `voters` was counted from gossip; \
+                                correct it if a voter is missing above"
+                .to_owned(),
+            _ => format!("{}; {}", reason.found, reason.remedy),
+        };
+        let warnings = survey.reasons.iter().map(warning).chain(survey.missing).collect();
+        let voters = survey.voters.map_or_else(|| nodes.members.voters(), |voters| voters.0);
+        Self { region, profile, role_arn, voters, matched: survey.members, warnings }
+    }
+}
+
+/// Returns the region in an EC2 private DNS name, such as `ip-10-0-1-11.eu-west-1.compute.internal`.
+fn region_in_host_name(node: &Address) -> Option<String> {
+    match node.host.to_ascii_lowercase().split('.').collect::<Vec<_>>()[..] {
+        [_, region, "compute", "internal"] => Some(region.to_owned()),
+        [_, "ec2", "internal"] => Some("us-east-1".to_owned()),
+        _ => None,
+    }
+}
+
+fn ec2_failure(error: &FleetError, region: &str) -> Failure {
+    let message = plain(&format!("cannot describe the instances in {region}: {}", error.message));
+    match error.class {
+        CallClass::Denied | CallClass::Unauthenticated => {
+            Failure::usage(format!("{message}; setup needs ec2:DescribeInstances, and --profile selects a profile"))
+        }
+        _ => Failure::unreachable(format!("{message}; check --region and this machine's route to AWS")),
+    }
+}
+
+/// Fails if a survey matched no member for a reason that another region would not fix.
+fn check_only_instances_are_missing(survey: &Survey) -> Result<(), Failure> {
+    if !survey.missing.is_empty() {
+        return Err(Failure::unreachable(plain(&survey.missing.join("; "))));
+    }
+    match survey.reasons.iter().find(|reason| !["noInstance", "votersUnknown"].contains(&reason.code.as_str())) {
+        Some(reason) => Err(Failure::usage(plain(&reason.to_string()))),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_private_dns_name_reveals_the_region() {
+        let region = |host: &str| region_in_host_name(&Address::new(host, 2113));
+        assert_eq!(region("ip-10-0-1-11.eu-west-3.compute.internal").as_deref(), Some("eu-west-3"));
+        assert_eq!(region("i-0abc.EC2.internal").as_deref(), Some("us-east-1"));
+        assert_eq!((region("10.0.1.11"), region("node1.db.example.internal")), (None, None));
+    }
+}

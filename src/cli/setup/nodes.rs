@@ -1,0 +1,158 @@
+//! Discovers a cluster's TLS setting and members, and obtains a CA and a user that work with it.
+
+use std::path::PathBuf;
+
+use futures::future::{join_all, select_ok};
+
+use super::prompt;
+use super::target::Target;
+use crate::cli::certificate::explain_rejection;
+use crate::cli::failure::Failure;
+use crate::cli::membership::{Access, CHECK_ROUTE, Members, access};
+use crate::cli::wire::credentials;
+use crate::config::LoginSource;
+use crate::domain::ids::Address;
+use crate::esdb::{AdminConfig, CertificateRejection, HttpAdmin, Transport, TransportProbe};
+use crate::ports::{ClusterAdmin, NodeError};
+use crate::views::plain;
+
+const SET_CA: &str = "pass the certificate of the cluster's CA with --ca-file FILE";
+const SET_USER: &str = "pass --credentials-file FILE, with `user:password` of a user in $ops or $admins";
+
+/// A cluster's members, and the settings with which they were reached.
+pub(super) struct Nodes {
+    pub members: Members,
+    pub tls: bool,
+    pub ca_file: Option<PathBuf>,
+    pub login: Option<LoginSource>,
+    pub warnings: Vec<String>,
+}
+
+/// Connects to the first host that responds, and reads the members from its gossip.
+pub(super) async fn discover(target: Target) -> Result<Nodes, Failure> {
+    let (seed, transport, probe, ca_file) = connect(&target).await?;
+    let tls = transport.certificate.is_some();
+    let mut warnings = Vec::new();
+    if !tls && target.login.is_some() {
+        warnings.push("the cluster does not use TLS, so the credentials were neither sent nor saved".to_owned());
+    }
+    let (ca_file, login) = if tls { (ca_file, target.login) } else { (None, None) };
+    let (admin, login) = log_in(&seed, AdminConfig { tls, ca_file: ca_file.clone(), credentials: None }, login).await?;
+    let members = Members::of(admin.gossip(&seed).await.map_err(not_a_node)?);
+    warnings.extend(check_members(&members, &probe).await?);
+    if members.versions().len() > 1 {
+        warnings.push("the nodes run different server versions".to_owned());
+    }
+    Ok(Nodes { members, tls, ca_file, login, warnings })
+}
+
+/// Finds a host that responds, and asks for a CA until the host's certificate is trusted. Returns the host, its
+/// transport, and the probe and CA file that accept it.
+async fn connect(target: &Target) -> Result<(Address, Transport, TransportProbe, Option<PathBuf>), Failure> {
+    let ask_for_ca = |problem: &str| prompt::ask_path(problem, "CA certificate file", SET_CA).map(Some);
+    let mut ca_file = target.ca_file.clone();
+    loop {
+        let probe = match TransportProbe::new(ca_file.as_deref()) {
+            Ok(probe) => probe,
+            Err(error) => {
+                ca_file = ask_for_ca(&format!("{}: expected {}, found {}", error.what, error.expected, error.found))?;
+                continue;
+            }
+        };
+        let (seed, transport) = first_response(&target.hosts, &probe).await?;
+        match (target.tls, transport.certificate.is_some()) {
+            (Some(true), false) => {
+                return Err(Failure::usage(format!(
+                    "{seed} does not use TLS, but ADDRESS requires it; if the cluster is meant to be insecure, run: \
+                     esdb-rollout setup {seed}"
+                )));
+            }
+            (Some(false), true) => {
+                return Err(Failure::usage(format!(
+                    "{seed} uses TLS, but ADDRESS disables it; run: esdb-rollout setup {seed}"
+                )));
+            }
+            _ => {}
+        }
+        let Some((problem, remedy)) = explain_rejection(&seed, &transport, SET_CA) else {
+            return Ok((seed, transport, probe, ca_file));
+        };
+        if transport.rejection != Some(CertificateRejection::UnknownIssuer) {
+            return Err(Failure::usage(plain(&format!("{problem}; {remedy}"))));
+        }
+        let trusted = ca_file.map_or("the system's CAs".to_owned(), |path| path.display().to_string());
+        ca_file = ask_for_ca(&format!("{problem}, according to {trusted}"))?;
+    }
+}
+
+async fn first_response(hosts: &[Address], probe: &TransportProbe) -> Result<(Address, Transport), Failure> {
+    let attempts = hosts.iter().map(|host| Box::pin(async move { Ok((host.clone(), probe.detect(host).await?)) }));
+    select_ok(attempts).await.map(|(first, _)| first).map_err(|error: NodeError| {
+        let others = if hosts.len() > 1 { ", and no other host responded" } else { "" };
+        Failure::unreachable(plain(&format!("{error}{others}; {CHECK_ROUTE}")))
+    })
+}
+
+/// Asks for a user until the node accepts one as an operator. Returns the client and the credentials that it uses.
+async fn log_in(
+    seed: &Address,
+    anonymous: AdminConfig,
+    mut login: Option<LoginSource>,
+) -> Result<(HttpAdmin, Option<LoginSource>), Failure> {
+    loop {
+        let credentials = credentials(login.as_ref())?;
+        let user = credentials.as_ref().map(|credentials| credentials.user.clone());
+        let admin = HttpAdmin::new(AdminConfig { credentials, ..anonymous.clone() }).map_err(Failure::usage)?;
+        let problem = match (access(&admin, seed).await.map_err(not_a_node)?, user) {
+            (Access::Operator | Access::Unknown, _) => return Ok((admin, login)),
+            _ if !anonymous.tls => {
+                return Err(Failure::usage(format!(
+                    "{seed} requires a user but does not use TLS, and setup never sends a password unencrypted; \
+                     enable TLS, or write the configuration by hand (docs/configuration.md)"
+                )));
+            }
+            (_, None) => format!("{seed} requires a user"),
+            (Access::WrongPassword, Some(user)) => format!("{seed} rejected the user name or password of `{user}`"),
+            (Access::Denied, Some(user)) => format!("user `{user}` is not in $ops or $admins"),
+        };
+        login = Some(LoginSource::Given(prompt::ask_login(&problem, SET_USER)?));
+    }
+}
+
+/// Explains the error of a host that accepts connections, but does not respond as a node does.
+fn not_a_node(error: NodeError) -> Failure {
+    let remedy = match error {
+        NodeError::Status { status: 404, .. } | NodeError::Other { .. } => {
+            "check that this is the HTTP port of an EventStoreDB node (usually 2113), and that gossip over HTTP is \
+             enabled"
+        }
+        NodeError::Status { .. } => "if the node is starting, try again when it is ready",
+        NodeError::Refused { .. } | NodeError::TimedOut { .. } | NodeError::Tls { .. } => CHECK_ROUTE,
+    };
+    Failure::unreachable(plain(&format!("{error}; {remedy}")))
+}
+
+/// Connects to each member at the address that it advertises, as an update does. Returns a warning for each member
+/// that does not respond.
+///
+/// # Errors
+/// Fails if a certificate is rejected, or if no member responds.
+async fn check_members(members: &Members, probe: &TransportProbe) -> Result<Vec<String>, Failure> {
+    let addresses = members.addresses();
+    let mut unreachable = Vec::new();
+    for (node, response) in addresses.iter().zip(join_all(addresses.iter().map(|node| probe.detect(node))).await) {
+        match response.map(|transport| explain_rejection(node, &transport, SET_CA)) {
+            Ok(None) => {}
+            Ok(Some((problem, remedy))) => return Err(Failure::usage(plain(&format!("{problem}; {remedy}")))),
+            Err(error) => unreachable.push(error.to_string()),
+        }
+    }
+    if unreachable.len() == addresses.len() {
+        return Err(Failure::unreachable(plain(&format!(
+            "no member responds at the address that it advertises ({}); an update calls each node directly, so a \
+             tunnel or a load balancer is not enough",
+            unreachable.join(", ")
+        ))));
+    }
+    Ok(unreachable.into_iter().map(|error| format!("{error}; {CHECK_ROUTE}")).collect())
+}

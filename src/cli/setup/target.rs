@@ -1,0 +1,106 @@
+//! Combines the address or connection string with the options into what `setup` knows before it connects.
+
+use std::path::PathBuf;
+
+use super::SetupArgs;
+use crate::cli::failure::Failure;
+use crate::config::{Login, LoginSource, address, text};
+use crate::domain::ids::Address;
+use crate::esdb::ConnectionString;
+
+/// The cluster as the user specified it.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub hosts: Vec<Address>,
+    /// The TLS setting that a URL or connection string states. A bare address states none.
+    pub tls: Option<bool>,
+    pub ca_file: Option<PathBuf>,
+    pub login: Option<LoginSource>,
+}
+
+impl Target {
+    /// Parses `ADDRESS`. The options override the CA and the credentials in a connection string.
+    pub fn of(args: &SetupArgs) -> Result<Self, Failure> {
+        let mut target = Self::parse(text::unquoted(&args.address))?;
+        target.ca_file = args.ca_file.clone().or(target.ca_file);
+        if let Some(path) = &args.credentials_file {
+            let source = LoginSource::File(path.clone());
+            let login = source.load().map_err(|error| {
+                let found = error.problems.iter().map(|problem| problem.found.as_str()).collect::<Vec<_>>().join(", ");
+                let path = path.display();
+                Failure::usage(format!("--credentials-file {path}: expected one line `user:password`, found {found}"))
+            })?;
+            // The configuration refers to a regular file. A pipe can be read only once, so its contents are saved.
+            let regular = path.canonicalize().ok().filter(|path| path.is_file());
+            target.login = Some(regular.map_or(LoginSource::Given(login), LoginSource::File));
+        }
+        Ok(target)
+    }
+
+    fn parse(text: &str) -> Result<Self, Failure> {
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        let is_url = matches!(scheme.as_deref(), Some("http" | "https"));
+        // Such text can contain a password anywhere, so the error does not quote it.
+        if !is_url && scheme.as_deref().unwrap_or(text).contains('=') {
+            return Err(Failure::usage(
+                "ADDRESS looks like the settings of a TCP client; specify a node's HTTP address, such as HOST:2113",
+            ));
+        }
+        if scheme.is_some() && !is_url {
+            let parsed = ConnectionString::of_application(text).map_err(Failure::usage)?;
+            let login = parsed.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
+            return Ok(Self {
+                hosts: parsed.hosts().to_vec(),
+                tls: Some(parsed.tls()),
+                ca_file: parsed.ca_file().map(PathBuf::from),
+                login: login.map(LoginSource::Given),
+            });
+        }
+        if text.contains('@') {
+            return Err(Failure::usage("ADDRESS contains credentials; pass them with --credentials-file instead"));
+        }
+        let invalid = |found: &str| {
+            Failure::usage(format!("ADDRESS: expected HOST, HOST:PORT or esdb://HOST:PORT?…, found {found}"))
+        };
+        let parsed: Vec<_> = address::parse_list(text).collect::<Result<_, _>>().map_err(|e| invalid(&e.found))?;
+        if parsed.is_empty() {
+            return Err(invalid("no host"));
+        }
+        let tls = parsed.iter().filter_map(|host| host.tls).max();
+        Ok(Self { hosts: parsed.into_iter().map(|host| host.address).collect(), tls, ca_file: None, login: None })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_url_or_a_connection_string_states_a_tls_setting() {
+        for (text, hosts, tls) in [
+            ("a", "a:2113", None),
+            ("a:1,b:2", "a:1 b:2", None),
+            ("https://a:1/web/index.html?x=1", "a:1", Some(true)),
+            ("esdb+discover://a", "a:2113", Some(true)),
+            ("kurrentdb://a:1,b?tls=false&nodePreference=random", "a:1 b:2113", Some(false)),
+        ] {
+            let target = Target::parse(text).unwrap();
+            let found: Vec<String> = target.hosts.iter().map(ToString::to_string).collect();
+            assert_eq!((found.join(" ").as_str(), target.tls), (hosts, tls), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_address_is_reported_without_its_password() {
+        for text in [
+            "admin:secret,x@a",
+            "https://admin:secret@a",
+            "esdb://admin:secret@a:x",
+            "DefaultUserCredentials=admin:secret;ConnectTo=tcp://a:1113",
+            ",",
+        ] {
+            let error = Target::parse(text).unwrap_err().to_string();
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}
