@@ -16,6 +16,7 @@ use esdb_rollout::update::limits::{FIRST_ANSWER_TIMEOUT, START_TIMEOUT, STOP_TIM
 use serde_json::Value;
 
 const INSTALL: &str = include_str!("../../docs/install.md");
+const UNATTENDED: &str = include_str!("../../docs/unattended.md");
 const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
 const CAPACITY: &str = include_str!("../../docs/capacity.md");
 
@@ -75,9 +76,9 @@ fn code_span(cell: &str) -> &str {
     inner.unwrap_or_else(|| panic!("expected something in backticks, found {cell}"))
 }
 
-/// The installation page on one line, so that matches do not depend on line wrapping.
+/// The installation pages on one line, so that matches do not depend on line wrapping.
 fn prose() -> String {
-    INSTALL.split_whitespace().collect::<Vec<_>>().join(" ")
+    INSTALL.split_whitespace().chain(UNATTENDED.split_whitespace()).collect::<Vec<_>>().join(" ")
 }
 
 /// Reads the Rust sources under a path, without their tests.
@@ -323,7 +324,7 @@ fn documented_variables_match_the_source() {
     assert_eq!(documented.len(), rows.len(), "a variable is listed twice");
     assert_eq!(documented, read);
     // The prose must not mention any other variable.
-    let words = [INSTALL, CONFIGURATION]
+    let words = [INSTALL, UNATTENDED, CONFIGURATION]
         .into_iter()
         .flat_map(|page| page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for word in words.filter(|word| word.starts_with("ESDB_ROLLOUT_")) {
@@ -339,7 +340,7 @@ fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
     for line in [usage, stop_timeout] {
         assert!(UNIT.lines().any(|l| l == line), "the unit does not say {line}");
     }
-    let codes: Vec<&str> = table(INSTALL, EXIT_CODES).iter().map(|row| row[0]).collect();
+    let codes: Vec<&str> = table(UNATTENDED, EXIT_CODES).iter().map(|row| row[0]).collect();
     let ends = [Exit::Completed, Exit::Other, Exit::Usage, Exit::Unreachable].map(|exit| exit.code().to_string());
     assert_eq!(codes, ends);
     let [stop, start, answer] = minutes;
@@ -356,7 +357,7 @@ fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
 
 #[test]
 fn the_manual_installation_matches_the_package() {
-    let scripts = blocks(INSTALL, "sh");
+    let scripts = blocks(UNATTENDED, "sh");
     let script = scripts.iter().find(|script| script.contains("dnf install")).expect("the commands for Amazon Linux");
     let mut installed = BTreeSet::new();
     for line in script.lines().filter(|line| line.starts_with("sudo install -m")) {
