@@ -234,7 +234,7 @@ fn named() -> Vec<Row> {
         n("throttled", "completed", 0, &[]),
         n("credentials-expire", "completed", 0, &["RequestExpired", "instanceUnseen"]),
         n("stop-hangs", "completed", 0, &["instanceStopsNot"]),
-        n("no-rejoin", "parked nodeSilent", 7, &["has not responded"]).then(Intervention::Reboot, "completed"),
+        n("no-rejoin", "parked nodeSilent", 7, &["did not respond within"]).then(Intervention::Reboot, "completed"),
         n("stays-silent", "completed", 0, &[]),
         n("exits-once", "completed", 0, &[]),
         n("data-lost", "failed dataLost", 4, &["CaughtUp", "NodeFailed"]),
