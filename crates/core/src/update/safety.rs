@@ -317,8 +317,8 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
     track.runs_for(now).filter(|uptime| *uptime < RESTART_REST && !track.is_begun_by_the_update())
 }
 
-/// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although it is up and has
-/// caught up. Nothing blocks if `node` is already down, or if stopping it loses the quorum anyway.
+/// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although that voter is up and
+/// has caught up. Returns `None` if `node` is already down, or if stopping `node` loses the quorum anyway.
 pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
     restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
 }

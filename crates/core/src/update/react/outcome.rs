@@ -63,8 +63,8 @@ impl NodeContext<'_> {
         PriorityRestored { node, attempt, priority, by: RestoredBy::Restart, observed }.into()
     }
 
-    /// The instance type after the node has caught up. The current description is preferred: the one recorded with the
-    /// start may have been stale, whereas this one is newer than the last type change.
+    /// The instance type after the node has caught up. EC2's current description is preferred, because it is newer than
+    /// the last type change. The type recorded with the start may have come from a stale description.
     fn runs_as(&self) -> InstanceType {
         let running =
             self.description().filter(|seen| seen.instance.state == InstanceState::Running && seen.times >= 2);

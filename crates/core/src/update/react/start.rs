@@ -58,8 +58,8 @@ impl NodeContext<'_> {
         self.failed_as(t).filter(|f| classify(&f.code) == CallClass::Terminal).count() + 1 < START_REFUSALS_MAX
     }
 
-    /// The instance's current type, whoever set it, if it cannot be changed to the `last` type. After every second
-    /// failed attempt to change it, the instance is started with its current type once.
+    /// The instance's current type, if attempts to change it to the `last` type keep failing. After every second failed
+    /// attempt, the instance is started once with its current type, even if that type was set externally.
     fn unchangeable_type(&self, last: &InstanceType) -> Option<&InstanceType> {
         let has = &self.description()?.instance.instance_type;
         self.current.failed_starts.last().filter(|f| f.instance_type == *last)?;
@@ -340,8 +340,8 @@ impl NodeContext<'_> {
     }
 
     /// Waits for a start with an unknown outcome. The start counts as lost once EC2 has reported `stopped` for long
-    /// enough. Another process's intent is retried sooner: a second start is harmless, and this process may be as
-    /// short-lived as that one.
+    /// enough. If another process recorded the intent, the start is retried sooner: a second start is harmless, and
+    /// this process may crash as quickly as the previous one did.
     pub(super) fn may_have_started(&self) -> Option<Next> {
         let (seen, age) = (self.description()?, self.intent_age());
         let is_stopped = seen.instance.state == InstanceState::Stopped;

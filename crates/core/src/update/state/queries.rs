@@ -28,8 +28,8 @@ impl State {
     }
 
     /// Whether further nodes are selected for rollback. After a node has lost its data or was terminated, the failure
-    /// policy stops no further voter, but an operator can still request a rollback. Older histories predate this rule,
-    /// so [`Self::rolls_back`] does not apply it.
+    /// policy stops no further voter, but an operator can still request a rollback. [`Self::rolls_back`] does not apply
+    /// this restriction, because it must also accept histories that were written before the restriction existed.
     pub fn goes_back(&self) -> bool {
         let weakened = self.failure.as_ref().filter(|f| [DATA_LOST, OTHER_TERMINATED].contains(&&*f.code));
         // A rollback requested before the failure does not count, because the operator did not know of the failure.
@@ -44,8 +44,8 @@ impl State {
             && self.rollback.is_none()
     }
 
-    /// Whether the update needs attention: it is parked, awaits an approval, or is paused by an external change, or the
-    /// node for which it was parked has not rejoined yet.
+    /// Whether the update needs attention. That is the case if it is parked, awaits an approval, or is paused by an
+    /// external change. It also applies after a park until the affected node has rejoined.
     pub fn needs_a_person(&self) -> bool {
         let paused = self.paused.is_some() && self.foreign.is_some();
         self.parked.is_some() || self.awaited.is_some() || paused || self.was_parked_for_its_node()
