@@ -151,7 +151,7 @@ pub(super) async fn note_scheduled_events(
             Ok(events) => {
                 for event in events {
                     let (what, command) = (event.what(now), event.command(cluster));
-                    note(&plain(&format!("{cluster}: {what}; to move the node to another host first: {command}")));
+                    note(&plain(&format!("{cluster}: {what}; to do so at a time of your choice: {command}")));
                 }
             }
             Err(error) => tracing::debug!(%error, "cannot read the EC2 scheduled events"),

@@ -213,7 +213,7 @@ impl Message {
     /// Builds the message for an AWS scheduled event on a node's instance.
     pub(super) fn scheduled_event(cluster: &ClusterName, event: &AwsEvent, at: jiff::Timestamp) -> Self {
         let found = event.what(at);
-        let remedy = "move the node to another host before then, at a time of your choice; a leader resigns first";
+        let remedy = "pre-empt the event at a time of your choice, so that a leader resigns first";
         let content = Wording {
             subject: format!("{cluster}: {found}"),
             lines: vec![format!("What to do: {remedy}.")],

@@ -207,7 +207,7 @@ pub(super) struct ClusterView {
     /// The change freeze that is in effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen: Option<Freeze>,
-    /// AWS scheduled events, each with the command that moves the node to another host beforehand.
+    /// AWS scheduled events, each with the command that pre-empts it.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
     scheduled_events: Vec<AwsNotice>,
     nodes: Vec<NodeView>,

@@ -22,7 +22,9 @@ use esdb_rollout::sim::world::World;
 use esdb_rollout::update::event::{Reason, UpdateRequested, Window};
 use esdb_rollout::update::state::{Body, End, Recorded};
 use esdb_rollout::update::task::Run;
-use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws};
+use esdb_rollout::worker::{
+    AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
+};
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use serde_json::json;
@@ -382,6 +384,26 @@ async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
     tokio::time::sleep(Duration::from_secs(3600)).await;
     assert_eq!(events_of_aws(&*rig.log, &"prod".into(), rig.clock.wall()).await, Ok(vec![]));
     assert_eq!(mailbox.messages().len(), 1, "{}", mailbox.shown());
+}
+
+/// `not_before` is the earliest start, so the event is most urgent once that time has passed.
+#[tokio::test(start_paused = true)]
+async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
+    let rig = Rig::new(quick_world(39));
+    let (cluster, worker) = ("prod".into(), rig.worker(0));
+    let not_before = Some(rig.clock.wall() - Duration::from_secs(60));
+    let event = ScheduledEvent { code: "system-reboot".into(), description: String::new(), not_before };
+    rig.world.with(|w| w.facts_mut().instances[1].events = vec![event]);
+    let current = async || {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        look_for_events_of_aws(&worker, &cluster).await.unwrap();
+        events_of_aws(&*rig.log, &cluster, rig.clock.wall()).await.unwrap()
+    };
+    let [due] = &current().await[..] else { panic!("the event is not listed") };
+    assert!(due.what(rig.clock.wall()).contains("at any moment"), "{due:?}");
+    assert_eq!(due.command(&cluster), "esdb-rollout start --cluster prod --strategy Ec2InstanceReboot --nodes esdb-2");
+    rig.fleet.reboot(&due.instance).await.unwrap();
+    assert_eq!(current().await, []);
 }
 
 /// The messages that arrive if a worker crashes at point `at` and another process continues. Returns `None` if the

@@ -50,14 +50,20 @@ impl AwsEvent {
             "instance-reboot" | "system-reboot" => "reboot",
             _ => "perform maintenance on",
         };
-        let when = self.not_before.map(|at| format!(", not before {}", date(&at.to_zoned(TimeZone::UTC), now)));
+        let when = self.not_before.map(|at| {
+            let start = date(&at.to_zoned(TimeZone::UTC), now);
+            if at > now { format!(", not before {start}") } else { format!(" at any moment (due since {start})") }
+        });
         format!("AWS will {does} the instance of {} ({}){}", self.node, self.instance, when.unwrap_or_default())
     }
 
-    /// The command that moves the node to another host before the event.
+    /// The command that pre-empts the event. For a scheduled reboot that is a reboot, which gives up no capacity. For
+    /// any other event it is a restart, which moves the node to another host.
     pub fn command(&self, cluster: &ClusterName) -> String {
         let (cluster, node) = (quoted(cluster.as_str()), quoted(self.node.as_str()));
-        format!("esdb-rollout start --cluster {cluster} --strategy Ec2InstanceRestart --nodes {node}")
+        let is_reboot = matches!(self.code.as_str(), "instance-reboot" | "system-reboot");
+        let strategy = if is_reboot { "Ec2InstanceReboot" } else { "Ec2InstanceRestart" };
+        format!("esdb-rollout start --cluster {cluster} --strategy {strategy} --nodes {node}")
     }
 }
 
@@ -71,17 +77,17 @@ fn read(last: Option<&StoredEvent>) -> AwsEventsSeen {
     last.and_then(|last| serde_json::from_value(last.data.clone()).ok()).unwrap_or_default()
 }
 
-/// Returns the cluster's upcoming scheduled events, as a worker last recorded them.
+/// Returns the cluster's scheduled events, as a worker last recorded them. An event is included until AWS reports it as
+/// over. The current time does not matter, because `not_before` is only the earliest start.
 ///
 /// # Errors
 /// Fails if the stream cannot be read.
 pub async fn events_of_aws(
     log: &dyn EventLog,
     cluster: &ClusterName,
-    now: Timestamp,
+    _now: Timestamp,
 ) -> Result<Vec<AwsEvent>, ReadError> {
-    let seen = read(log.read_last(&stream(cluster)).await?.as_ref());
-    Ok(seen.events.into_iter().filter(|event| event.not_before.is_none_or(|at| at > now)).collect())
+    Ok(read(log.read_last(&stream(cluster)).await?.as_ref()).events)
 }
 
 /// Queries EC2 for the cluster's scheduled events and records them if they changed. Returns the newly recorded ones.

@@ -556,7 +556,7 @@ function render(seen, cluster, update, isPast) {
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));
   showCommands(cluster, update, offered, seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
-  show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => remedy(`${what}. To move the node to another host before then: ${command}`)));
+  show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => remedy(`${what}. To do so at a time of your choice: ${command}`)));
   show('refused', [past.updates[0], update?.update], ([last, current]) => refusal([last], current));
   showNodes(cluster, update, isPast);
   followFacts(update?.update);

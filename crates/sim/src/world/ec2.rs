@@ -120,6 +120,7 @@ impl World {
     /// id and `InvalidInstanceID.Malformed` for an invalid one.
     pub fn describe_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<Instance>, Ec2Fault> {
         self.throttle()?;
+        self.authorize("DescribeInstances")?;
         self.inject_call_faults("DescribeInstances")?;
         let here = (0..self.nodes.len()).filter(|n| !self.other_region.contains(n));
         let nodes: Vec<NodeIx> = if ids.is_empty() { here.collect() } else { self.machines(ids)? };
@@ -236,6 +237,7 @@ impl World {
     /// `RebootInstances`. The instance stays `running` and the server process restarts.
     pub fn reboot_instance(&mut self, id: &InstanceId) -> Result<(), Ec2Fault> {
         self.throttle()?;
+        self.authorize_on("RebootInstances", std::slice::from_ref(id))?;
         self.inject_call_faults("RebootInstances")?;
         let n = self.machine(id)?;
         let m = &self.nodes[n].machine;
@@ -245,6 +247,8 @@ impl World {
                 format!("The instance '{id}' is not in a state from which it can be rebooted."),
             ));
         }
+        // EC2 moves an instance with a `system-reboot` event to another host when it is rebooted.
+        self.facts.instances[n].events.retain(|e| !matches!(e.code.as_str(), "instance-reboot" | "system-reboot"));
         let boot = self.config.boot;
         self.end_process(n);
         self.start_process(n, boot);

@@ -135,7 +135,7 @@ pub(super) fn scheduled_event(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
         let found = describe("at an unspecified time", "; this node is not being updated");
         let finding = match (e.not_before, latest_end(input)) {
             (Some(at), Some(until)) if at > until => Finding::warned(found),
-            // The stop and start move the instance to another host before the event, and no other node is affected.
+            // The update of this single node ends before the event, so the event cannot coincide with another outage.
             (Some(at), Some(_)) if is_alone && at.duration_since(input.observed.wall) > MOVES_WITHIN => {
                 Finding::warned(found)
             }
