@@ -14,7 +14,7 @@ use crate::domain::auto_scaling::{
     AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
     StatusByInstance, TargetStates,
 };
-use crate::domain::capacity::{Reservation, WantedPlace};
+use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
@@ -238,6 +238,9 @@ impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         self.measure("process_start", node, self.inner.process_start(n)).await
     }
+    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+        self.measure("has_license", node, self.inner.has_license(n)).await
+    }
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
         self.measure("disk", node, self.inner.disk(n)).await
     }
@@ -295,6 +298,9 @@ impl Fleet for Instrumented<dyn Fleet> {
     }
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         self.measure("untag", ec2, self.inner.untag(id, value)).await
+    }
+    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        self.measure("inspect_reservations", ec2, self.inner.inspect_reservations(places)).await
     }
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         self.measure("reserve", ec2, self.inner.reserve(place)).await

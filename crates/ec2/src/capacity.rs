@@ -1,94 +1,149 @@
 //! On-Demand Capacity Reservations. Each is for one instance, and is open to any instance with matching attributes.
 
+use std::collections::BTreeSet;
+
 use aws_sdk_ec2::operation::RequestId;
+use aws_sdk_ec2::operation::create_capacity_reservation::builders::CreateCapacityReservationFluentBuilder;
 use aws_sdk_ec2::primitives::DateTime;
 use aws_sdk_ec2::types::{
-    CapacityReservationInstancePlatform, CapacityReservationState, CapacityReservationTenancy, EndDateType,
+    CapacityReservationInstancePlatform, CapacityReservationState, CapacityReservationTenancy, EndDateType, Instance,
     InstanceMatchCriteria, ResourceType, TagSpecification,
 };
 
 use super::fleet::{Ec2Fleet, failed, fence_tag, filter, once, ours, text};
-use crate::domain::capacity::{Reservation, WantedPlace};
-use crate::domain::ids::UpdateId;
+use super::inspect::dry_run_result;
+use crate::domain::capacity::{
+    DRY_RUN_RESERVATION, Reservation, ReservationInspection, ReservationSettings, ReservationState, WantedPlace,
+};
+use crate::domain::ids::{InstanceId, UpdateId};
 use crate::domain::instance::{FENCE_TAG, is_fence_of};
 use crate::ports::{Done, FleetError};
 
-/// The states of a reservation that exists or may become active.
-const LIVE_STATES: [CapacityReservationState; 5] = [
+/// The states of a reservation that is listed: all that an immediate reservation has before it ends.
+const LISTED_STATES: [CapacityReservationState; 6] = [
     CapacityReservationState::Active,
     CapacityReservationState::Assessing,
     CapacityReservationState::Cancelling,
     CapacityReservationState::Delayed,
+    CapacityReservationState::Failed,
     CapacityReservationState::Pending,
 ];
 
-/// The attributes that an instance must share with a reservation to use it.
+/// Any state other than `active` and `failed` counts as pending, so it is neither relied on nor forgotten.
+fn state(found: Option<&CapacityReservationState>) -> ReservationState {
+    match found {
+        Some(CapacityReservationState::Active) => ReservationState::Active,
+        Some(CapacityReservationState::Failed) => ReservationState::Failed,
+        _ => ReservationState::Pending,
+    }
+}
+
+fn settings(found: &Instance) -> ReservationSettings {
+    let specification = found.capacity_reservation_specification.as_ref();
+    let preference = specification.and_then(|s| s.capacity_reservation_preference.as_ref());
+    ReservationSettings::new(text(&found.platform_details), preference.map(|p| p.as_str().to_owned()))
+}
+
+/// The attributes that an instance must share with a reservation to use it, apart from its type.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct ReservationAttributes {
-    platform: String,
+    platform: &'static str,
     zone: String,
     tenancy: String,
 }
 
-/// Reads those attributes from an instance. Fails if the instance would not use an open reservation automatically.
-fn kind(found: &aws_sdk_ec2::types::Instance) -> Result<ReservationAttributes, FleetError> {
-    let unfit = |why: &str| {
-        let id = found.instance_id().unwrap_or_default();
-        let message = format!("cannot reserve capacity for {id}: {why}; resubmit without capacity reservations");
-        ours("CreateCapacityReservation", "UnsupportedOperation", message)
-    };
-    let placement = found.placement.as_ref().ok_or_else(|| unfit("EC2 did not return its placement"))?;
-    let preference = found.capacity_reservation_specification.as_ref();
-    let preference = preference.and_then(|s| s.capacity_reservation_preference.as_ref()).map(|p| p.as_str());
-    if preference.is_some_and(|p| p != "open") {
-        return Err(unfit("its capacity reservation preference is not `open`"));
-    }
+/// Reads those attributes from an instance. Fails with the reason if the instance would not use an open reservation.
+fn attributes(found: &Instance) -> Result<ReservationAttributes, String> {
+    let placement = found.placement.as_ref().ok_or("EC2 did not return its placement")?;
     if text(&placement.group_name).is_some() {
-        return Err(unfit("it is in a placement group"));
+        return Err("it is in a placement group".into());
     }
     let tenancy = placement.tenancy.as_ref().map_or("default", |t| t.as_str());
     if tenancy == "host" {
-        return Err(unfit("it is on a dedicated host"));
+        return Err("it is on a dedicated host".into());
     }
-    let (platform, zone) = (text(&found.platform_details), text(&placement.availability_zone));
     Ok(ReservationAttributes {
-        platform: platform.ok_or_else(|| unfit("EC2 did not return its platform"))?,
-        zone: zone.ok_or_else(|| unfit("EC2 did not return its zone"))?,
+        platform: settings(found).reservation_platform()?,
+        zone: text(&placement.availability_zone).ok_or("EC2 did not return its zone")?,
         tenancy: tenancy.to_owned(),
     })
 }
 
 impl Ec2Fleet {
-    pub(super) async fn create_reservation_for(&self, place: &WantedPlace) -> Result<Done, FleetError> {
-        let found = self.client().describe_instances().instance_ids(place.instance.as_str()).send().await;
+    async fn describe_for_reservation(&self, id: &InstanceId) -> Result<Instance, FleetError> {
+        let found = self.client().describe_instances().instance_ids(id.as_str()).send().await;
         let found = found.map_err(|e| failed("DescribeInstances", e))?;
-        let instance = found.reservations().iter().flat_map(|r| r.instances()).next();
-        let missing = || ours("DescribeInstances", "InvalidInstanceID.NotFound", format!("no {}", place.instance));
-        let kind = kind(instance.ok_or_else(missing)?)?;
+        let instance = found.reservations().iter().flat_map(|r| r.instances()).next().cloned();
+        instance.ok_or_else(|| ours("DescribeInstances", "InvalidInstanceID.NotFound", format!("no {id}")))
+    }
+
+    fn creation(
+        &self,
+        place: &WantedPlace,
+        attributes: ReservationAttributes,
+    ) -> CreateCapacityReservationFluentBuilder {
         let tags =
             TagSpecification::builder().resource_type(ResourceType::CapacityReservation).tags(fence_tag(&place.tag));
-        let request = self
-            .client()
+        self.client()
             .create_capacity_reservation()
             .instance_type(place.instance_type.as_str())
-            .instance_platform(CapacityReservationInstancePlatform::from(kind.platform.as_str()))
-            .availability_zone(kind.zone)
-            .tenancy(CapacityReservationTenancy::from(kind.tenancy.as_str()))
+            .instance_platform(CapacityReservationInstancePlatform::from(attributes.platform))
+            .availability_zone(attributes.zone)
+            .tenancy(CapacityReservationTenancy::from(attributes.tenancy.as_str()))
             .instance_count(1)
             .instance_match_criteria(InstanceMatchCriteria::Open)
             .end_date_type(EndDateType::Limited)
             .end_date(DateTime::from_secs(place.until.as_second()))
-            .client_token(&place.tag)
-            .tag_specifications(tags.build());
+            .tag_specifications(tags.build())
+    }
+
+    pub(super) async fn create_reservation_for(&self, place: &WantedPlace) -> Result<Done, FleetError> {
+        let id = &place.instance;
+        let attributes = attributes(&self.describe_for_reservation(id).await?).map_err(|why| {
+            let message = format!("cannot reserve capacity for {id}: {why}; resubmit without capacity reservations");
+            ours("CreateCapacityReservation", "UnsupportedOperation", message)
+        })?;
+        let request = self.creation(place, attributes).client_token(&place.tag);
         match request.customize().config_override(once()).send().await {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => Err(failed("CreateCapacityReservation", e)),
         }
     }
 
+    /// Reads the instances' settings, and tests the permissions with dry runs. A policy can restrict the type and the
+    /// zone, so every distinct reservation is tested.
+    pub(super) async fn dry_run_reservations(
+        &self,
+        places: &[WantedPlace],
+    ) -> Result<ReservationInspection, FleetError> {
+        let ec2 = self.client();
+        let describe = ec2.describe_capacity_reservations().dry_run(true);
+        let cancel = ec2.cancel_capacity_reservation().capacity_reservation_id(DRY_RUN_RESERVATION).dry_run(true);
+        let mut inspection = ReservationInspection::new(
+            dry_run_result("DescribeCapacityReservations", describe.send().await),
+            dry_run_result("CancelCapacityReservation", cancel.send().await),
+        );
+        let mut tested = BTreeSet::new();
+        for of_instance in places.chunk_by(|a, b| a.instance == b.instance) {
+            let id = &of_instance[0].instance;
+            let instance = self.describe_for_reservation(id).await?;
+            inspection.settings.insert(id.clone(), settings(&instance));
+            // The preflight checks report an instance that would not use a reservation.
+            let Ok(attributes) = attributes(&instance) else { continue };
+            for place in of_instance {
+                if tested.insert((&place.instance_type, attributes.clone())) {
+                    let response = self.creation(place, attributes.clone()).dry_run(true).send().await;
+                    inspection.record_create(dry_run_result("CreateCapacityReservation", response));
+                }
+            }
+        }
+        Ok(inspection)
+    }
+
     /// Lists an update's reservations. Tags are matched here, because this API has no tag filter.
     pub(super) async fn reserved_for(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
-        let there = filter("state", LIVE_STATES.iter().map(CapacityReservationState::as_str));
-        let request = self.client().describe_capacity_reservations().filters(there);
+        let states = filter("state", LISTED_STATES.iter().map(CapacityReservationState::as_str));
+        let request = self.client().describe_capacity_reservations().filters(states);
         let mut pages = request.into_paginator().items().send();
         let mut reserved = Vec::new();
         while let Some(found) = pages.next().await {
@@ -98,10 +153,10 @@ impl Ec2Fleet {
             let unreadable = || ours("DescribeCapacityReservations", "Unreadable", "a reservation has no id or type");
             let id = text(&found.capacity_reservation_id).ok_or_else(unreadable)?;
             let instance_type = text(&found.instance_type).ok_or_else(unreadable)?;
-            let is_free = found.available_instance_count.is_some_and(|free| free > 0)
-                && found.state != Some(CapacityReservationState::Cancelling);
+            let is_free = found.available_instance_count.is_some_and(|free| free > 0);
             let zone = text(&found.availability_zone);
-            reserved.push(Reservation::new(id, instance_type.as_str().into(), zone, is_free, tag));
+            let reservation = Reservation::new(id, instance_type.as_str().into(), zone, is_free, tag);
+            reserved.push(reservation.in_state(state(found.state.as_ref())));
         }
         Ok(reserved)
     }

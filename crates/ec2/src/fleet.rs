@@ -19,7 +19,7 @@ use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 
 use super::clients::{Ec2Clients, Source};
 use super::{AwsConfig, OwnMachine, classify, details};
-use crate::domain::capacity::{Reservation, WantedPlace};
+use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
@@ -438,6 +438,10 @@ impl Fleet for Ec2Fleet {
             Ok(done) => Ok(Done { request_id: done.request_id().map(str::to_owned) }),
             Err(e) => Err(failed("DeleteTags", e)),
         }
+    }
+
+    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        self.dry_run_reservations(places).await.map(Some)
     }
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {

@@ -106,21 +106,21 @@ impl Ec2Fleet {
         let ec2 = self.client();
         Some(match verb {
             IamAction::Stop => {
-                dry_run_result(verb, ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await)
+                dry_run_result(verb.action(), ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await)
             }
             IamAction::Start => {
-                dry_run_result(verb, ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await)
+                dry_run_result(verb.action(), ec2.start_instances().set_instance_ids(all()).dry_run(true).send().await)
             }
             IamAction::Reboot => {
-                dry_run_result(verb, ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await)
+                dry_run_result(verb.action(), ec2.reboot_instances().set_instance_ids(all()).dry_run(true).send().await)
             }
             IamAction::Tag => {
                 let request = ec2.create_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
-                dry_run_result(verb, request.dry_run(true).send().await)
+                dry_run_result(verb.action(), request.dry_run(true).send().await)
             }
             IamAction::Untag => {
                 let request = ec2.delete_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
-                dry_run_result(verb, request.dry_run(true).send().await)
+                dry_run_result(verb.action(), request.dry_run(true).send().await)
             }
             IamAction::Modify => return self.permission_to_modify(instances).await,
         })
@@ -137,7 +137,7 @@ impl Ec2Fleet {
             let value = AttributeValue::builder().value(to.as_str()).build();
             let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
             let of_type = |why: String| format!("{id} as {to}: {why}");
-            match dry_run_result(IamAction::Modify, request.dry_run(true).send().await) {
+            match dry_run_result(IamAction::Modify.action(), request.dry_run(true).send().await) {
                 Right::Allowed => worst = worst.or(Some(Right::Allowed)),
                 Right::Denied(why) => return Some(Right::Denied(of_type(why))),
                 Right::Unknown(error) => {
@@ -150,15 +150,15 @@ impl Ec2Fleet {
 }
 
 /// Interprets the response to a dry run. EC2 reports success as the error `DryRunOperation`.
-fn dry_run_result<T, E>(verb: IamAction, answer: Result<T, SdkError<E>>) -> Right
+pub(super) fn dry_run_result<T, E>(action: &str, answer: Result<T, SdkError<E>>) -> Right
 where
     E: Error + ProvideErrorMetadata + 'static,
 {
     match answer {
         Ok(_) => Right::Unknown(Unanswered::silent(format!(
-            "a dry run of {verb} returned success instead of DryRunOperation"
+            "a dry run of {action} returned success instead of DryRunOperation"
         ))),
         Err(e) if e.code() == Some("DryRunOperation") => Right::Allowed,
-        Err(e) => Unanswered::from(failed(verb.action(), e)).into(),
+        Err(e) => Unanswered::from(failed(action, e)).into(),
     }
 }

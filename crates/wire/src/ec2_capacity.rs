@@ -1,7 +1,7 @@
 //! The EC2 capacity reservation actions. Only `open` reservations for a single instance are supported.
 
 use super::ec2_query::{OWNER, Parameters, element, paged, text};
-use esdb_rollout_core::domain::capacity::Reservation;
+use esdb_rollout_core::domain::capacity::{Reservation, ReservationState};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::World;
@@ -9,22 +9,35 @@ use esdb_rollout_sim::world::World;
 /// The platform of every simulated instance.
 pub(super) const PLATFORM: &str = "Linux/UNIX";
 
+/// The platforms for which EC2 reserves capacity, without those that include SQL Server.
+const PLATFORMS: [&str; 6] =
+    ["Linux/UNIX", "Red Hat Enterprise Linux", "RHEL with HA", "SUSE Linux", "Ubuntu Pro", "Windows"];
+
+fn state(r: &Reservation) -> &'static str {
+    match r.state {
+        ReservationState::Pending => "pending",
+        ReservationState::Failed => "failed",
+        _ => "active",
+    }
+}
+
 fn required<'a>(parameters: &'a Parameters, name: &str) -> Result<&'a str, Ec2Fault> {
     let missing = || fault("MissingParameter", format!("The request must contain the parameter {name}"));
     parameters.get(name).ok_or_else(missing)
 }
 
 fn reservation(r: &Reservation) -> String {
+    // EC2 may report an available count for a reservation that provides no capacity yet.
+    let is_available = r.is_free || r.state == ReservationState::Pending;
     let tag = text("key", FENCE_TAG) + &text("value", &r.tag);
     text("capacityReservationId", &r.id)
         + &text("ownerId", OWNER)
         + &text("instanceType", r.instance_type.as_str())
-        + &text("instancePlatform", PLATFORM)
         + &text("availabilityZone", r.zone.as_deref().unwrap_or_default())
         + &text("tenancy", "default")
         + &text("totalInstanceCount", "1")
-        + &text("availableInstanceCount", if r.is_free { "1" } else { "0" })
-        + &text("state", "active")
+        + &text("availableInstanceCount", if is_available { "1" } else { "0" })
+        + &text("state", state(r))
         + &text("instanceMatchCriteria", "open")
         + &element("tagSet", &element("item", &tag))
 }
@@ -38,7 +51,6 @@ pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<Strin
     };
     for (name, only) in [
         ("InstanceCount", "1"),
-        ("InstancePlatform", PLATFORM),
         ("Tenancy", "default"),
         ("InstanceMatchCriteria", "open"),
         ("EndDateType", "limited"),
@@ -46,6 +58,10 @@ pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<Strin
         ("TagSpecifications.1.Tag.1.Key", FENCE_TAG),
     ] {
         require_value(name, only)?;
+    }
+    let platform = required(parameters, "InstancePlatform")?;
+    if !PLATFORMS.contains(&platform) {
+        return Err(fault("InvalidParameterValue", format!("Invalid value '{platform}' for InstancePlatform.")));
     }
     let until = required(parameters, "EndDate")?;
     let until = until.parse().map_err(|e| fault("InvalidParameterValue", format!("EndDate {until}: {e}")))?;
@@ -65,10 +81,12 @@ pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<Strin
 }
 
 pub(super) fn describe(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
-    if let Some((name, _)) = parameters.filters().iter().find(|(name, _)| name != "state") {
+    let filters = parameters.filters();
+    if let Some((name, _)) = filters.iter().find(|(name, _)| name != "state") {
         return Err(fault("InvalidParameterValue", format!("The filter '{name}' is invalid")));
     }
-    let found = world.describe_reservations()?;
+    let mut found = world.describe_reservations()?;
+    found.retain(|r| filters.iter().all(|(_, states)| states.iter().any(|wanted| wanted == state(r))));
     let (page, next) = paged(&found, parameters)?;
     let set: String = page.iter().map(|r| element("item", &reservation(r))).collect();
     Ok(element("capacityReservationSet", &set) + &next)

@@ -9,7 +9,7 @@ use crate::domain::auto_scaling::{
     AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
     StatusByInstance, TargetStates,
 };
-use crate::domain::capacity::{Reservation, WantedPlace};
+use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 pub use crate::domain::ec2::CallClass;
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::{Inspection, Unanswered};
@@ -99,6 +99,11 @@ pub trait Fleet: Send + Sync {
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
     /// Removes the fencing tag if it has this value.
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
+    /// Reads the reservation settings of the instances, and tests the permissions for these reservations with dry runs.
+    /// The entries of one instance are adjacent. Returns `None` if the implementation cannot do so.
+    async fn inspect_reservations(&self, _places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        Ok(None)
+    }
     /// Creates a capacity reservation for one instance. The call is idempotent.
     async fn reserve(&self, _place: &WantedPlace) -> Result<Done, FleetError> {
         Err(FleetError::unsupported("CreateCapacityReservation"))

@@ -11,11 +11,16 @@ use esdb_rollout_core::domain::auto_scaling::{
     AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
     StatusByInstance, TargetStates, classify,
 };
-use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
+use esdb_rollout_core::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
 use esdb_rollout_core::domain::inspection::{Attributes, Ec2Answer, IamAction, Inspection, Right, Unanswered};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, TypeInfo, is_fence_of};
 use esdb_rollout_core::ports::{Done, Fleet, FleetError, Wanted};
+
+fn fleet_error(call: &str, fault: Ec2Fault, request_id: Option<String>) -> FleetError {
+    let class = classify(&fault.code);
+    FleetError { call: call.to_owned(), class, code: fault.code, message: fault.message, request_id }
+}
 
 impl SimPorts {
     async fn ec2<T>(
@@ -29,13 +34,15 @@ impl SimPorts {
         self.simulate_latency().await;
         match response {
             Ok(found) => Ok((found, request_id)),
-            Err(fault) => Err(FleetError {
-                call: call.to_owned(),
-                class: classify(&fault.code),
-                code: fault.code,
-                message: fault.message,
-                request_id,
-            }),
+            Err(fault) => Err(fleet_error(call, fault, request_id)),
+        }
+    }
+
+    async fn dry_run(&self, action: &str, ids: &[InstanceId], types: &[&InstanceType]) -> Right {
+        match self.ec2(action, |w| w.dry_run(action, ids, types)).await {
+            Err(e) if e.code == "DryRunOperation" => Right::Allowed,
+            Err(e) => Unanswered::from(e).into(),
+            Ok(((), _)) => Right::Unknown(Unanswered::silent(format!("a dry run of {action} was executed"))),
         }
     }
 
@@ -73,6 +80,9 @@ impl Fleet for SimPorts {
 
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
         self.simulate_latency().await;
+        for call in ["DescribeInstanceTypes", "DescribeInstanceTypeOfferings"] {
+            self.world.with(|w| w.authorize(call)).map_err(|fault| fleet_error(call, fault, None))?;
+        }
         Ok(self.world.with(|w| {
             let mut of_type = w.config().offered_types.iter().filter(|(name, _)| *name == instance_type.0);
             let architecture = of_type.next().map(|(_, architecture)| architecture.clone())?;
@@ -111,12 +121,7 @@ impl Fleet for SimPorts {
                     Vec::new()
                 }
             };
-            let right = match self.ec2(verb.action(), |w| w.dry_run(verb.action(), &ids, &types)).await {
-                Err(e) if e.code == "DryRunOperation" => Right::Allowed,
-                Err(e) => Unanswered::from(e).into(),
-                Ok(((), _)) => Right::Unknown(Unanswered::silent(format!("a dry run of {verb} was executed"))),
-            };
-            rights.insert(verb, right);
+            rights.insert(verb, self.dry_run(verb.action(), &ids, &types).await);
         }
         Inspection {
             attributes,
@@ -158,6 +163,17 @@ impl Fleet for SimPorts {
         let ids = std::slice::from_ref(id);
         let ((), request_id) = self.ec2("DeleteTags", |w| w.delete_tags(ids, &[tag])).await?;
         Ok(Done { request_id })
+    }
+
+    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        let mut inspection = ReservationInspection::new(
+            self.dry_run("DescribeCapacityReservations", &[], &[]).await,
+            self.dry_run("CancelCapacityReservation", &[], &[]).await,
+        );
+        inspection.record_create(self.dry_run("CreateCapacityReservation", &[], &[]).await);
+        let settings = |id: &InstanceId| (id.clone(), self.world.with(|w| w.reservation_settings(id)));
+        inspection.settings = places.iter().map(|place| settings(&place.instance)).collect();
+        Ok(Some(inspection))
     }
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {

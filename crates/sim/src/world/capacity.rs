@@ -1,14 +1,23 @@
 //! Simulated capacity reservations. As with AWS's `open` reservations, a running instance automatically uses a
-//! reservation that matches its type and zone.
+//! reservation that matches its type and zone. A new reservation may be `pending` at first, and may then fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jiff::SignedDuration;
 
 use super::state::World;
 use super::types::Machine;
-use crate::model::{Ec2Fault, fault};
-use esdb_rollout_core::domain::capacity::Reservation;
+use crate::model::{Ec2Fault, NodeIx, fault};
+use esdb_rollout_core::domain::capacity::{Reservation, ReservationSettings, ReservationState};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::InstanceState;
+
+/// How long EC2 lists a failed reservation.
+const FAILED_LISTED_FOR: Duration = Duration::from_secs(3600);
+
+/// EC2 ends a reservation within this time after its end date. The simulation uses all of it.
+const ENDS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
 /// A reservation for one instance. It is kept after it ends, so that its client token stays idempotent.
 #[derive(Debug)]
@@ -19,6 +28,10 @@ struct Reserved {
     zone: String,
     tag: String,
     until: jiff::Timestamp,
+    /// When the reservation stops being pending.
+    pending_until: Duration,
+    /// Whether the reservation fails at that time instead of becoming active.
+    fails: bool,
     is_cancelled: bool,
 }
 
@@ -28,6 +41,10 @@ pub(super) struct Capacity {
     reserved: Vec<Reserved>,
     /// Instance types that have no capacity outside reservations.
     pub sold_out: BTreeSet<String>,
+    /// How long a new reservation is pending.
+    provisioning_time: Duration,
+    /// The settings of the instances that differ from the default.
+    settings: BTreeMap<NodeIx, ReservationSettings>,
 }
 
 impl World {
@@ -40,9 +57,38 @@ impl World {
         }
     }
 
+    /// Sets how long new reservations are pending. Unless that is zero, EC2 accepts a request for which it has no
+    /// capacity, and the reservation fails afterwards.
+    pub fn set_provisioning_time(&mut self, time: Duration) {
+        self.capacity.provisioning_time = time;
+    }
+
+    /// Sets the platform and the reservation preference of a node's instance.
+    pub fn set_reservation_settings(&mut self, n: NodeIx, settings: ReservationSettings) {
+        self.capacity.settings.insert(n, settings);
+    }
+
+    /// The platform and the reservation preference of an instance. The defaults are `Linux/UNIX` and `open`.
+    pub fn reservation_settings(&self, id: &InstanceId) -> ReservationSettings {
+        let set = self.machine(id).ok().and_then(|n| self.capacity.settings.get(&n)).cloned();
+        set.unwrap_or_else(|| ReservationSettings::new(Some("Linux/UNIX".into()), Some("open".into())))
+    }
+
+    /// The state of a reservation, or `None` if it has ended.
+    fn state_of(&self, r: &Reserved) -> Option<ReservationState> {
+        if r.is_cancelled || self.wall().duration_since(r.until) >= ENDS_WITHIN {
+            None
+        } else if self.now() < r.pending_until {
+            Some(ReservationState::Pending)
+        } else if r.fails {
+            (self.now() < r.pending_until + FAILED_LISTED_FOR).then_some(ReservationState::Failed)
+        } else {
+            Some(ReservationState::Active)
+        }
+    }
+
     fn active(&self) -> impl Iterator<Item = &Reserved> {
-        let now = self.wall();
-        self.capacity.reserved.iter().filter(move |r| !r.is_cancelled && now < r.until)
+        self.capacity.reserved.iter().filter(|r| self.state_of(r) == Some(ReservationState::Active))
     }
 
     /// Counts the pending and running instances of this type in this zone.
@@ -95,9 +141,13 @@ impl World {
         }
         // A reservation that a running instance uses immediately needs no additional capacity.
         let places = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
-        if places >= self.instances_using(instance_type, zone) {
-            self.check_capacity(instance_type, zone)?;
+        let needs_capacity = places >= self.instances_using(instance_type, zone);
+        let shortage = if needs_capacity { self.check_capacity(instance_type, zone).err() } else { None };
+        let fails = shortage.is_some();
+        if let Some(shortage) = shortage.filter(|_| self.capacity.provisioning_time.is_zero()) {
+            return Err(shortage);
         }
+        let pending_until = self.now() + self.capacity.provisioning_time;
         let id = format!("cr-{:017x}", 1 + self.capacity.reserved.len());
         self.capacity.reserved.push(Reserved {
             id: id.clone(),
@@ -106,42 +156,58 @@ impl World {
             zone: zone.to_owned(),
             tag: tag.to_owned(),
             until,
+            pending_until,
+            fails,
             is_cancelled: false,
         });
         self.touch();
         Ok(id)
     }
 
-    /// Returns the active reservations, bypassing permissions and injected faults.
+    /// Returns the active and pending reservations, bypassing permissions and injected faults.
     pub fn reservations(&self) -> Vec<Reservation> {
+        self.listed_reservations().into_iter().filter(|r| r.state != ReservationState::Failed).collect()
+    }
+
+    fn listed_reservations(&self) -> Vec<Reservation> {
         let mut found: Vec<Reservation> = Vec::new();
-        for r in self.active() {
-            let alike = |f: &&Reservation| f.instance_type.0 == r.instance_type && f.zone.as_ref() == Some(&r.zone);
+        for r in &self.capacity.reserved {
+            let Some(state) = self.state_of(r) else { continue };
+            let alike = |f: &&Reservation| {
+                let is_active = f.state == ReservationState::Active;
+                is_active && f.instance_type.0 == r.instance_type && f.zone.as_ref() == Some(&r.zone)
+            };
             // Instances use the oldest reservations first.
             let is_free = found.iter().filter(alike).count() >= self.instances_using(&r.instance_type, &r.zone);
             let instance_type = r.instance_type.as_str().into();
-            found.push(Reservation::new(r.id.clone(), instance_type, Some(r.zone.clone()), is_free, r.tag.clone()));
+            let listed = Reservation::new(r.id.clone(), instance_type, Some(r.zone.clone()), is_free, r.tag.clone());
+            found.push(listed.in_state(state));
         }
         found
     }
 
-    /// `DescribeCapacityReservations`: the active reservations.
+    /// `DescribeCapacityReservations`: the active, pending and recently failed reservations.
     pub fn describe_reservations(&mut self) -> Result<Vec<Reservation>, Ec2Fault> {
         self.throttle()?;
         self.authorize("DescribeCapacityReservations")?;
         self.inject_call_faults("DescribeCapacityReservations")?;
-        Ok(self.reservations())
+        Ok(self.listed_reservations())
     }
 
-    /// `CancelCapacityReservation`. An instance that uses the reservation keeps running.
+    /// `CancelCapacityReservation`. An instance that uses the reservation keeps running. A pending or failed
+    /// reservation cannot be cancelled.
     pub fn cancel_reservation(&mut self, id: &str) -> Result<(), Ec2Fault> {
         self.throttle()?;
         self.authorize("CancelCapacityReservation")?;
         self.inject_call_faults("CancelCapacityReservation")?;
+        let now = self.now();
         let Some(reserved) = self.capacity.reserved.iter_mut().find(|r| r.id == id) else {
             let message = format!("The capacity reservation '{id}' does not exist");
             return Err(fault("InvalidCapacityReservationId.NotFound", message));
         };
+        if reserved.fails || now < reserved.pending_until {
+            return Err(fault("IncorrectState", format!("The capacity reservation '{id}' is not active")));
+        }
         reserved.is_cancelled = true;
         self.touch();
         Ok(())

@@ -10,9 +10,10 @@ use crate::aggregate::fold::{ReservationRequest, duration};
 use crate::aggregate::{
     CapacityReserved, Decision, EffectReport, Execution, GateName, NewEntry, Outcome, Query, SideEffect,
 };
-use crate::domain::capacity::{Reservation, WantedPlace, tag_of};
+use crate::domain::capacity::{Reservation, ReservationState, WantedPlace, tag_of};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::time::lasting;
 use crate::update::action::{Again, CallOutcome};
 use crate::update::event::{
     CapacityReleaseRequested, CapacityReleased, CapacityRequested, Evidence, InstanceStopRequested,
@@ -31,8 +32,15 @@ const LIST_MAX_AGE: Duration = Duration::from_secs(4);
 /// The longest time that EC2 takes to list a change. It usually does so at once.
 const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// If a reservation stays free for this long, no running instance is about to consume it.
+/// A reservation counts as held once it has stayed free for this long, which gives running instances time to consume
+/// it. AWS documents no limit for that, so the reservation is checked again before the stop.
 const FREE_FOR: Duration = Duration::from_secs(5);
+
+/// A reservation that is pending for longer than this counts as unavailable. AWS documents up to five minutes.
+const PENDING_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// EC2 gives no reason for a failed reservation, so this lists the documented ones.
+const FAILED: &str = "EC2 accepted the request, but it failed for lack of capacity or quota, or as invalid";
 
 /// Backoff after a refusal for lack of capacity or permission.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
@@ -57,9 +65,15 @@ enum Availability {
     Held,
     /// A reservation may still appear, or is about to be consumed.
     Pending,
+    /// EC2 has listed a reservation as pending, which was requested this long ago.
+    Provisioning(Duration),
     /// There is no reservation, for this reason.
     Unavailable(String),
     NotRequested,
+}
+
+fn overdue() -> String {
+    format!("the reservation is still pending after {}", lasting(PENDING_MAX))
 }
 
 impl Deciding<'_> {
@@ -69,6 +83,24 @@ impl Deciding<'_> {
 
     fn listed(&self) -> &[Reservation] {
         self.signals.reservations.listed.as_ref().map_or(&[], |(_, listed)| listed)
+    }
+
+    /// The listed reservations that have not failed.
+    fn live(&self) -> impl Iterator<Item = &Reservation> {
+        self.listed().iter().filter(|reservation| reservation.state != ReservationState::Failed)
+    }
+
+    /// The time since a reservation was requested, if it is pending.
+    fn pending_for(&self, reservation: &Reservation) -> Option<Duration> {
+        let request = self.update.capacity.requests.iter().find(|request| self.tag(request) == reservation.tag);
+        // A pending reservation that no open request accounts for counts as overdue.
+        let age = request.map_or(Duration::MAX, |request| self.now.since(request.announced.seen));
+        (reservation.state == ReservationState::Pending).then_some(age)
+    }
+
+    /// Whether a reservation is pending and not overdue.
+    fn is_awaited(&self, reservation: &Reservation) -> bool {
+        self.pending_for(reservation).is_some_and(|age| age <= PENDING_MAX)
     }
 
     fn list_is_fresh(&self) -> bool {
@@ -89,9 +121,10 @@ impl Deciding<'_> {
         age.map(|age| Evidence { what, by: "ec2".into(), age_seconds: round_ms(age) }).into_iter().collect()
     }
 
-    /// The listed reservations that are still to be cancelled.
+    /// The listed reservations that are still to be cancelled. EC2 cancels no pending reservation, so those are awaited.
     fn uncancelled(&self) -> Vec<Reservation> {
-        self.listed().iter().filter(|r| !self.signals.reservations.cancelled.contains(&r.tag)).cloned().collect()
+        let cancelled = &self.signals.reservations.cancelled;
+        self.live().filter(|r| !cancelled.contains(&r.tag) && !self.is_awaited(r)).cloned().collect()
     }
 
     pub(super) fn due_reservation(&self) -> Option<Execution> {
@@ -106,8 +139,8 @@ impl Deciding<'_> {
         self.if_due(capacity.release?.0, capacity.node.as_ref()?, || Some(SideEffect::Release(self.uncancelled())))
     }
 
-    /// The outcome of a request. It is known once EC2 has refused the request, has listed the reservation, or has had
-    /// enough time to list it.
+    /// The outcome of a request. It is known once EC2 has refused the request, has listed the reservation as active or
+    /// failed, or has had enough time to do so.
     pub(super) fn reservation_outcome(&self) -> Option<NewEntry> {
         self.update.capacity.requests.iter().filter(|request| request.result.is_none()).find_map(|request| {
             let mut result = CapacityReserved {
@@ -134,7 +167,15 @@ impl Deciding<'_> {
             };
             let ((asked, listed), tag) = (self.signals.reservations.listed.as_ref()?, self.tag(request));
             match listed.iter().find(|reservation| reservation.tag == tag) {
-                Some(found) => (result.outcome, result.reservation_id) = (Outcome::Succeeded, Some(found.id.clone())),
+                Some(found) if self.is_awaited(found) => return None,
+                Some(found) => {
+                    result.reservation_id = Some(found.id.clone());
+                    (result.outcome, result.reason) = match found.state {
+                        ReservationState::Active => (Outcome::Succeeded, None),
+                        ReservationState::Pending => (Outcome::Unknown, Some(overdue())),
+                        ReservationState::Failed => (Outcome::Failed, Some(FAILED.to_owned())),
+                    };
+                }
                 None if *asked >= listed_by => {}
                 None => return None,
             }
@@ -196,6 +237,12 @@ impl Deciding<'_> {
             let pending = || self.wait(Some(node), CAPACITY_NOT_HELD, format!("reserving {t} capacity for {node}"));
             match self.availability(t) {
                 Availability::Held | Availability::Pending => return Err(Box::new(pending())),
+                Availability::Provisioning(age) => {
+                    let detail = format!("the {t} reservation for {node} is pending, which can take five minutes");
+                    let is_recorded = age > LASTING && self.state.parked.is_none();
+                    let waiting = self.waiting(Some(node), CAPACITY_NOT_HELD, detail, is_recorded);
+                    return Err(Box::new(Decision::Wait(waiting)));
+                }
                 Availability::NotRequested => {
                     return Err(Box::new(self.request_capacity(node, t).unwrap_or_else(pending)));
                 }
@@ -216,12 +263,18 @@ impl Deciding<'_> {
     }
 
     fn reservations_of(&self, t: &InstanceType) -> u32 {
-        u32::try_from(self.listed().iter().filter(|r| r.instance_type == *t).count()).unwrap_or(u32::MAX)
+        u32::try_from(self.live().filter(|r| r.instance_type == *t).count()).unwrap_or(u32::MAX)
     }
 
     fn availability(&self, t: &InstanceType) -> Availability {
         if let Some(since) = self.signals.reservations.free_since.get(t) {
             return if self.now.since(*since) >= FREE_FOR { Availability::Held } else { Availability::Pending };
+        }
+        // While one reservation is pending, no other is requested for its type.
+        match self.live().filter(|r| r.instance_type == *t).filter_map(|r| self.pending_for(r)).min() {
+            Some(age) if age <= PENDING_MAX => return Availability::Provisioning(age),
+            Some(_) => return Availability::Unavailable(overdue()),
+            None => {}
         }
         let requests = || self.update.capacity.requests.iter().filter(|request| request.event.instance_type == *t);
         if requests().any(|request| request.result.is_none()) {
@@ -264,9 +317,10 @@ impl Deciding<'_> {
         let is_gone = |request: &ReservationRequest| {
             let (tag, Some((recorded, result))) = (self.tag(request), &request.result) else { return false };
             let listed = watch.last_listed.get(&tag).or((result.outcome == Outcome::Succeeded).then_some(recorded));
-            watch.cancelled.contains(&tag) || listed.is_none_or(|at| self.now.since(*at) >= LISTED_WITHIN)
+            let has_failed = self.listed().iter().any(|r| r.tag == tag && r.state == ReservationState::Failed);
+            has_failed || watch.cancelled.contains(&tag) || listed.is_none_or(|at| self.now.since(*at) >= LISTED_WITHIN)
         };
-        self.list_is_fresh() && self.listed().is_empty() && self.update.capacity.requests.iter().all(is_gone)
+        self.list_is_fresh() && self.live().next().is_none() && self.update.capacity.requests.iter().all(is_gone)
     }
 
     /// The cleanup that releases reservations. `None` if nothing is reserved, or the reservations are still needed.
@@ -295,6 +349,9 @@ impl Deciding<'_> {
         let waited = capacity.release.map(|(announced, _)| self.now.since(announced.seen));
         if !left.is_empty() && waited.is_none_or(|waited| waited >= RELEASE_BACKOFF * attempt.min(30)) {
             return Some(self.request_release(node, attempt, &left));
+        }
+        if let Some(pending) = self.live().find(|r| self.is_awaited(r)).filter(|_| left.is_empty()) {
+            return waits(format!("{} for {node} is pending, and cannot be cancelled yet", pending.id), true);
         }
         let refusal = capacity.release.and_then(|(announced, _)| match self.status(announced) {
             EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { message, .. }))

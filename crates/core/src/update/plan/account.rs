@@ -9,14 +9,21 @@ use crate::update::event::OnSilentNode;
 use crate::update::spec::Operation;
 
 pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> Finding {
-    if input.survey.members.iter().all(|(node, m)| !to_be_done(input.request, node, &m.instance)) {
+    if !input.updates_a_node() {
         return Finding::NOT_APPLICABLE;
     }
     match input.survey.inspection.rights.get(&action) {
         None => Finding::unknown(format!("the permission for {action} was not tested")),
-        Some(Right::Allowed) => Finding::passed(format!("dry run of {action} succeeded")),
-        Some(Right::Denied(why)) => Finding::failed(why.clone()),
-        Some(Right::Unknown(error)) => input.unanswered(error),
+        Some(right) => dry_run(input, action.action(), right),
+    }
+}
+
+/// Evaluates the result of a dry run.
+pub(super) fn dry_run(input: &CheckInput<'_>, action: &str, result: &Right) -> Finding {
+    match result {
+        Right::Allowed => Finding::passed(format!("dry run of {action} succeeded")),
+        Right::Denied(why) => Finding::failed(why.clone()),
+        Right::Unknown(error) => input.unanswered(error),
     }
 }
 
@@ -51,14 +58,19 @@ fn quota(t: &InstanceType) -> &str {
 }
 
 /// Reports how many additional vCPUs the update needs. The quota itself is in Service Quotas, which is not queried.
+///
+/// Unused reservations count against the quota. With reserved capacity, the current node therefore needs one more
+/// instance of its old type and one of its new type.
 pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
-    let mut additional: u64 = 0;
+    let reserves = input.spec.spec().hold_capacity;
+    // `growth` is what all resized nodes add. `reserved` is the most that one node's reservations add on top of that.
+    let (mut growth, mut reserved) = (0_u64, 0_u64);
     for node in input.order.iter().filter_map(|n| input.planned(n)) {
         let Some(member) = input.survey.members.get(&node.node) else { continue };
         let before = input.current_type(&member.instance).and_then(|t| t.details.vcpus);
         let change = input.request.strategy.change(input.request, &node.node, &member.instance, &node.old_type);
         let others = change.return_types.iter().filter(|t| **t != node.old_type);
-        let mut most: u64 = 0;
+        let (mut largest, mut node_growth) = (0, 0);
         for info in others.filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref)) {
             let wanted = &info.instance_type;
             if quota(wanted) != quota(&node.old_type) {
@@ -70,14 +82,19 @@ pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
             let (Some(before), Some(after)) = (before, info.details.vcpus) else {
                 return not_reported(format!("the vCPUs of {} and {wanted}", node.old_type));
             };
-            most = most.max(u64::from(after.saturating_sub(before)));
+            largest = largest.max(u64::from(after));
+            node_growth = largest.saturating_sub(u64::from(before));
         }
-        additional += most;
+        growth += node_growth;
+        if reserves && to_be_done(input.request, &node.node, &member.instance) {
+            let Some(before) = before else { return not_reported(format!("the vCPUs of {}", node.old_type)) };
+            reserved = reserved.max(u64::from(before) + largest - node_growth);
+        }
     }
-    if additional == 0 {
-        Finding::passed("no additional vCPUs are needed".into())
-    } else {
-        let vcpus = count(usize::try_from(additional).unwrap_or(usize::MAX), "more vCPU");
-        Finding::unknown(format!("the update needs up to {vcpus}, and the EC2 API does not report quotas"))
+    if growth + reserved == 0 {
+        return Finding::passed("no additional vCPUs are needed".into());
     }
+    let vcpus = count(usize::try_from(growth + reserved).unwrap_or(usize::MAX), "more vCPU");
+    let including = if reserved > 0 { ", including unused reservations" } else { "" };
+    Finding::unknown(format!("the update needs up to {vcpus}{including}, and the EC2 API does not report quotas"))
 }

@@ -161,6 +161,11 @@ impl CheckInput<'_> {
         self.members.iter().find(|m| &m.node == node)
     }
 
+    /// Whether any node will be updated.
+    pub fn updates_a_node(&self) -> bool {
+        self.survey.members.iter().any(|(node, member)| to_be_done(self.request, node, &member.instance))
+    }
+
     pub fn voting(&self) -> impl Iterator<Item = &PlannedMember> {
         self.members.iter().filter(|m| m.role != Role::ReadOnlyReplica)
     }
