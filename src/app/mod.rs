@@ -16,6 +16,7 @@ pub(crate) mod sizes;
 pub(crate) mod start;
 pub(crate) mod steer;
 pub(crate) mod tracked;
+pub(crate) mod unfinished;
 pub(crate) mod validation;
 pub(crate) mod waiting_requests;
 

@@ -110,23 +110,20 @@ pub(crate) async fn rejected_among(
     Ok(found)
 }
 
-/// Returns the reason why no worker would pick up a request for `cluster` now.
-///
-/// Returns `None` if a worker that has the cluster sends a heartbeat, or if heartbeats cannot be read.
-pub(crate) async fn missing_worker(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    cluster: &ClusterName,
-    warn: Warn,
-) -> Option<Reason> {
-    let cannot_check = |why: &dyn std::fmt::Display| {
-        warn(&format!("cannot check whether a worker is running: {why}; verify that one is"));
-        None
-    };
-    let end = match log.end_of_log().await {
-        Ok(end) => end,
-        Err(error) => return cannot_check(&error),
-    };
+/// The alternative to a standing worker, for the end of a remedy.
+const OR_APPLY: &str = "or use `esdb-rollout apply`, and set `standing_worker = false` in the configuration";
+
+/// The result of listening for heartbeats.
+enum Workers {
+    /// This worker accepts requests for the cluster.
+    Serving(WorkerName),
+    /// No worker does. These are the workers that serve other clusters.
+    Others(BTreeSet<WorkerName>),
+}
+
+/// Listens until a worker that serves `cluster` sends a heartbeat, or until every running worker would have sent one.
+async fn listen_for_workers(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Result<Workers, String> {
+    let end = log.end_of_log().await.map_err(|error| error.to_string())?;
     let mut feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[WORKER_PREFIX]).await;
     let until = clock.now().after(HEARTBEAT_TIMEOUT);
     let mut others = BTreeSet::new();
@@ -136,30 +133,71 @@ pub(crate) async fn missing_worker(
             Ok(Some(Feed::Event(event))) => {
                 let Ok(heartbeat) = serde_json::from_value::<WorkerHeartbeat>(event.data) else { continue };
                 if heartbeat.clusters.contains(cluster) {
-                    return None;
+                    return Ok(Workers::Serving(heartbeat.worker));
                 }
-                others.insert(heartbeat.worker);
+                // The worker of `apply` serves no cluster.
+                others.extend(Some(heartbeat.worker).filter(|_| !heartbeat.clusters.is_empty()));
             }
             Ok(Some(Feed::Looked(_) | Feed::CaughtUp)) => {}
             Ok(Some(Feed::Reconnecting(why))) => interrupted = Some(why),
-            Ok(None) => return cannot_check(&"the subscription ended"),
-            Err(_) => break,
+            Ok(None) => return Err("the subscription ended".into()),
+            Err(_) => return interrupted.map_or(Ok(Workers::Others(others)), Err),
         }
     }
-    if let Some(why) = interrupted {
-        return cannot_check(&why);
+}
+
+/// Returns a running worker that accepts requests for `cluster`. If heartbeats cannot be read, returns `None`, because
+/// running a second worker is safe and relying on a missing one is not.
+pub(crate) async fn standing_worker(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+) -> Option<WorkerName> {
+    match listen_for_workers(log, clock, cluster).await {
+        Ok(Workers::Serving(worker)) => Some(worker),
+        Ok(Workers::Others(_)) => None,
+        Err(why) => {
+            tracing::debug!(why, "cannot check whether a worker is running");
+            None
+        }
     }
+}
+
+/// Whether the update's lease holder is a standing worker according to its last heartbeat, however old that is.
+pub(crate) async fn holder_is_standing_worker(log: &dyn EventLog, state: &State) -> bool {
+    let Some(holder) = &state.holder else { return false };
+    let Ok(Some(last)) = log.read_last(&holder.worker.stream()).await else { return false };
+    serde_json::from_value::<WorkerHeartbeat>(last.data).is_ok_and(|heartbeat| !heartbeat.clusters.is_empty())
+}
+
+/// Returns the reason why no worker would pick up a request for `cluster` now.
+///
+/// Returns `None` if a worker that has the cluster sends a heartbeat, or if heartbeats cannot be read.
+pub(crate) async fn missing_worker(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+    warn: Warn,
+) -> Option<Reason> {
+    let others = match listen_for_workers(log, clock, cluster).await {
+        Ok(Workers::Serving(_)) => return None,
+        Ok(Workers::Others(others)) => others,
+        Err(why) => {
+            warn(&format!("cannot check whether a worker is running: {why}; verify that one is"));
+            return None;
+        }
+    };
     let reason = |code: &str, found: String, remedy: String| {
         let wanted = format!("a running worker that has {cluster} in its configuration");
         Some(Reason { code: code.into(), found, wanted, remedy })
     };
     if let Ok((_, None)) = checkpoint(log).await {
-        let remedy = "run `esdb-rollout init`, then start a worker: `esdb-rollout worker`";
-        return reason("storeNotInitialised", "the event store is not initialized".into(), remedy.into());
+        let remedy = format!("run `esdb-rollout init`, then start a worker: `esdb-rollout worker`; {OR_APPLY}");
+        return reason("storeNotInitialised", "the event store is not initialized".into(), remedy);
     }
     if others.is_empty() {
         let found = format!("no worker heartbeat in {} s", HEARTBEAT_TIMEOUT.as_secs());
-        return reason("noWorker", found, "start a worker: `esdb-rollout worker`".into());
+        return reason("noWorker", found, format!("start a worker: `esdb-rollout worker`; {OR_APPLY}"));
     }
     let others: Vec<&str> = others.iter().map(WorkerName::as_str).collect();
     let found = format!("no running worker has {cluster} in its configuration (running: {})", others.join(", "));

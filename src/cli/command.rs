@@ -16,7 +16,7 @@ use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::heard::silence;
-use crate::cli::start::report_response;
+use crate::cli::start::{report_response, without_a_worker};
 use crate::cli::{note, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
@@ -176,6 +176,7 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
             progress.worker_silent_seconds = silence(log, clock, tracked.state()).await;
             if let Some(silence) = progress.silence() {
                 note(&silence);
+                note(&without_a_worker(update));
             }
         }
         // The command is stored. Only the check of the worker's heartbeat failed.
@@ -373,8 +374,9 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             }
             note(&format!(
                 "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
-                 check that a worker is running",
-                RESPONSE_TIMEOUT.as_secs()
+                 check that a worker is running.\n{}",
+                RESPONSE_TIMEOUT.as_secs(),
+                without_a_worker(update)
             ));
             return Ok(Exit::Completed);
         }

@@ -12,7 +12,7 @@ use crate::cli::{
 use crate::cli::{notify, probe, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::{
-    cli::{completions, doctor, projections, rehearse, setup, sim},
+    cli::{apply, completions, doctor, projections, rehearse, setup, sim},
     serve,
 };
 
@@ -20,12 +20,12 @@ pub(super) const AFTER_HELP: &str = "\
 Try an update on a simulated cluster, without touching your infrastructure:
   esdb-rollout rehearse
 
-Set up, once, on the machine that will run updates:
-  esdb-rollout init
-  esdb-rollout worker
+Resize a cluster from this machine:
+  esdb-rollout setup node1.example.com:2113
+  esdb-rollout plan --target-type m6i.xlarge
+  esdb-rollout apply --target-type m6i.xlarge
 
-Resize a cluster:
-  esdb-rollout plan --cluster prod --target-type m6i.xlarge
+For unattended use, run `init` once and `worker` as a service. Then:
   esdb-rollout start --cluster prod --target-type m6i.xlarge --why 'more memory'
   esdb-rollout watch
 
@@ -64,6 +64,10 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         operation: start::TaskArgs,
     },
+    /// Show the plan, ask for confirmation, and run the update in the foreground
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[command(mut_arg("strategy", operation::with_every_strategy))]
+    Apply(apply::ApplyArgs),
     /// Start a rolling update of a cluster
     #[command(mut_arg("strategy", operation::with_every_strategy))]
     Start {
@@ -193,6 +197,8 @@ impl CommandLine {
             (CliCommand::Plan { operation, .. } | CliCommand::Start { operation, .. }, Some((_, options))) => {
                 operation.read_strategy(options)?;
             }
+            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            (CliCommand::Apply(args), Some((_, options))) => args.operation.read_strategy(options)?,
             #[cfg(all(feature = "esdb", feature = "ec2"))]
             (CliCommand::Rehearse { extras, .. }, Some((_, options))) => extras.read_strategy(options),
             _ => {}

@@ -1,4 +1,4 @@
-//! Follows an update until it ends or needs attention. `watch` and `start --wait` share this loop.
+//! Follows an update until it ends or needs attention. `watch`, `start --wait` and `apply` share this display.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -26,7 +26,7 @@ use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
 
 /// The interval between reads of the update's stream. It is short enough that users notice no delay.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long to wait for a worker to pick up the update before printing a warning.
 const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
@@ -52,32 +52,24 @@ pub struct Follow {
 
 /// Follows an update until it ends or needs attention, prints its final status, and returns its exit code.
 pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
-    let started = clock.now();
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
-    let mut tracked = Tracked::read(log, clock, how.update).await?;
-    let mut display = UpdateDisplay::new(how);
-    let mut shown = 0;
+    follow_until(log, clock, how, async { _ = interrupt.recv().await }).await
+}
+
+/// Like [`follow`], but stops when `interrupted` completes instead of on Ctrl-C.
+pub(super) async fn follow_until(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    how: Follow,
+    interrupted: impl Future<Output = ()>,
+) -> Result<Exit, Failure> {
+    let (started, mut interrupted) = (clock.now(), std::pin::pin!(interrupted));
+    let mut follower = Follower::new(how, Tracked::read(log, clock, how.update).await?);
     let mut no_worker = NoWorkerWarning { since: started, reported: false };
-    let mut outage = StoreOutage::default();
-    let mut supersede = SupersedeWait::default();
-    let mut monitor = HolderMonitor::default();
     let exit = loop {
-        for recorded in tracked.history.recorded().iter().skip(shown) {
-            display.event(&Line::in_history(recorded, &tracked.history))?;
-        }
-        shown = tracked.history.recorded().len();
-        let held_back = supersede.held_back(log, clock, &tracked).await;
-        if let Some(why) = held_back.as_ref().filter(|why| supersede.should_report(why)) {
-            display.note(&plain(&why.line()));
-        }
-        let mut observed = monitor.poll(log, clock, &tracked).await;
-        observed.held_back = held_back;
-        let account = tracked.account(&observed, clock);
-        if let Some(message) = monitor.status_change(&account) {
-            display.note(&message);
-        }
-        display.account(&account);
+        follower.show(log, clock).await?;
+        let Follower { tracked, supersede, display, .. } = &follower;
         match Exit::of(tracked.state()) {
             Some(Exit::Waiting) if how.stay => {}
             Some(exit) => break exit,
@@ -98,31 +90,11 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         let left = how.timeout.map_or(POLL_INTERVAL, |limit| POLL_INTERVAL.min(limit.saturating_sub(elapsed)));
         tokio::select! {
             () = tokio::time::sleep(left.max(Duration::from_millis(1))) => {}
-            Some(()) = interrupt.recv() => break Exit::Interrupted,
+            () = &mut interrupted => break Exit::Interrupted,
         }
-        let read_at = clock.now();
-        match tracked.catch_up(log, clock).await {
-            Ok(_) => {
-                if outage.end() {
-                    display.note("the event store is available again");
-                }
-            }
-            Err(error) => {
-                outage.record(error, read_at, clock.now(), &display)?;
-                // Without a leader, the nodes that still respond can report which nodes are down.
-                let read = read_without_leader(log, clock, how.update, outage.duration(clock.now())).await;
-                if let Some((.., observed)) = read {
-                    let account = tracked.account(&observed, clock);
-                    monitor.status_change(&account).iter().for_each(|message| display.note(message));
-                    display.account(&account);
-                }
-            }
-        }
+        follower.refresh(log, clock).await?;
     };
-    display.finish();
-    let mut observed = monitor.poll(log, clock, &tracked).await;
-    observed.held_back = supersede.held_back(log, clock, &tracked).await;
-    ignore_broken_pipe(show_account(&tracked.account(&observed, clock), how.output))?;
+    follower.finish(log, clock).await?;
     if exit == Exit::Interrupted {
         note(&format!("the update continues; to watch it again: esdb-rollout watch {}", how.update));
     } else if exit == Exit::TimedOut {
@@ -136,6 +108,99 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
         );
     }
     Ok(exit)
+}
+
+/// Reads an update as it progresses, and displays it.
+pub(super) struct Follower {
+    pub tracked: Tracked,
+    output: Output,
+    display: UpdateDisplay,
+    /// The number of events that have been displayed.
+    shown: usize,
+    outage: StoreOutage,
+    supersede: SupersedeWait,
+    monitor: HolderMonitor,
+}
+
+impl Follower {
+    pub fn new(how: Follow, tracked: Tracked) -> Self {
+        let (outage, supersede, monitor) = Default::default();
+        Self { tracked, output: how.output, display: UpdateDisplay::new(how), shown: 0, outage, supersede, monitor }
+    }
+
+    /// Displays the new events and the current status.
+    pub async fn show(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+        let history = &self.tracked.history;
+        for recorded in history.recorded().iter().skip(self.shown) {
+            self.display.event(&Line::in_history(recorded, history))?;
+        }
+        self.shown = history.recorded().len();
+        let observed = self.observe(log, clock).await;
+        if let Some(why) = observed.held_back.as_ref().filter(|why| self.supersede.should_report(why)) {
+            self.display.note(&plain(&why.line()));
+        }
+        self.show_status(&observed, clock);
+        Ok(())
+    }
+
+    /// Reads the new events.
+    ///
+    /// # Errors
+    /// Fails if the event store refuses the read, or has been unavailable for longer than an election takes.
+    pub async fn refresh(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+        let read_at = clock.now();
+        let Err(error) = self.tracked.catch_up(log, clock).await else {
+            if self.outage.end() {
+                self.display.note("the event store is available again");
+            }
+            return Ok(());
+        };
+        self.outage.record(error, read_at, clock.now(), &self.display)?;
+        // Without a leader, the nodes that still respond can report which nodes are down.
+        let read = read_without_leader(log, clock, self.tracked.update, self.outage.duration(clock.now())).await;
+        if let Some((.., observed)) = read {
+            self.show_status(&observed, clock);
+        }
+        Ok(())
+    }
+
+    /// How long the update has been unreadable, or `None` if the last read succeeded.
+    pub fn outage(&self, now: Moment) -> Option<Duration> {
+        self.outage.since.map(|since| now.since(since))
+    }
+
+    /// Prints a message without disturbing the live display.
+    pub fn note(&self, text: &str) {
+        self.display.note(text);
+    }
+
+    /// Removes the live display from the terminal.
+    pub fn close_display(&self) {
+        self.display.finish();
+    }
+
+    /// Removes the live display, and prints the final status.
+    pub async fn finish(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+        self.close_display();
+        let observed = self.observe(log, clock).await;
+        ignore_broken_pipe(show_account(&self.tracked.account(&observed, clock), self.output))
+    }
+
+    /// Collects what the update's own stream does not show.
+    async fn observe(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Heard {
+        let held_back = self.supersede.held_back(log, clock, &self.tracked).await;
+        let mut observed = self.monitor.poll(log, clock, &self.tracked).await;
+        observed.held_back = held_back;
+        observed
+    }
+
+    fn show_status(&mut self, observed: &Heard, clock: &dyn Clock) {
+        let account = self.tracked.account(observed, clock);
+        if let Some(message) = self.monitor.status_change(&account) {
+            self.display.note(&message);
+        }
+        self.display.account(&account);
+    }
 }
 
 /// Prints an update's status, including any problem that needs attention.
@@ -272,6 +337,7 @@ impl StoreOutage {
         display: &UpdateDisplay,
     ) -> Result<(), Failure> {
         if let ReadError::Denied { .. } | ReadError::Refused { .. } = error {
+            self.since.get_or_insert(read_at);
             return Err(Failure::from(error));
         }
         match self.since {

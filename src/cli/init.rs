@@ -19,6 +19,9 @@ use crate::worker::checkpoint;
 /// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
 const MAX_CONFLICTS: u32 = 5;
 
+/// The default number of recent events that are searched for unprocessed requests.
+const DEFAULT_LOOK_BACK: usize = 50_000;
+
 /// Options of `init`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -38,7 +41,7 @@ pub struct InitArgs {
     #[arg(long)]
     pub dry_run: bool,
     /// Number of recent events to search for unprocessed requests
-    #[arg(long, value_name = "EVENTS", default_value_t = 50_000)]
+    #[arg(long, value_name = "EVENTS", default_value_t = DEFAULT_LOOK_BACK)]
     pub look_back: usize,
     /// Allow this event store user to read $all (adds it to `$r` in the `$acl` of $all)
     #[arg(long, value_name = "USER")]
@@ -50,20 +53,50 @@ pub struct InitArgs {
 
 /// Initialises the event store, unless it already has a checkpoint.
 pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let stream = StreamName::from(CHECKPOINT_STREAM);
     if let Some(user) = &args.worker_user {
         let_read_all(user, args.dry_run, log).await?;
     }
+    set_checkpoint(args.dry_run, args.look_back, print, log, clock).await?;
+    Ok(Exit::Completed)
+}
+
+/// Initialises the event store for `apply`, which reports on stderr and never grants a permission.
+pub(super) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+    let report = |text: &str| {
+        note(text);
+        Ok(())
+    };
+    set_checkpoint(false, DEFAULT_LOOK_BACK, report, log, clock).await.map_err(|failure| match failure.exit() {
+        Exit::Unreachable => failure,
+        _ => Failure::other(anyhow::anyhow!(
+            "{failure}; an admin can initialise the event store instead: \
+             `esdb-rollout init --worker-user USER --credentials-file ADMIN.cred`"
+        )),
+    })
+}
+
+/// Prints one line of a command's result.
+type Report = fn(&str) -> Result<(), Failure>;
+
+/// Sets the checkpoint unless there is one, and lists the requests that precede a new checkpoint.
+async fn set_checkpoint(
+    dry_run: bool,
+    look_back: usize,
+    report: Report,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let stream = StreamName::from(CHECKPOINT_STREAM);
     let mut conflicts = 0;
     let fresh = loop {
         let (revision, existing) = checkpoint(log).await?;
         if let Some(position) = existing {
-            print(&format!("The event store is already initialised (checkpoint {position})."))?;
+            report(&format!("The event store is already initialised (checkpoint {position})."))?;
             break false;
         }
         let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
-        if args.dry_run {
-            print(&format!(
+        if dry_run {
+            report(&format!(
                 "Would initialise the event store (checkpoint {position}). Workers would process later requests."
             ))?;
             break true;
@@ -74,7 +107,7 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
             encode_record(&stream, CHECKPOINT, &record, revision, &writer, clock.wall()).map_err(Failure::other)?;
         match log.append(&stream, Expected::after(revision), vec![event]).await {
             Ok(_) => {
-                print(&format!(
+                report(&format!(
                     "Initialised the event store (checkpoint {position}). Workers process requests from now on."
                 ))?;
                 break true;
@@ -83,11 +116,11 @@ pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Resul
             Err(error) => return Err(Failure::from(error).during("setting the checkpoint")),
         }
     };
-    limit_checkpoint_stream(args.dry_run, &stream, log).await?;
+    limit_checkpoint_stream(dry_run, &stream, report, log).await?;
     if fresh {
-        list_unprocessed(args.look_back, log, clock).await?;
+        list_unprocessed(look_back, report, log, clock).await?;
     }
-    Ok(Exit::Completed)
+    Ok(())
 }
 
 /// Grants the worker's user permission to read `$all`.
@@ -135,21 +168,31 @@ pub(super) fn may_not_read_all(error: ReadError) -> Failure {
 }
 
 /// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
-async fn limit_checkpoint_stream(dry_run: bool, stream: &StreamName, log: &dyn EventLog) -> Result<(), Failure> {
+async fn limit_checkpoint_stream(
+    dry_run: bool,
+    stream: &StreamName,
+    report: Report,
+    log: &dyn EventLog,
+) -> Result<(), Failure> {
     if dry_run {
-        return print(&format!("Would set $maxCount 1 on {stream}."));
+        return report(&format!("Would set $maxCount 1 on {stream}."));
     }
     let wrote = log
         .set_max_count(stream, 1)
         .await
         .map_err(|e| Failure::from(e).during(format!("setting $maxCount of {stream}")))?;
-    if wrote { print(&format!("Set $maxCount 1 on {stream}.")) } else { Ok(()) }
+    if wrote { report(&format!("Set $maxCount 1 on {stream}.")) } else { Ok(()) }
 }
 
 /// Lists the requests that no worker will process because they precede the checkpoint.
 ///
 /// This is best effort: a read error is printed, but does not fail `init`.
-async fn list_unprocessed(look_back: usize, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+async fn list_unprocessed(
+    look_back: usize,
+    report: Report,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
     let (events, searched) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
         Ok(found) => found,
         Err(error) => {
@@ -192,7 +235,7 @@ async fn list_unprocessed(look_back: usize, log: &dyn EventLog, clock: &dyn Cloc
     }
     note(&format!("Found {} in the last {}:", count(rows.len(), "unprocessed request"), count(searched, "event")));
     rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "TARGET", "BY"].map(String::from).to_vec());
-    print(&columns(&rows))?;
+    report(&columns(&rows))?;
     note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
     Ok(())
 }

@@ -19,6 +19,12 @@ pub const OF_COMMANDS: &str = "esdb_rollout=error";
 /// The worker itself logs what a lost connection means for an update.
 pub const OF_WORKERS: &str = "info,eventstore=off";
 
+/// The default filter for `apply`. The progress display already shows the recorded events, but not a node that is
+/// started while the event store is unavailable.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) const OF_APPLY: &str =
+    "esdb_rollout=error,esdb_rollout_worker::driver::logging=off,esdb_rollout_worker::guard=warn";
+
 /// Starts logging to stderr, with the filter in `RUST_LOG` or else `default`.
 ///
 /// # Errors
@@ -33,6 +39,8 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
     };
     // The target (the module path) is shown only to users who set `RUST_LOG`, because they filter by it.
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(from_env.is_some());
+    // A failed write would otherwise be reported with `eprintln!`, which panics the logging task if stderr is closed.
+    let lines = lines.log_internal_errors(false);
     let set = match format {
         LogFormat::Json => lines.json().with_target(true).with_writer(io::stderr).try_init(),
         LogFormat::Text if is_journal() => lines.without_time().with_ansi(false).with_writer(Journal).try_init(),

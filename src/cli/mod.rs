@@ -1,8 +1,9 @@
 //! The command line: one module per subcommand, and the composition root ([`wire`]), which creates the adapters.
 //!
 //! Data goes to stdout, and everything else to stderr. Most subcommands are clients that need only the event store.
-//! `worker` and `plan` also call the nodes and EC2, and `probe` writes to the cluster.
+//! `worker`, `plan` and `apply` also call the nodes and EC2, and `probe` writes to the cluster.
 
+pub mod apply;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod certificate;
 pub mod command;

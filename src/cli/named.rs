@@ -64,7 +64,7 @@ fn id_prefix(text: &str) -> Option<String> {
 pub(super) fn options(subcommand: clap::Command) -> clap::Command {
     let id = Arg::new("id").value_name("ID").value_parser(parse_id);
     match subcommand.get_name() {
-        "start" | "plan" => subcommand.mut_arg("supersede", |option| option.value_parser(parse_id)),
+        "start" | "plan" | "apply" => subcommand.mut_arg("supersede", |option| option.value_parser(parse_id)),
         "status" => subcommand.mut_arg("id", |_| {
             let help = "Update id or a unique prefix [default: the cluster's active or latest update]";
             id.conflicts_with("cluster").help(help)
@@ -86,7 +86,7 @@ pub(super) fn options(subcommand: clap::Command) -> clap::Command {
 pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
     let (name, options) = line.subcommand()?;
     let id = match name {
-        "start" | "plan" => "supersede",
+        "start" | "plan" | "apply" => "supersede",
         "resume" if options.get_flag("after_failures") => return None,
         "status" => "id",
         _ if COMMANDS_WITH_ID.contains(&name) => "id",
@@ -116,6 +116,8 @@ pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
     match command {
         CliCommand::Start { args, .. } => args.request.supersede = Some(update),
         CliCommand::Plan { args, .. } => args.request.supersede = Some(update),
+        #[cfg(all(feature = "esdb", feature = "ec2"))]
+        CliCommand::Apply(args) => args.request.supersede = Some(update),
         CliCommand::Status(args) => args.id = Some(update),
         CliCommand::Resume(args) => args.id = Some(update),
         CliCommand::Watch(args) => args.id = update,

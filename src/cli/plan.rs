@@ -21,6 +21,7 @@ use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
+use crate::update::event::UpdateRequested;
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::views::plan::{OperationPlan, not_yet};
 use crate::views::quoted;
@@ -32,7 +33,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Options of `plan`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-Run this command on the worker's host, because it inspects the cluster and EC2 with the local configuration and
+Run this command where the update will run, because it inspects the cluster and EC2 with the local configuration and
 credentials. It changes nothing.
 
 The output shows whether the update can start, then any errors and warnings with their remedies. It lists the steps in
@@ -40,9 +41,10 @@ order, with expected leader elections and the time out of service estimated from
 node's reported resource usage with the target type. --verbose also shows the checks that passed. docs/checks.md lists
 all checks.
 
-If some nodes do not respond, the command retries for up to 60 s. The plan is refused if no worker is running, if
-`init` has not been run, or during a change freeze. A --run command and its arguments are validated against [commands]
-in this configuration. If that section is missing, the plan warns that they were not validated.
+If some nodes do not respond, the command retries for up to 60 s. The plan is refused during a change freeze. Unless the
+configuration has `standing_worker = false`, it is also refused, but still shown, if no worker is running or `init` has
+not been run. A --run command and its arguments are validated against [commands] in this configuration. If that section
+is missing, the plan warns that they were not validated.
 
 The last line is the command that starts exactly this plan. Its --plan-digest makes `start` fail if the operation or
 its arguments differ, or if members, roles, instance types or check findings have changed.
@@ -104,32 +106,30 @@ pub(crate) struct PlanContext<'a> {
     pub typed: &'a [String],
     pub spec: Spec,
     pub commands: KnownCommands,
+    /// Whether a standing worker is expected to run the update. Otherwise `apply` will.
+    pub standing_worker: bool,
 }
 
 pub(crate) async fn show(
     args: &PlanArgs,
-    PlanContext { verbose, typed, spec, commands }: PlanContext<'_>,
+    PlanContext { verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
     submission: Submission,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     let request = &submission.request;
-    let no_worker = unattended(log, &*clock, &request.cluster);
+    let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
     let planning =
         std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, no_worker));
     let (plan, sizes) = with_progress(planning, &request.cluster).await;
     let view = plan.view();
     let text = match args.output {
         Output::Table => {
-            let mut text = plan.text(verbose);
-            if verbose || view.verdict != "refused" {
-                text.push_str(&sizes::text(&sizes));
-            }
-            let later = not_yet(request, clock.wall()).filter(|_| view.verdict != "refused" && view.has_work());
-            text.extend(later.map(|when| format!("{when}\n")));
+            let mut text = text(&plan, &sizes, request, verbose, clock.wall());
             let digest = view.digest.as_ref().filter(|_| view.verdict != "refused" && view.has_work());
-            if let Some(line) = digest.and_then(|digest| start_line(typed, digest)) {
+            let next = if standing_worker { "start" } else { "apply" };
+            if let Some(line) = digest.and_then(|digest| start_line(typed, next, digest)) {
                 text.push_str(&format!("\nTo start exactly this plan:\n  {line}\n"));
             }
             text
@@ -144,8 +144,25 @@ pub(crate) async fn show(
     })
 }
 
-/// Turns the arguments of `plan` into the `start` command that runs exactly that plan.
-fn start_line(typed: &[String], digest: &str) -> Option<String> {
+/// Formats a plan with the nodes' sizes and the start time.
+pub(super) fn text(
+    plan: &OperationPlan,
+    sizes: &[sizes::Size],
+    request: &UpdateRequested,
+    verbose: bool,
+    now: jiff::Timestamp,
+) -> String {
+    let (view, mut text) = (plan.view(), plan.text(verbose));
+    let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
+    if verbose || is_viable {
+        text.push_str(&sizes::text(sizes));
+    }
+    text.extend(not_yet(request, now).filter(|_| is_viable && view.has_work()).map(|when| format!("{when}\n")));
+    text
+}
+
+/// Turns the arguments of `plan` into the `start` or `apply` command that runs exactly that plan.
+fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
     let takes_value = |word: &String| ["--config", "--store"].contains(&word.as_str());
     let subcommand =
         typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !takes_value(&typed[at - 1]))?;
@@ -153,7 +170,7 @@ fn start_line(typed: &[String], digest: &str) -> Option<String> {
     let mut words = typed.iter().enumerate();
     while let Some((at, word)) = words.next() {
         match word.split_once('=').map_or(word.as_str(), |(option, _)| option) {
-            _ if at == subcommand => line.push("start".into()),
+            _ if at == subcommand => line.push(next.into()),
             "--strict" | "--verbose" => {}
             "--output" | "--plan-digest" => {
                 if !word.contains('=') {
@@ -176,7 +193,7 @@ fn start_line(typed: &[String], digest: &str) -> Option<String> {
 }
 
 /// Awaits `planning`, and prints a progress message on stderr at regular intervals.
-async fn with_progress<T>(mut planning: impl Future<Output = T> + Unpin, cluster: &ClusterName) -> T {
+pub(super) async fn with_progress<T>(mut planning: impl Future<Output = T> + Unpin, cluster: &ClusterName) -> T {
     loop {
         match tokio::time::timeout(PROGRESS_INTERVAL, &mut planning).await {
             Ok(found) => return found,
@@ -204,7 +221,8 @@ mod tests {
 
     #[test]
     fn the_start_command_repeats_the_options_of_plan() {
-        let line = |typed: &[&str]| start_line(&typed.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(), "9f86");
+        let line =
+            |typed: &[&str]| start_line(&typed.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(), "start", "9f86");
         let typed = [
             "./x",
             "--config",

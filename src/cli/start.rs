@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::aggregate::Spec;
 use crate::app::admissions::{queue_wait, supersede_wait};
 use crate::app::failure::Failure;
+use crate::app::request::Submission;
 use crate::app::start::{await_response, rejection, submit};
 use crate::app::tracked::Tracked;
 use crate::app::validation::{KnownCommands, validate};
@@ -93,11 +95,7 @@ pub(super) async fn execute(
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
     let (submission, spec) = operation.request(&args.request, config)?;
-    let reasons = validate(&submission, &spec, &KnownCommands::of_client(settings), log, clock).await;
-    if !reasons.is_empty() {
-        let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
-        return Err(Failure::refused(reasons.join("\n")).during("nothing was started"));
-    }
+    refuse_if_invalid(&submission, &spec, &KnownCommands::of_client(settings), log, clock).await?;
     let cluster = submission.request.cluster.clone();
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
         let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
@@ -137,6 +135,24 @@ pub(super) async fn execute(
         ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
     response.map(|()| Exit::Completed)
+}
+
+/// The hint for a request or command that no worker has responded to.
+pub(super) fn without_a_worker(update: UpdateId) -> String {
+    format!("Without a standing worker, run it with: esdb-rollout apply --update {update}")
+}
+
+/// Fails if a worker would reject the request for a reason that is known without observing the cluster.
+pub(super) async fn refuse_if_invalid(
+    submission: &Submission,
+    spec: &Spec,
+    commands: &KnownCommands,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let reasons = validate(submission, spec, commands, log, clock).await;
+    let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
+    if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("\n")).during("nothing was started")) }
 }
 
 /// Waits for the worker's response to a request, and prints it with the command to run next.
@@ -196,7 +212,7 @@ pub(super) async fn report_response(
             format!("worker {} picked up the update, which is waiting: {wait_reason}. {follow}", holder.worker)
         }
         (None, Some(wait_reason)) => format!("update requested and waiting: {wait_reason}. {follow}"),
-        (None, None) => format!("update requested. {follow}"),
+        (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
     });
     Ok(())
 }

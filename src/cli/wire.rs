@@ -1,25 +1,27 @@
 //! The composition root: builds the adapters and the worker from the configuration, and dispatches each subcommand.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt;
 use tokio::sync::OnceCell;
 
 use crate::app::validation::KnownCommands;
+use crate::cli::apply::notice::Expiry;
 use crate::cli::command_line::{CliCommand, CommandLine};
 pub use crate::cli::compat::entry_points::{run_cli as run, run_today};
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
-    cluster_or_only, command, completions, doctor, freeze, fresh_id, history, init, list, log_lines, named, notify,
-    plan, probe, projections, rehearse, report, settings, setup, sim, start, status, watch, worker,
+    apply, cluster_or_only, command, completions, doctor, freeze, fresh_id, history, init, list, log_lines, named,
+    notify, plan, probe, projections, rehearse, report, settings, setup, sim, start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
 use crate::config::{Cluster, Config, LoginSource, Settings};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId};
 use crate::domain::quorum::Voters;
-use crate::ec2::{AwsConfig, Ec2Fleet, OwnMachine, own_machine};
+use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine};
 use crate::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, Projections, StoreConfig};
 use crate::exit::Exit;
 use crate::notify::{Notifier, addressees, look_out_for_aws};
@@ -43,6 +45,7 @@ pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
 pub(super) async fn execute(CommandLine { global, mut command, short_id }: CommandLine) -> Result<Exit, Failure> {
     match &command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
+        CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
@@ -77,6 +80,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Start { args, operation } => {
             start::execute(args, &operation, &settings, log().await?, &clock).await
         }
+        CliCommand::Apply(args) => run_apply(&args, &settings, clock).await,
         CliCommand::Status(args) => status::run(args, config, log().await?, &clock).await,
         CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
@@ -121,6 +125,7 @@ async fn show_plan(
         typed: &typed,
         spec,
         commands: KnownCommands::of_client(settings),
+        standing_worker: settings.standing_worker,
     };
     plan::show(&args, context, submission, (&cluster, &neighbours), log, Arc::new(clock)).await
 }
@@ -150,6 +155,51 @@ async fn run_worker(
         let _ = tokio::time::timeout(NOTIFY_FLUSH_TIMEOUT, notifying).await;
     }
     ended
+}
+
+async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemClock) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let worker_args = worker::WorkerArgs {
+        name: None,
+        max_concurrent_updates: 1,
+        stop_after_failures: None,
+        own_instance: args.own_instance.clone(),
+        from_beginning: false,
+        log_format: LogFormat::Text,
+    };
+    let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
+    let worker = assemble(config, &worker_args, clock).await?;
+    // The heartbeat URL monitors standing workers. Calling it from here would hide that they are down.
+    let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
+    let mut foreground = apply::Foreground::new(worker, commands, apply::listen_for_interrupts()?);
+    foreground.known_commands = KnownCommands::of_client(settings);
+    let clusters = config.clusters.clone();
+    foreground.credentials_expiry = Box::new(move |name| credentials_expiry(clusters.get(&name).cloned()).boxed());
+    let notifying = Arc::new(Mutex::new(None));
+    let current = notifying.clone();
+    foreground.on_worker_start = Box::new(move |worker, cluster| {
+        let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
+        let (end, ending) = tokio::sync::watch::channel(false);
+        // Dropping the previous sender ends the notifier of the previous worker.
+        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, tokio::spawn(notifier.run(ending))));
+    });
+    let ended = apply::run(args, config, &foreground).await;
+    let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
+    if let Some((end, notifying)) = notifying {
+        end.send_replace(true);
+        // The next worker delivers any notifications that are still pending.
+        let _ = tokio::time::timeout(NOTIFY_FLUSH_TIMEOUT, notifying).await;
+    }
+    ended
+}
+
+/// Returns when a cluster's AWS credentials expire. Credentials that cannot be loaded are reported by the plan.
+async fn credentials_expiry(cluster: Option<Cluster>) -> Option<Expiry> {
+    match crate::ec2::credentials_expiry(&aws_settings(&cluster?)).await? {
+        CredentialsExpiry::RenewedAt(at) => Some(Expiry::Renewable(at)),
+        CredentialsExpiry::Fixed(at) => Some(Expiry::Fixed(at)),
+        _ => None,
+    }
 }
 
 async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClock) -> Result<Exit, Failure> {
@@ -293,14 +343,17 @@ impl OwnInstance {
 
 /// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
 pub(super) async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
+    Ec2Fleet::connect(aws_settings(cluster)).await
+}
+
+fn aws_settings(cluster: &Cluster) -> AwsConfig {
     let aws = &cluster.aws;
-    Ec2Fleet::connect(AwsConfig {
+    AwsConfig {
         region: aws.region.clone(),
         profile: aws.profile.clone(),
         role_arn: aws.role_arn.clone(),
         endpoint: aws.endpoint.clone(),
-    })
-    .await
+    }
 }
 
 /// Converts a failure to create the EC2 client. systemd does not restart a worker after a usage error, so only a

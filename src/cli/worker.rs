@@ -86,7 +86,7 @@ impl WorkerArgs {
     }
 }
 
-fn instance_id(text: &str) -> Result<InstanceId, String> {
+pub(super) fn instance_id(text: &str) -> Result<InstanceId, String> {
     let id = Some(text).filter(|id| id.len() > 2 && id.starts_with("i-"));
     id.map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
 }
@@ -156,14 +156,21 @@ fn result(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Res
             tracing::info!("stopped; this worker left no node down");
             Ok(Exit::Completed)
         }
-        Ok(Err(error @ WorkerError::Store(_))) => {
-            Err(Failure::unreachable(format!("{error}; check the event store and its user's permissions")))
-        }
-        Ok(Err(WorkerError::MayNotReadAll(error))) => Err(may_not_read_all(error)),
-        Ok(Err(error @ WorkerError::NoHeartbeat(_))) => Err(Failure::unreachable(error)),
-        Ok(Err(error @ (WorkerError::NotInitialised | WorkerError::NamesakeAlive(_)))) => Err(Failure::usage(error)),
-        Ok(Err(error @ WorkerError::Died(_))) => Err(Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY))),
+        Ok(Err(error)) => Err(worker_failure(error)),
         Err(panic) => Err(Failure::other(anyhow::Error::new(panic).context(RESTART_REMEDY))),
+    }
+}
+
+/// Converts the reason why a worker stopped into an exit code and a remedy.
+pub(super) fn worker_failure(error: WorkerError) -> Failure {
+    match error {
+        WorkerError::Store(_) => {
+            Failure::unreachable(format!("{error}; check the event store and its user's permissions"))
+        }
+        WorkerError::MayNotReadAll(error) => may_not_read_all(error),
+        WorkerError::NoHeartbeat(_) => Failure::unreachable(error),
+        WorkerError::NotInitialised | WorkerError::NamesakeAlive(_) => Failure::usage(error),
+        WorkerError::Died(_) => Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY)),
     }
 }
 

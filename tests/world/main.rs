@@ -1,6 +1,7 @@
 //! Tests above the worker that need no sockets or processes: commands against the simulator, the projections, and the
 //! repository's own files.
 
+mod apply;
 mod architecture;
 mod docs_install;
 mod ec2_reactions;

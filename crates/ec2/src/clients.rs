@@ -136,7 +136,7 @@ impl fmt::Debug for Ec2Clients {
     }
 }
 
-async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
+pub(super) async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
     let time_outs = TimeoutConfig::builder()
         .connect_timeout(CONNECT_TIME)
         .operation_attempt_timeout(READ_TRY_TIME)

@@ -5,6 +5,7 @@ use esdb_rollout_core::{domain, ports};
 mod capacity;
 mod clients;
 mod details;
+mod expiry;
 mod fleet;
 mod inspect;
 mod instance_identity;
@@ -15,6 +16,7 @@ mod region;
 mod tests;
 
 pub use crate::domain::ec2::classify;
+pub use expiry::{CredentialsExpiry, credentials_expiry};
 pub use fleet::Ec2Fleet;
 pub use instance_identity::{OwnMachine, own_machine};
 

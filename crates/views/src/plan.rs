@@ -238,7 +238,9 @@ impl PlanView {
         let mut lines = vec![self.headline(&wording.update)];
         lines.extend(self.finding_lines(verbose));
         // The steps of a refused plan are not useful yet.
-        if !self.steps.is_empty() && (verbose || self.verdict != "refused" || self.only_frozen()) {
+        if !self.steps.is_empty()
+            && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
+        {
             lines.push(String::new());
             lines.extend(columns(&self.table(wording, verbose)).lines().map(str::to_owned));
             lines.extend(wording.details.iter().cloned().chain(self.impact(wording)).filter(|_| self.has_work()));
@@ -252,6 +254,11 @@ impl PlanView {
     /// Whether at least one node would be updated. Also true if the steps are unknown.
     pub fn has_work(&self) -> bool {
         self.steps.is_empty() || self.steps.iter().any(|s| s.already.is_none())
+    }
+
+    /// Whether the only obstacle is that no worker would pick up the request, so that the steps are valid.
+    pub fn only_lacks_a_worker(&self) -> bool {
+        matches!(self.reasons.as_slice(), [only] if ["noWorker", "storeNotInitialised"].contains(&only.code.as_str()))
     }
 
     /// Whether a change freeze is the only obstacle.
@@ -297,6 +304,7 @@ impl PlanView {
         let is_moot = |c: &PlannedCheck| {
             self.verdict == "refused"
                 && !self.only_frozen()
+                && !self.only_lacks_a_worker()
                 && c.outcome == Some(CheckOutcome::Unknown)
                 && c.waived_by.is_none()
         };

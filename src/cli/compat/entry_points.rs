@@ -102,7 +102,7 @@ pub async fn run_plan_among(
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
-    let shown = PlanContext { verbose: added.verbose, typed, spec, commands };
+    let shown = PlanContext { standing_worker: true, verbose: added.verbose, typed, spec, commands };
     plan::show(args, shown, wish, (cluster, neighbours), log, clock).await
 }
 

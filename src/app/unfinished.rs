@@ -1,0 +1,106 @@
+//! Finds a cluster's unfinished update, and determines whether `apply` may continue it.
+
+use futures::StreamExt;
+
+use crate::aggregate::Spec;
+use crate::app::admissions::{admissions, admissions_without_leader};
+use crate::app::failure::Failure;
+use crate::app::tracked::{Tracked, read_many};
+use crate::app::waiting_requests::recent_updates;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::{Event, UpdateRequested};
+use crate::worker::{heir, read_without_leader};
+
+/// The requester that `apply` records in its own pause commands. It resumes only those pauses, never an operator's.
+pub(crate) const PAUSED_BY: &str = "apply";
+
+/// If the update is paused once its pending commands are processed, returns the requester of that pause.
+fn pause_requester(tracked: &Tracked) -> Option<Option<&str>> {
+    let state = tracked.state();
+    let pending = state.unanswered.iter().filter_map(|unanswered| unanswered.command.as_deref().ok());
+    pending.fold(state.paused.as_ref().map(|paused| paused.by.as_deref()), |paused, command| match command {
+        Event::PauseRequested(pause) => paused.or(Some(pause.by.as_deref())),
+        Event::ResumeRequested(_) => None,
+        _ => paused,
+    })
+}
+
+/// Whether the update is paused, or will be once a worker has processed its pending commands.
+pub(crate) fn is_paused(tracked: &Tracked) -> bool {
+    pause_requester(tracked).is_some()
+}
+
+/// Whether `apply` paused the update and may resume it. It may not after an external change, because resuming would
+/// accept that change on the operator's behalf.
+pub(crate) fn is_paused_by_apply(tracked: &Tracked) -> bool {
+    pause_requester(tracked) == Some(Some(PAUSED_BY)) && tracked.state().foreign.is_none()
+}
+
+/// Reads an update. If the event store has no leader, reads it from the nodes that still respond, because the event
+/// store may be missing the very node that this update stopped.
+pub(crate) async fn read_even_without_leader(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+) -> Result<Tracked, Failure> {
+    match Tracked::read(log, clock, update).await {
+        Err(failure) if failure.exit() == Exit::Unreachable => {
+            let copy = read_without_leader(log, clock, update, Default::default()).await;
+            copy.map(|(history, _)| Tracked { update, history }).ok_or(failure)
+        }
+        read => read,
+    }
+}
+
+/// Returns the cluster's active update, or the request that is waiting to supersede it.
+pub(crate) async fn unfinished_update(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+) -> Result<Option<Tracked>, Failure> {
+    let admitted = match admissions(log, cluster).await {
+        Err(failure) if failure.exit() == Exit::Unreachable => {
+            let active = admissions_without_leader(log, cluster).await.active.ok_or(failure)?;
+            let tracked = read_even_without_leader(log, clock, active).await?;
+            return Ok(Some(tracked).filter(|tracked| tracked.state().end.is_none()));
+        }
+        admitted => admitted?,
+    };
+    let Some(&latest) = admitted.ever.last() else { return Ok(None) };
+    let Some(update) = heir(log, clock, latest, cluster).await?.or(admitted.active) else { return Ok(None) };
+    let tracked = read_even_without_leader(log, clock, update).await?;
+    Ok(Some(tracked).filter(|tracked| tracked.state().end.is_none()))
+}
+
+/// Whether an update does what `request` and `spec` ask for. The requester, the reason and the plan digest may differ,
+/// because they change between two runs of the same command.
+pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec: &Spec) -> bool {
+    let comparable =
+        |request: &UpdateRequested| UpdateRequested { by: None, why: None, plan_digest: None, ..request.clone() };
+    tracked.history.update().spec() == spec
+        && tracked.state().request.as_ref().is_some_and(|stored| comparable(stored) == comparable(request))
+}
+
+/// Finds a recent request for the same plan that no worker has picked up. A process that is killed right after it
+/// submits a request leaves one behind, and a worker that is installed later would repeat the update.
+pub(crate) async fn abandoned_request(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    request: &UpdateRequested,
+    spec: &Spec,
+) -> Result<Option<UpdateId>, Failure> {
+    let mut reads = read_many(log, clock, recent_updates(log).await?);
+    while let Some((update, read)) = reads.next().await {
+        // An unreadable update cannot be continued either.
+        let Ok(tracked) = read else { continue };
+        let state = tracked.state();
+        let is_untouched = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
+        let has_same_plan = state.request.as_ref().is_some_and(|stored| stored.plan_digest == request.plan_digest);
+        if is_untouched && has_same_plan && is_same_request(&tracked, request, spec) {
+            return Ok(Some(update));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,93 @@
+//! The options and help text of `apply`.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::request::RequestArgs;
+use crate::cli::start::TaskArgs;
+use crate::cli::worker::instance_id;
+use crate::cli::{Output, duration, update_id};
+use crate::domain::ids::{InstanceId, UpdateId};
+use crate::exit;
+
+/// The options that describe a new request, which `--update` and `--recover` would ignore.
+const REQUEST_OPTIONS: [&str; 21] = [
+    "strategy",
+    "target_type",
+    "nodes",
+    "fallback_types",
+    "on_failure",
+    "on_silent_node",
+    "window",
+    "gates",
+    "not_before",
+    "dwell_seconds",
+    "node_timeout_seconds",
+    "accept_downtime",
+    "plan_digest",
+    "supersede",
+    "waive",
+    "from",
+    "run",
+    "throttle",
+    "threshold",
+    "hold_capacity",
+    "probe",
+];
+
+/// Options of `apply`.
+#[derive(Args, Debug)]
+#[command(after_help = format!("\
+Shows the plan, asks for confirmation, and runs the update in this process. It needs neither `init` nor a worker. If a
+standing worker serves the cluster, that worker runs the update, and this command follows it as `start --wait` does.
+
+The command never exits by itself while a node that it stopped is down. Ctrl-C, SIGTERM, a closed terminal and --timeout
+bring the current node back and pause the update. A second Ctrl-C exits immediately.
+
+If this process is killed, a stopped node stays down. Run the same command again to bring the node back and continue
+the update, or use --recover to only bring it back. A different request is refused until the update has ended.
+
+The request options, --from and --output json are those of `start`. With --output json, the plan goes to stderr.
+
+{}
+
+Examples:
+  esdb-rollout apply --target-type m6i.xlarge
+  esdb-rollout apply --target-type m6i.xlarge --yes --timeout 2h --output json
+  esdb-rollout apply --recover
+  esdb-rollout apply --update ID", exit::HELP.replace("the update continues", "the update is paused")))]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    pub(crate) request: RequestArgs,
+    #[command(flatten)]
+    pub(crate) operation: TaskArgs,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(super) yes: bool,
+    /// Show all checks in the plan, including those that passed
+    #[arg(long)]
+    pub(super) verbose: bool,
+    /// Run this existing update instead of a new one, for example after `cancel`, `retry` or `rollback`
+    #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = REQUEST_OPTIONS)]
+    #[arg(conflicts_with_all = ["max_write_gap", "cluster", "recover"])]
+    pub(super) update: Option<UpdateId>,
+    /// Only bring back the node that the cluster's unfinished update left down, and pause that update
+    #[arg(long, conflicts_with_all = REQUEST_OPTIONS, conflicts_with_all = ["max_write_gap", "timeout", "stay"])]
+    pub(super) recover: bool,
+    /// Pause the update after this duration, such as 90, 15m or 2h
+    #[arg(long, value_parser = duration)]
+    pub(super) timeout: Option<Duration>,
+    /// Keep running when the update needs attention, instead of exiting with code 7
+    #[arg(long)]
+    pub(super) stay: bool,
+    /// Accepted so that the options of `start` can be reused. `apply` always waits
+    #[arg(long = "wait", hide = true)]
+    _wait: bool,
+    /// EC2 instance that this process runs on and must never stop; required in a container [default: detected]
+    #[arg(long, value_name = "ID", value_parser = instance_id, env = "ESDB_ROLLOUT_OWN_INSTANCE")]
+    pub own_instance: Option<InstanceId>,
+    /// Output format of the final status
+    #[arg(long, value_enum, default_value_t)]
+    pub(super) output: Output,
+}

@@ -1,0 +1,367 @@
+//! `apply`: plans an update, asks for confirmation, and runs the ordinary worker for it in the foreground.
+
+mod args;
+mod foreground;
+mod interrupts;
+pub(super) mod notice;
+mod prompt;
+mod session;
+
+use futures::future::maybe_done;
+
+pub use self::args::ApplyArgs;
+pub use self::foreground::Foreground;
+pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
+use self::session::{Ending, Goal, Session};
+use crate::aggregate::Spec;
+use crate::app::append::append_command;
+use crate::app::plan::make_plan;
+use crate::app::request::Submission;
+use crate::app::start::submit;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::{
+    PAUSED_BY, abandoned_request, is_paused, is_paused_by_apply, is_same_request, read_even_without_leader,
+    unfinished_update,
+};
+use crate::app::waiting_requests::{holder_is_standing_worker, standing_worker};
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::follow::{Follow, Follower, follow_until};
+use crate::cli::init::{initialise, may_not_read_all};
+use crate::cli::{Output, cluster_or_only, note, plan, print, start};
+use crate::config::Config;
+use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
+use crate::exit::Exit;
+use crate::update::event::{ResumeRequested, UpdateRequested};
+use crate::views::plan::PlanView;
+use crate::views::trouble::Heard;
+use crate::views::{plain, quoted};
+use crate::worker::{ClusterHandle, checkpoint, neighbours};
+
+const NOTHING_STARTED: &str = "nothing was started";
+
+/// Runs `apply`, and returns the update's exit code.
+///
+/// # Errors
+/// Fails if the request is refused or not confirmed, or if the event store is lost.
+pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> Result<Exit, Failure> {
+    let apply = Apply { args, config, foreground };
+    let (log, clock) = (foreground.log(), foreground.clock());
+    if let Some(update) = args.update {
+        return apply.resume(read_even_without_leader(log, clock, update).await?).await;
+    }
+    if args.recover {
+        return apply.recover(cluster_or_only(args.request.cluster.as_deref(), config)?).await;
+    }
+    let (submission, spec) = args.operation.request(&args.request, config)?;
+    let request = &submission.request;
+    apply.handle(&request.cluster)?;
+    match unfinished_update(log, clock, &request.cluster).await? {
+        Some(tracked) if is_same_request(&tracked, request, &spec) => apply.resume(tracked).await,
+        Some(tracked) if request.supersedes != Some(tracked.update) => Err(apply.different_request(&tracked)),
+        _ => apply.start(submission, &spec).await,
+    }
+}
+
+/// One invocation of `apply`.
+struct Apply<'a> {
+    args: &'a ApplyArgs,
+    config: &'a Config,
+    foreground: &'a Foreground,
+}
+
+impl Apply<'_> {
+    /// Plans, confirms and runs a new update.
+    async fn start(&self, mut submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        let cluster = submission.request.cluster.clone();
+        let confirmed = tokio::select! {
+            biased;
+            () = self.interrupted() => return Ok(interrupted(NOTHING_STARTED)),
+            confirmed = self.plan_and_confirm(&submission, spec) => confirmed?,
+        };
+        let (plan, standing) = match confirmed {
+            Confirmation::Given { plan, standing } => (plan, standing),
+            Confirmation::NotNeeded(exit) => return Ok(exit),
+        };
+        // Run only the plan that was shown. A request that waits before it is planned will see a different cluster.
+        let request = &mut submission.request;
+        if request.not_before.is_none() && request.supersedes.is_none() && request.plan_digest.is_none() {
+            request.plan_digest.clone_from(&plan.digest);
+        }
+        if checkpoint(log).await?.1.is_none() {
+            initialise(log, clock).await?;
+        }
+        let update = match abandoned_request(log, clock, &submission.request, spec).await? {
+            Some(update) => update,
+            None => submit(&submission, spec, log, clock).await?,
+        };
+        note(&format!("update {update}"));
+        let tracked = read_even_without_leader(log, clock, update).await?;
+        self.execute(cluster, tracked, standing).await
+    }
+
+    /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
+    async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+        let Foreground { worker, known_commands, .. } = self.foreground;
+        let (log, clock, request) = (self.foreground.log(), self.foreground.clock(), &submission.request);
+        start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
+        let cluster = (self.handle(&request.cluster)?, &neighbours(&worker.clusters, &request.cluster));
+        let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, async { None });
+        let planning = std::pin::pin!(planning);
+        let mut planning = std::pin::pin!(plan::with_progress(planning, &request.cluster));
+        // Establishing that no worker is running takes longer than the plan, so do both at once.
+        let mut search = std::pin::pin!(maybe_done(standing_worker(log, clock, &request.cluster)));
+        let (plan, sizes) = tokio::select! {
+            planned = &mut planning => planned,
+            () = &mut search => planning.await,
+        };
+        self.show(&plan::text(&plan, &sizes, request, self.args.verbose, clock.wall()))?;
+        let plan = plan.view().clone();
+        if plan.verdict == "refused" || !plan.has_work() {
+            if self.args.output == Output::Json {
+                ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
+            }
+            return Ok(Confirmation::NotNeeded(if plan.verdict == "refused" {
+                Exit::Refused
+            } else {
+                Exit::Completed
+            }));
+        }
+        // Without `$all`, neither a standing worker can be detected nor the event store be initialised.
+        log.end_of_log().await.map_err(|error| may_not_read_all(error).during(NOTHING_STARTED))?;
+        search.as_mut().await;
+        let standing = search.take_output().flatten();
+        let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
+        self.announce(request, nodes.collect(), standing.as_ref()).await;
+        if checkpoint(log).await?.1.is_none() {
+            note("The update is recorded in the event store, which this command will initialise first.");
+        }
+        self.confirm("Apply this plan?", NOTHING_STARTED).await?;
+        Ok(Confirmation::Given { plan: Box::new(plan), standing })
+    }
+
+    /// Continues an existing update. A node that is down is brought back before any question is asked.
+    async fn resume(&self, mut tracked: Tracked) -> Result<Exit, Failure> {
+        let (log, clock, update) = (self.foreground.log(), self.foreground.clock(), tracked.update);
+        let state = tracked.state();
+        let Some(request) = state.request.clone().filter(|_| state.end.is_none()) else {
+            let exit = Exit::of(state).unwrap_or(Exit::Other);
+            return self.conclude(Follower::new(self.follow(update), tracked), exit).await;
+        };
+        let cluster = request.cluster.clone();
+        self.handle(&cluster)?;
+        note(&format!("continuing update {update}: {}", self.headline(&tracked)));
+        // The search takes seconds, so skip it if the update is known to belong to another `apply`.
+        let may_be_served = state.holder.is_none() || holder_is_standing_worker(log, state).await;
+        let standing = if may_be_served { standing_worker(log, clock, &cluster).await } else { None };
+        let continues_at_once = self.args.yes && !self.is_held_by_an_operator(&tracked);
+        if standing.is_none() && !continues_at_once && needs_a_worker(&tracked) {
+            let (follower, ending) = self.run_session(cluster.clone(), tracked, Goal::Recover).await?;
+            if ending != Some(Ending::Recovered) {
+                return self.conclude(follower, exit_of(ending)).await;
+            }
+            tracked = follower.tracked;
+        }
+        if self.is_held_by_an_operator(&tracked) {
+            note(&format!("apply did not pause this update, so first run: esdb-rollout resume {update}"));
+            return self.conclude(Follower::new(self.follow(update), tracked), Exit::Waiting).await;
+        }
+        let (state, seconds) = (tracked.state(), tracked.history.update().seconds_per_node());
+        let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
+        self.announce(&request, vec![seconds; nodes.max(1)], standing.as_ref()).await;
+        let unchanged = format!("update {update} was not continued");
+        tokio::select! {
+            biased;
+            confirmed = self.confirm("Continue this update?", &unchanged) => confirmed?,
+            () = self.interrupted() => return Ok(interrupted(&unchanged)),
+        }
+        self.execute(cluster, tracked, standing).await
+    }
+
+    /// Brings back the node of the cluster's unfinished update, if there is one.
+    async fn recover(&self, cluster: ClusterName) -> Result<Exit, Failure> {
+        self.handle(&cluster)?;
+        let Some(tracked) = unfinished_update(self.foreground.log(), self.foreground.clock(), &cluster).await? else {
+            note(&format!("cluster {cluster} has no unfinished update, so there is nothing to recover"));
+            return Ok(Exit::Completed);
+        };
+        let is_waiting = is_paused(&tracked) || tracked.state().needs_a_person();
+        if is_waiting && !needs_a_worker(&tracked) {
+            return self.conclude(Follower::new(self.follow(tracked.update), tracked), Exit::Completed).await;
+        }
+        note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
+        let (follower, ending) = self.run_session(cluster, tracked, Goal::Recover).await?;
+        // The update's own result is not this command's, unless a node is still down.
+        let exit = Some(exit_of(ending)).filter(|exit| matches!(exit, Exit::NodeNotRunning | Exit::Interrupted));
+        self.conclude(follower, exit.unwrap_or(Exit::Completed)).await
+    }
+
+    /// Runs a confirmed update in this process, or follows it while the standing worker runs it.
+    async fn execute(
+        &self,
+        cluster: ClusterName,
+        tracked: Tracked,
+        standing: Option<WorkerName>,
+    ) -> Result<Exit, Failure> {
+        if standing.is_none() {
+            let (follower, ending) = self.run_session(cluster, tracked, Goal::Finish).await?;
+            return self.conclude(follower, exit_of(ending)).await;
+        }
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        lift_own_pause(&tracked, self.foreground).await?;
+        follow_until(log, clock, self.follow(tracked.update), self.interrupted()).await
+    }
+
+    async fn run_session(
+        &self,
+        cluster: ClusterName,
+        tracked: Tracked,
+        goal: Goal,
+    ) -> Result<(Follower, Option<Ending>), Failure> {
+        let how = self.follow(tracked.update);
+        let mut session = Session::start(self.foreground, self.config, (cluster, tracked), goal, how);
+        let ending = session.run().await.inspect_err(|_| note(&how_to_continue(how.update)))?;
+        Ok((session.follower, ending))
+    }
+
+    /// Prints the final status, and what to do about an update that has not ended.
+    async fn conclude(&self, mut follower: Follower, exit: Exit) -> Result<Exit, Failure> {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        // After a forced exit, do not wait for the event store.
+        if *self.foreground.interrupts.borrow() != Interrupt::Exit
+            && let Err(error) = follower.finish(log, clock).await
+        {
+            // The terminal may be gone, which must not hide the update's exit code.
+            note(&format!("cannot print the final status: {error}"));
+        }
+        let (tracked, state) = (&follower.tracked, follower.tracked.state());
+        if state.end.is_none() {
+            if let Some(node) = node_out_of_service(tracked) {
+                note(&format!("WARNING: {node} was out of service when the update was last read"));
+            }
+            note(&how_to_continue(tracked.update));
+        }
+        Ok(exit)
+    }
+
+    /// Says which process will run the update. `nodes` has the predicted seconds out of service of each node.
+    async fn announce(&self, request: &UpdateRequested, nodes: Vec<Option<f64>>, standing: Option<&WorkerName>) {
+        if let Some(worker) = standing {
+            return note(&plain(&format!(
+                "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
+                 not pause the update."
+            )));
+        }
+        note(notice::FOREGROUND);
+        let Some(expiry) = (self.foreground.credentials_expiry)(request.cluster.clone()).await else { return };
+        let now = self.foreground.clock().wall();
+        let end = notice::estimated_end(request, nodes.into_iter(), now);
+        notice::credentials_warning(expiry, end, now).iter().for_each(|warning| note(warning));
+    }
+
+    async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
+        if self.args.yes { Ok(()) } else { prompt::confirm(question, outcome).await }
+    }
+
+    async fn interrupted(&self) {
+        interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt != Interrupt::None).await;
+    }
+
+    /// Whether the update waits for a `resume` that only an operator may send. A cancellation overrides a pause.
+    fn is_held_by_an_operator(&self, tracked: &Tracked) -> bool {
+        is_paused(tracked) && !is_paused_by_apply(tracked) && tracked.state().cancelled.is_none() && !self.args.stay
+    }
+
+    /// The refusal of a request that differs from the cluster's unfinished update.
+    fn different_request(&self, unfinished: &Tracked) -> Failure {
+        let (update, headline) = (unfinished.update, self.headline(unfinished));
+        let cluster = unfinished.state().request.as_ref().map(|request| quoted(request.cluster.as_str()));
+        let recovery = node_out_of_service(unfinished).zip(cluster).map(|(node, cluster)| {
+            format!("\n{node} is out of service. To bring it back: esdb-rollout apply --cluster {cluster} --recover")
+        });
+        Failure::refused(format!(
+            "update {update} has a different request, and has not finished: {headline}{}\n\
+             To continue it: esdb-rollout apply --update {update}\n\
+             To replace it, add: --supersede {update}",
+            recovery.unwrap_or_default()
+        ))
+        .during(NOTHING_STARTED)
+    }
+
+    fn handle(&self, cluster: &ClusterName) -> Result<&ClusterHandle, Failure> {
+        self.foreground.worker.clusters.get(cluster).ok_or_else(|| {
+            Failure::usage(format!(
+                "cluster {cluster} is not in this configuration; correct --cluster, or add [clusters.{cluster}]"
+            ))
+        })
+    }
+
+    fn headline(&self, tracked: &Tracked) -> String {
+        plain(&tracked.account(&Heard::default(), self.foreground.clock()).progress.headline())
+    }
+
+    fn follow(&self, update: UpdateId) -> Follow {
+        let ApplyArgs { timeout, stay, output, .. } = *self.args;
+        Follow { update, timeout, stay, output, events_are_data: false }
+    }
+
+    /// Prints the plan. With `--output json`, stdout is reserved for the final object.
+    fn show(&self, text: &str) -> Result<(), Failure> {
+        match self.args.output {
+            Output::Table => ignore_broken_pipe(print(text)),
+            Output::Json => {
+                note(text);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// The result of showing a plan.
+enum Confirmation {
+    /// The user confirmed the plan. `standing` is the worker that serves the cluster, if one does.
+    Given { plan: Box<PlanView>, standing: Option<WorkerName> },
+    /// The plan is refused or changes nothing, so the command exits with this code.
+    NotNeeded(Exit),
+}
+
+/// Resumes the update if `apply` paused it.
+async fn lift_own_pause(tracked: &Tracked, foreground: &Foreground) -> Result<(), Failure> {
+    if is_paused_by_apply(tracked) {
+        let resume = ResumeRequested { by: Some(PAUSED_BY.into()), why: None };
+        append_command(foreground.log(), foreground.clock(), tracked.update, &resume.into()).await?;
+    }
+    Ok(())
+}
+
+/// Whether the update has a node out of service, or a cleanup that only a worker can finish.
+fn needs_a_worker(tracked: &Tracked) -> bool {
+    let update = tracked.history.update();
+    update.node_is_out_of_service() || update.has_pending_cleanup()
+}
+
+fn node_out_of_service(tracked: &Tracked) -> Option<String> {
+    let current = tracked.state().in_hand.as_ref().filter(|_| tracked.history.update().node_is_out_of_service());
+    current.map(|current| plain(current.node.as_str()))
+}
+
+/// The exit code of a session. `None` means that the user forced the exit.
+fn exit_of(ending: Option<Ending>) -> Exit {
+    match ending {
+        Some(Ending::Outcome(exit)) => exit,
+        Some(Ending::Interrupted(_)) | None => Exit::Interrupted,
+        Some(Ending::TimedOut) => Exit::TimedOut,
+        Some(Ending::Recovered) => Exit::Completed,
+    }
+}
+
+fn interrupted(outcome: &str) -> Exit {
+    note(&format!("\ninterrupted; {outcome}"));
+    Exit::Interrupted
+}
+
+fn how_to_continue(update: UpdateId) -> String {
+    format!(
+        "the update has not ended; to continue it, repeat its apply command or run: esdb-rollout apply --update {update}"
+    )
+}

@@ -1,0 +1,28 @@
+//! Asks the user to confirm an update.
+
+use std::io::Write;
+
+use tokio::sync::oneshot;
+
+use crate::cli::failure::Failure;
+use crate::cli::note;
+
+/// Asks `question` on stderr, and reads the answer from stdin.
+///
+/// # Errors
+/// Fails unless the answer is `yes`. The message ends with `outcome`, which says what that leaves behind.
+pub(super) async fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
+    // If stderr is closed, the answer can still be read.
+    let _ = write!(std::io::stderr(), "\n{question} Type `yes` to confirm: ");
+    // A plain thread, because the runtime waits for its blocking tasks when a signal ends the command.
+    let (sender, answer) = oneshot::channel();
+    std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
+    match answer.await {
+        Ok(Some(Ok(line))) if line.trim().eq_ignore_ascii_case("yes") => Ok(()),
+        Ok(Some(Ok(_))) => Err(Failure::refused(format!("the answer was not `yes`; {outcome}"))),
+        Ok(Some(Err(_)) | None) | Err(_) => {
+            note("");
+            Err(Failure::usage(format!("cannot read an answer from stdin; {outcome}. To skip the question, add --yes")))
+        }
+    }
+}

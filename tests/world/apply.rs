@@ -1,0 +1,295 @@
+//! `apply` in virtual time: it is interrupted in every way while a voter is down, and started twice at once. The
+//! results are judged against the simulated instances. `tests/program/apply.rs` sends real signals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Parser;
+use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
+use esdb_rollout::cli::store::admissions;
+use esdb_rollout::config::Config;
+use esdb_rollout::domain::ids::{ClusterName, UpdateId};
+use esdb_rollout::domain::instance::InstanceState;
+use esdb_rollout::exit::Exit;
+use esdb_rollout::sim::model::{Fault, WorldConfig};
+use esdb_rollout::update::event::{CancelRequested, PauseRequested, Reason, ResumeRequested};
+use esdb_rollout::update::state::{State, fold};
+use esdb_rollout::update::task::Run;
+use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms, checkpoint};
+use esdb_rollout_rig::{Rig, Truth, outline, quick_world, request};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+const RESIZE: &str = "--target-type m6i.xlarge --yes";
+const PATIENCE: Duration = Duration::from_secs(1800);
+
+#[derive(Parser)]
+struct Line {
+    #[command(flatten)]
+    args: ApplyArgs,
+}
+
+/// Hooks that take five seconds, and count the nodes that are drained.
+#[derive(Default)]
+struct Drain(std::sync::Mutex<i32>);
+
+#[async_trait::async_trait]
+impl Commands for Drain {
+    fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+        Ok(Terms::new(Duration::from_secs(20), false))
+    }
+
+    fn around(&self, _: &ClusterName, when: AroundNode) -> Option<Run> {
+        match when {
+            AroundNode::BeforeNode => Some(Run::of("drain")),
+            AroundNode::AfterNode => Some(Run::of("undrain")),
+            _ => None,
+        }
+    }
+
+    async fn run(&self, job: Job) -> RunResult {
+        sleep(Duration::from_secs(5)).await;
+        *self.0.lock().unwrap() += if job.run.command == "drain" { 1 } else { -1 };
+        RunResult::default()
+    }
+}
+
+/// A running `apply`. Dropping it is `kill -9`.
+struct Process {
+    task: JoinHandle<Result<Exit, (Exit, String)>>,
+    signals: watch::Sender<Interrupt>,
+}
+
+impl Process {
+    async fn result(mut self) -> Result<Exit, (Exit, String)> {
+        timeout(PATIENCE, &mut self.task).await.expect("apply exits").unwrap()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Three voters that are their own event store, which is not initialised.
+struct Fixture {
+    rig: Rig,
+    truth: Truth,
+    drain: Arc<Drain>,
+}
+
+impl Fixture {
+    async fn new(faults: Vec<Fault>) -> Self {
+        let mut world = WorldConfig { replicas: 0, faults, ec2_stop: Duration::from_secs(20), ..quick_world(49) };
+        world.addresses.truncate(3);
+        world.names.truncate(3);
+        let rig = Rig::new(world);
+        rig.world.with(|w| w.has_run_for(Duration::from_secs(24 * 3600)));
+        rig.world.until(|w| w.leader()).await;
+        sleep(Duration::from_secs(5)).await;
+        Self { truth: rig.watch_truth(), rig, drain: Arc::default() }
+    }
+
+    fn apply(&self, options: &str) -> Process {
+        let args = Line::parse_from(["apply", "--cluster", "prod"].into_iter().chain(options.split(' '))).args;
+        self.spawn(args)
+    }
+
+    fn spawn(&self, args: ApplyArgs) -> Process {
+        let (signals, interrupts) = watch::channel(Interrupt::None);
+        let foreground = Foreground::new(self.rig.worker(0), self.drain.clone(), interrupts);
+        let task = tokio::spawn(async move {
+            let result = apply::run(&args, &Config::default(), &foreground).await;
+            result.map_err(|failure| (failure.exit(), failure.to_string()))
+        });
+        Process { task, signals }
+    }
+
+    fn not_running(&self) -> Vec<usize> {
+        self.rig.world.with(|w| (0..3).filter(|n| w.instance_state(*n) != InstanceState::Running).collect())
+    }
+
+    /// Waits until a voter's instance is stopping, and returns that voter. The rig then refers to the update.
+    async fn voter_goes_down(&mut self) -> usize {
+        let down = self.rig.world.until(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running));
+        let down = timeout(PATIENCE, down).await.expect("a voter is stopped");
+        self.rig.update = *self.updates().await.last().unwrap();
+        down
+    }
+
+    async fn updates(&self) -> Vec<UpdateId> {
+        admissions(&*self.rig.log, &"prod".into()).await.unwrap().ever
+    }
+
+    async fn state(&self) -> State {
+        fold(&self.rig.history().await)
+    }
+
+    /// Asserts that the update is paused after one node, with nothing left behind.
+    async fn assert_paused_cleanly(&self) {
+        let state = self.state().await;
+        assert!(state.paused.is_some() && state.in_hand.is_none(), "{}", outline(&self.rig.history().await));
+        assert_eq!((self.not_running(), self.truth.stops().iter().sum::<u32>()), (vec![], 1));
+        assert_eq!(*self.drain.0.lock().unwrap(), 0, "no node stays drained");
+    }
+
+    /// Asserts that one update resized every node, and stopped each once.
+    async fn assert_completed(self) {
+        let admitted = admissions(&*self.rig.log, &"prod".into()).await.unwrap();
+        assert_eq!((admitted.ever.len(), admitted.active, self.not_running()), (1, None, vec![]));
+        let ids: Vec<_> = self.rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).collect());
+        let instances = self.rig.fleet.describe(&ids).await.unwrap();
+        assert!(instances.iter().all(|i| i.instance_type.as_str() == "m6i.xlarge" && i.fence().is_none()));
+        assert_eq!(self.truth.check(), [1, 1, 1]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_signal_brings_the_node_back_and_pauses_and_the_same_command_continues() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
+    assert_eq!(process.result().await, Ok(Exit::Interrupted));
+    fixture.assert_paused_cleanly().await;
+
+    let (exit, refusal) = fixture.apply("--target-type m6i.2xlarge --yes").result().await.unwrap_err();
+    assert!(exit == Exit::Refused && refusal.contains(&fixture.rig.update.to_string()), "{refusal}");
+    assert_eq!(fixture.apply(&format!("{RESIZE} --why again")).result().await, Ok(Exit::Completed));
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed), "nothing is left to do");
+    fixture.assert_completed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_waits_for_the_node_and_an_operators_pause_is_not_lifted() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.apply(&format!("{RESIZE} --timeout 30"));
+    fixture.voter_goes_down().await;
+    assert_eq!(process.result().await, Ok(Exit::TimedOut));
+    fixture.assert_paused_cleanly().await;
+
+    fixture.rig.append(ResumeRequested::default().into(), 1).await;
+    fixture.rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 2).await;
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
+    fixture.rig.append(CancelRequested::default().into(), 3).await;
+    let by_id = Line::parse_from(["apply", "--yes", "--update", &fixture.rig.update.to_string()]).args;
+    assert_eq!(fixture.spawn(by_id).result().await, Ok(Exit::Cancelled));
+    assert_eq!(fixture.truth.check().iter().sum::<u32>(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_kill_the_same_command_finishes_the_update_even_if_it_is_interrupted_before_the_takeover() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let killed = fixture.apply(RESIZE);
+    let down = fixture.voter_goes_down().await;
+    drop(killed);
+    let impatient = fixture.apply(RESIZE);
+    impatient.signals.send_replace(Interrupt::Pause("SIGTERM"));
+    assert_eq!((fixture.not_running(), impatient.result().await), (vec![down], Ok(Exit::Interrupted)));
+    fixture.assert_paused_cleanly().await;
+
+    let killed = fixture.apply(RESIZE);
+    let down = fixture.voter_goes_down().await;
+    drop(killed);
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(fixture.not_running(), [down], "no process is left to start the node");
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
+    fixture.assert_completed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_brings_the_node_back_and_touches_no_other() {
+    let mut fixture = Fixture::new(vec![]).await;
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+    assert_eq!(checkpoint(&*fixture.rig.log).await.unwrap(), (None, None), "nothing is written");
+    let killed = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    drop(killed);
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+    fixture.assert_paused_cleanly().await;
+
+    // Superseding ends the paused update, although that update is not this command's own.
+    let superseding = format!("--target-type m6i.2xlarge --yes --supersede {}", fixture.rig.update);
+    assert_eq!(fixture.apply(&superseding).result().await, Ok(Exit::Completed));
+    assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_park_ends_the_command_only_when_no_node_is_down() {
+    let silent = Some(Duration::from_secs(1500));
+    let mut fixture = Fixture::new((0..3).map(|node| Fault::StaysSilent { node, for_: silent }).collect()).await;
+    let process = fixture.apply(&format!("{RESIZE} --gates afterFirst"));
+    fixture.voter_goes_down().await;
+    sleep(Duration::from_secs(1400)).await;
+    assert!(fixture.state().await.parked.is_some() && !process.task.is_finished());
+    assert_eq!(process.result().await, Ok(Exit::Waiting));
+    let state = fixture.state().await;
+    assert!(state.awaited.is_some() && state.results.len() == 1, "{}", outline(&fixture.rig.history().await));
+    assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
+    for is_killed in [false, true] {
+        let mut fixture = Fixture::new(vec![]).await;
+        let mut process = fixture.apply(RESIZE);
+        let down = fixture.voter_goes_down().await;
+        // With one voter left that can read, the event store has no leader until the stopped voter is back.
+        let others: Vec<usize> = (0..3).filter(|n| *n != down).take(if is_killed { 1 } else { 2 }).collect();
+        fixture.rig.world.with(|w| others.iter().for_each(|n| w.freeze(*n)));
+        if is_killed {
+            drop(process);
+            sleep(Duration::from_secs(60)).await;
+            process = fixture.apply("--recover");
+            sleep(Duration::from_secs(180)).await;
+            assert_eq!(fixture.not_running(), [0; 0]);
+            fixture.rig.world.with(|w| others.iter().for_each(|n| w.unfreeze(*n)));
+            assert_eq!(process.result().await, Ok(Exit::Completed));
+        } else {
+            assert_eq!(process.result().await.unwrap_err().0, Exit::Unreachable);
+        }
+        assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_commands_at_once_run_one_update() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let (first, second) = (fixture.apply(RESIZE), fixture.apply(RESIZE));
+    fixture.voter_goes_down().await;
+    let late = fixture.apply(RESIZE);
+    let mut exits = [first.result().await.unwrap(), second.result().await.unwrap()];
+    exits.sort();
+    // The loser of the race either joins the winner's update or is rejected.
+    assert!(matches!(exits, [Exit::Completed, Exit::Completed | Exit::Refused]), "{exits:?}");
+    assert_eq!(late.result().await, Ok(Exit::Completed));
+    assert_eq!(outline(&fixture.rig.history().await).matches("WorkerAssigned").count(), 1);
+    fixture.assert_completed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_requests_and_the_checkpoint_are_left_to_a_standing_worker() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    let initialised = checkpoint(&*fixture.rig.log).await.unwrap();
+    let other = Rig { update: UpdateId(Uuid::from_u128(7)), ..fixture.rig.share() };
+    other.append(request("m6i.2xlarge").into(), 1).await;
+    assert_eq!(process.result().await, Ok(Exit::Completed));
+    assert_eq!(outline(&other.history().await), "UpdateRequested\n");
+    assert!(initialised.1.is_some() && checkpoint(&*fixture.rig.log).await.unwrap() == initialised);
+
+    let (_worker, _stop) = fixture.rig.spawn(1);
+    other.ended(PATIENCE).await;
+    sleep(Duration::from_secs(10)).await;
+    let following = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    following.signals.send_replace(Interrupt::Pause("SIGTERM"));
+    assert_eq!(following.result().await, Ok(Exit::Interrupted));
+    let (history, state) = fixture.rig.ended(PATIENCE).await;
+    assert_eq!((Exit::of(&state), state.holder.unwrap().worker.as_str()), (Some(Exit::Completed), "w1"));
+    assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1);
+}
