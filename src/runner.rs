@@ -2,6 +2,7 @@
 //!
 //! A request can pass a command only the arguments that match the configured patterns.
 
+mod aws;
 mod hooks;
 mod process;
 
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+use self::aws::AwsEnvironment;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::capacity::RESERVED_PLACES;
@@ -31,6 +33,8 @@ pub struct Configured {
     pub places: BTreeMap<ClusterName, u32>,
     /// An EventStoreDB client for each cluster.
     pub clients: BTreeMap<ClusterName, Arc<dyn EventLog>>,
+    /// The AWS region, profile and role that each cluster's commands get.
+    pub aws: BTreeMap<ClusterName, AwsEnvironment>,
 }
 
 fn refused(found: String, wanted: String, remedy: &str) -> Reason {
@@ -41,7 +45,10 @@ impl Configured {
     /// The commands, hooks and limits of these settings, without clients.
     pub fn of(settings: &Settings) -> Self {
         let Settings { commands, hooks, places, .. } = settings.clone();
-        Self { commands, hooks, places, clients: BTreeMap::new() }
+        let worker_variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let clusters = settings.config.clusters.iter();
+        let aws = clusters.map(|(name, cluster)| (name.clone(), AwsEnvironment::new(&cluster.aws, worker_variable)));
+        Self { commands, hooks, places, clients: BTreeMap::new(), aws: aws.collect() }
     }
 
     fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {
@@ -105,7 +112,13 @@ impl Commands for Configured {
             Err(_) if self.hooks.get(&job.cluster).is_some_and(|hooks| hooks.asks(&job.run.command)) => {
                 hooks::check_health(&job.run.command).await
             }
-            Ok(command) => process::run(command, &job).await,
+            Ok(command) => {
+                let mut command = command.clone();
+                if let Some(aws) = self.aws.get(&job.cluster) {
+                    aws.add_to(&mut command.environment);
+                }
+                process::run(&command, &job).await
+            }
             Err(reason) => process::not_started(reason.to_string()),
         }
     }
@@ -163,15 +176,44 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_gets_its_variables_and_none_of_the_workers() {
-        let done = done("env | grep -v PWD= | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
+        let done = done("env | grep -v -e PWD= -e ^PATH= | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
         assert_eq!(done.failed.as_deref(), Some("exit code 3"));
         let names: Vec<&str> = done.said.iter().map(|line| line.split('=').next().unwrap()).collect();
-        let expected =
-            ["ARGUMENT_VERSION", "CLUSTER", "INSTANCE", "NODE", "NO_RESTART_FILE", "ROLE", "RUN_ID", "UPDATE"];
+        let expected = [
+            "ARGUMENT_VERSION",
+            "CLUSTER",
+            "INSTANCE",
+            "NODE",
+            "NO_RESTART_FILE",
+            "ROLE",
+            "RUN_ID",
+            "TIMEOUT_SECONDS",
+            "UPDATE",
+        ];
         let expected: Vec<String> = expected.iter().map(|name| format!("ESDB_ROLLOUT_{name}")).collect();
-        assert_eq!(names[..8], expected, "{names:?}");
+        assert_eq!(names[..9], expected, "{names:?}");
         assert!(done.said.last().unwrap().starts_with("one") && !done.said.last().unwrap().contains('\u{1b}'));
         assert!(names.iter().all(|name| !name.starts_with("CARGO")), "{names:?}");
+    }
+
+    #[tokio::test]
+    async fn a_command_gets_its_clusters_aws_settings_and_its_timeout() {
+        let text = r#"
+[clusters.other]
+seeds = ["b:1"]
+aws = { region = "us-east-1" }
+
+[clusters.prod]
+seeds = ["a:1"]
+aws = { region = "eu-west-1", profile = "prod", role_arn = "arn:aws:iam::1:role/x" }
+
+[commands.upgrade]
+command = ["sh", "-c", "echo $AWS_REGION $AWS_PROFILE $ESDB_ROLLOUT_AWS_ROLE_ARN $ESDB_ROLLOUT_TIMEOUT_SECONDS"]
+restarts = "nothing"
+arguments = { version = '.*' }
+"#;
+        let result = run_configured(Configured::of(&Settings::parse(Path::new("x.toml"), text).unwrap())).await;
+        assert_eq!(result.said, ["eu-west-1 prod arn:aws:iam::1:role/x 1800"]);
     }
 
     #[tokio::test]

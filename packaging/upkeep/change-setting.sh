@@ -1,28 +1,21 @@
 #!/usr/bin/env bash
 # Changes one server setting and restarts the server: --argument setting=StreamInfoCacheCapacity --argument value=200000
+# With the option --remove, it removes the setting instead. Name a nested setting as Section:Key.
 #
-# If the server does not start with the new setting, the previous configuration is restored.
+# If the node does not become healthy with the change, the previous configuration is restored.
 source "$(dirname "$0")/ssm.sh"
 
-setting=${ESDB_ROLLOUT_ARGUMENT_SETTING:?} value=${ESDB_ROLLOUT_ARGUMENT_VALUE:?}
-# Both values are interpolated into a script that runs as root.
-[[ $setting =~ ^[A-Za-z]+$ && $value =~ ^[A-Za-z0-9_./:-]+$ ]] || refuse "unsupported characters in the setting or its value: $setting: $value"
-
-restarts_synchronously=yes
-shell_on_node "setting=$setting value=$value" <<'SCRIPT'
-file=/etc/eventstore/eventstore.conf
-cp -p $file $file.before
-{ grep -vi "^$setting *:" $file.before || true; echo "$setting: $value"; } >$file
-systemctl restart eventstore
-# A server with an invalid configuration exits immediately, and systemd restarts it in a loop.
-sleep 20
-if systemctl is-active --quiet eventstore && [ "$(systemctl show --property NRestarts --value eventstore)" -lt 2 ]; then
-    exit 0
+setting=${ESDB_ROLLOUT_ARGUMENT_SETTING:-} value=${ESDB_ROLLOUT_ARGUMENT_VALUE:-}
+[[ $setting =~ ^[A-Za-z][A-Za-z0-9]*(:[A-Za-z][A-Za-z0-9]*)*$ ]] ||
+    refuse "expected --argument setting=NAME or setting=SECTION:NAME, in letters and digits, found '$setting'"
+# shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
+if [[ " $* " == *' --remove '* ]]; then
+    action=remove
+    [ -z "$value" ] || refuse 'this command removes a setting, so it takes no value'
+else
+    action='set'
+    [[ $value =~ ^[A-Za-z0-9_./:,-]+$ ]] ||
+        refuse "expected --argument value=VALUE, in letters, digits and _./:,- only, found '$value'"
 fi
-cp -p $file.before $file
-# systemd may have reached its start limit, and would then refuse this restart.
-systemctl reset-failed eventstore
-systemctl restart eventstore
-echo "the server did not start with $setting: $value; the previous configuration was restored. See journalctl -u eventstore" >&2
-exit 1
-SCRIPT
+
+job_on_node change-setting.sh action setting value

@@ -1,9 +1,15 @@
 #!/usr/bin/env bash
-# Installs the patches that the node's patch baseline approves, and reboots the node if they require it.
+# Installs the patches that the node's patch baseline approves, and reboots the node if it installed any.
 #
-# If the baseline approves every package, pin the server (apt-mark hold eventstoredb-ee), or it is upgraded too.
+# If the baseline approves every package, hold the server's package with apt-mark, or the server is upgraded too.
 source "$(dirname "$0")/ssm.sh"
+
+# Nodes that use the same snapshot id get the same patches, even if the baseline changes during the update.
+snapshot=${ESDB_ROLLOUT_ARGUMENT_SNAPSHOT:-${ESDB_ROLLOUT_UPDATE:-}}
+[[ $snapshot =~ ^([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$ ]] ||
+    refuse "expected an update's full id as the snapshot, found $snapshot"
 
 # The document succeeds only after its own reboot.
 restarts_synchronously=yes
-on_node AWS-RunPatchBaseline '{"Operation": ["Install"], "RebootOption": ["RebootIfNeeded"]}'
+on_node AWS-RunPatchBaseline \
+    '{"Operation": ["Install"], "RebootOption": ["RebootIfNeeded"], "SnapshotId": ["'"$snapshot"'"]}'

@@ -9,10 +9,19 @@ export AWS_PAGER='' AWS_MAX_ATTEMPTS=10
 # `aws` caches the credentials of an assumed role under HOME. The packaged service has no home directory.
 export HOME="${HOME:-$(mktemp -d)}"
 
+# How long a command may take to reach the node. A later start could restart the node long after the safety checks.
+ssm_delivery_seconds=120
+ssm_timeout_seconds=${ESDB_ROLLOUT_TIMEOUT_SECONDS:-3600}
+# The time at which the worker terminates this script.
+ssm_deadline=$(($(date +%s) + ssm_timeout_seconds))
+ssm_documents=0
+ssm_role_renewal=0
+
 # Signals that the node will not restart after this script exits, so that the worker does not wait for a restart.
 # Call it only when that is certain: never after a timeout, a cancellation or an unknown result.
 no_restart_pending() {
-    [ -z "${ESDB_ROLLOUT_NO_RESTART_FILE:-}" ] || : >"$ESDB_ROLLOUT_NO_RESTART_FILE" || echo 'the worker will wait for a restart' >&2
+    [ -z "${ESDB_ROLLOUT_NO_RESTART_FILE:-}" ] || : >"$ESDB_ROLLOUT_NO_RESTART_FILE" ||
+        echo 'the worker will wait for a restart' >&2
 }
 
 # refuse MESSAGE: fails before anything is sent.
@@ -26,47 +35,180 @@ refuse() {
 # calls `no_restart_pending`. Leave it if a restart is only scheduled: shutdown -r +1, systemctl --no-block.
 restarts_synchronously=no
 
-# Marks the end of a script's output. Systems Manager also reports `Failed` if its agent loses track of a running script.
+# Marks the end of a script's output. Systems Manager also reports `Failed` if its agent loses track of a script that
+# is still running.
 ended='esdb-rollout: the script has ended'
 
+# Exports credentials for the cluster's role, if it has one. They last an hour, and are renewed after half that time.
+assume_role() {
+    [ -n "${ESDB_ROLLOUT_AWS_ROLE_ARN:-}" ] && (($(date +%s) >= ssm_role_renewal)) || return 0
+    local keys
+    keys=$(
+        unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN
+        aws sts assume-role --role-arn "$ESDB_ROLLOUT_AWS_ROLE_ARN" --role-session-name esdb-rollout \
+            --output text --query 'Credentials.[AccessKeyId,SecretAccessKey,SessionToken]'
+    ) || return
+    read -r AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN <<<"$keys"
+    export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN
+    ssm_role_renewal=$(($(date +%s) + 1800))
+}
+
+# invocation FIELD: prints a field of the current command's invocation.
 invocation() {
     aws ssm list-command-invocations --command-id "$command" --details --output text --query "CommandInvocations[].$1"
 }
 
+# Prints the id of the command with the current label, if it has been sent.
+ssm_find_command() {
+    aws ssm list-commands --instance-id "$ESDB_ROLLOUT_INSTANCE" --output text \
+        --query "Commands[?Comment=='$ssm_label'].CommandId" | awk 'NF && !found { print $1; found = 1 }'
+}
+
+# Refuses if the node's agent is offline, because Systems Manager would queue the command for over an hour.
+ssm_check_agent() {
+    local status
+    if ! status=$(aws ssm describe-instance-information --filters "Key=InstanceIds,Values=$ESDB_ROLLOUT_INSTANCE" \
+        --output text --query 'InstanceInformationList[].PingStatus'); then
+        echo 'warning: cannot check that the SSM agent is online; this needs ssm:DescribeInstanceInformation' >&2
+    elif [[ $status != *Online* ]]; then
+        echo "the SSM agent of $ESDB_ROLLOUT_INSTANCE is not online (${status:-not registered in this region});" \
+            "check the agent, its instance profile and the cluster's aws.region" >&2
+        # An earlier document may have scheduled a restart.
+        ((ssm_documents > 1)) || no_restart_pending
+        exit 2
+    fi
+}
+
+# ssm_send DOCUMENT PARAMETERS: sends a command, and sets `command` to its id.
+ssm_send() {
+    local errors error
+    errors=$(mktemp)
+    command=$(AWS_MAX_ATTEMPTS=1 aws ssm send-command --instance-ids "$ESDB_ROLLOUT_INSTANCE" --comment "$ssm_label" \
+        --timeout-seconds 60 --document-name "$1" --parameters "$2" --output text --query Command.CommandId \
+        2>"$errors") || command=''
+    error=$(<"$errors")
+    rm "$errors"
+    # If only the response was lost, the command is running and must be watched.
+    for _ in 1 2 3 4 5 6; do
+        [ -z "$command" ] || return 0
+        sleep 5
+        command=$(ssm_find_command) || command=''
+    done
+    [ -z "$command" ] || return 0
+    trap - EXIT
+    echo "cannot send the command: ${error//$'\n'/ }" >&2
+    exit 1
+}
+
+# Cancels the current command, so that it does not restart the node later. AWS does not guarantee a cancellation.
+ssm_cancel() {
+    command=${command:-$(ssm_find_command || true)}
+    if [ -n "$command" ] && aws ssm cancel-command --command-id "$command"; then
+        echo "requested the cancellation of command $command" >&2
+    fi
+    echo "$ssm_problem" >&2
+}
+
+# Waits until the current command has ended, and sets `state` and `output`. A failed poll says nothing about the
+# command, so polling continues until the worker's timeout.
+ssm_wait() {
+    local deliver_by=$(($(date +%s) + ssm_delivery_seconds)) plugins
+    while sleep 5; do
+        assume_role || true
+        if ! state=$(invocation Status 2>&1); then
+            ssm_problem="cannot read the status of command $command: ${state//$'\n'/ }"
+            continue
+        fi
+        # Warnings of `aws` precede the status.
+        state=${state##*$'\n'}
+        ssm_problem="command $command has not finished; a restart that has begun continues on the node"
+        case $state in
+        Success | Failed | Cancelled | TimedOut)
+            # A document's steps for other operating systems are skipped, and count as successful.
+            plugins="CommandPlugins[?Status!='Success']"
+            [ "$state" != Success ] || plugins='CommandPlugins[]'
+            output=$(invocation "$plugins.Output" 2>&1) && return
+            ssm_problem="cannot read the output of command $command ($state): ${output//$'\n'/ }"
+            ;;
+        # Systems Manager is eventually consistent: a new command has no status at first.
+        '' | Pending | Delayed)
+            if (($(date +%s) > deliver_by)); then
+                ssm_problem="command $command did not reach the node in $ssm_delivery_seconds s; check its SSM agent"
+                exit 1
+            fi
+            ;;
+        esac
+    done
+    exit 1
+}
+
 # on_node DOCUMENT PARAMETERS: runs a document, prints its output, and fails unless it succeeded.
 on_node() {
-    command=$(aws ssm list-commands --instance-id "$ESDB_ROLLOUT_INSTANCE" --output text \
-        --query "Commands[?Comment=='$ESDB_ROLLOUT_RUN_ID'].CommandId")
-    if [ -z "$command" ]; then
-        # The command expires unless the agent picks it up within a minute. Otherwise the node might restart hours later.
-        command=$(AWS_MAX_ATTEMPTS=1 aws ssm send-command --instance-ids "$ESDB_ROLLOUT_INSTANCE" --comment "$ESDB_ROLLOUT_RUN_ID" \
-            --timeout-seconds 60 --document-name "$1" --parameters "$2" --output text --query Command.CommandId)
-    fi
-    # Cancel the command on an early exit, such as SIGTERM, so that it cannot restart the node later.
-    trap 'aws ssm cancel-command --command-id "$command"; echo "cancelled: $command" >&2' EXIT
-    local state=''
-    # Systems Manager is eventually consistent: a new command has no status at first.
-    while [[ -z $state || $state =~ ^(Pending|InProgress|Delayed|Cancelling)$ ]]; do
-        sleep 5
-        state=$(invocation Status)
-    done
+    local state output
+    ssm_documents=$((ssm_documents + 1))
+    ssm_label=$ESDB_ROLLOUT_RUN_ID
+    ((ssm_documents == 1)) || ssm_label+=-$ssm_documents
+    command=$(ssm_find_command) || exit
+    [ -n "$command" ] || ssm_check_agent
+    ssm_problem='interrupted while sending the command'
+    trap ssm_cancel EXIT
+    [ -n "$command" ] || ssm_send "$1" "$2"
+    ssm_wait
     trap - EXIT
-    local output
-    output=$(invocation 'CommandPlugins[].Output')
     if [[ $restarts_synchronously == yes && ($state == Success || ($state == Failed && $output == *"$ended"*)) ]]; then
         no_restart_pending
     fi
-    sed "/^$ended\$/d" <<<"$output"
+    # `status` shows the last line, so the cause of a failure comes last, without the lines that the agent adds.
     echo "command $command: $state"
+    output=$(grep -vE "^($ended|-+ERROR-+|failed to run commands: exit status [0-9]+|\s*)\$" <<<"$output") || true
+    [ -z "$output" ] || printf '%s\n' "$output"
+    if [[ $state != Success && ($state != Failed || -z $output) ]]; then
+        echo "command $command ended on the node with the status $(invocation StatusDetails || echo "$state")"
+    fi
     [ "$state" = Success ]
 }
 
-# shell_on_node VARIABLES <SCRIPT: runs a script on the node as root. Systems Manager keeps only the first 2,500
-# characters of its output.
+# shell_on_node VARIABLES <SCRIPT: runs a script with `sh` on the node, as root, and prints the end of its output.
 shell_on_node() {
     local script
-    script="(set -e; $1"$'\n'$(cat)$'\n'"); code=\$?; echo '$ended'; exit \$code"
+    # The script checks the time itself, because Systems Manager adds the execution timeout to the delivery timeout.
+    # It prints only its last 2,000 bytes, because Systems Manager returns only the first 2,500 characters.
+    # An exit code above 128 means that the script was killed, so whatever it started may still be running.
+    script="log=\$(mktemp) || exit
+(set -e
+if [ \$(date +%s) -gt $(($(date +%s) + ssm_delivery_seconds)) ]; then
+    echo 'the command reached the node too late, and did nothing; check the SSM agent and both clocks'; exit 1
+fi
+$1
+$(cat)
+) >\"\$log\" 2>&1
+code=\$?; tail -c 2000 \"\$log\"; rm \"\$log\"; echo; [ \$code -gt 128 ] || echo '$ended'; exit \$code"
     script=${script//\\/\\\\}
     script=${script//\"/\\\"}
-    on_node AWS-RunShellScript "{\"commands\": [\"${script//$'\n'/\\n}\"]}"
+    script=${script//$'\t'/\\t}
+    script=${script//$'\r'/\\r}
+    on_node AWS-RunShellScript \
+        "{\"commands\": [\"${script//$'\n'/\\n}\"], \"executionTimeout\": [\"$ssm_timeout_seconds\"]}"
 }
+
+# job_on_node FILE VARIABLE...: runs the job that node/FILE defines, with these variables. See node/job.sh.
+# shellcheck disable=SC2034 # `declare -p` reads the variables by name.
+job_on_node() {
+    local directory script address=${ESDB_ROLLOUT_ADDRESS:-127.0.0.1:2113} config_editor
+    local health_timeout=${HEALTH_TIMEOUT_SECONDS:-1200} healthy_seconds=${HEALTHY_SECONDS:-30}
+    [[ $health_timeout =~ ^[1-9][0-9]{0,5}$ && $healthy_seconds =~ ^[1-9][0-9]{0,5}$ ]] ||
+        refuse 'HEALTH_TIMEOUT_SECONDS and HEALTHY_SECONDS must be whole numbers of seconds, such as 600'
+    directory=$(dirname "${BASH_SOURCE[0]}")/node
+    [ -r "$directory/$1" ] || refuse "$directory/$1 is missing; copy the scripts together with their node directory"
+    config_editor=$(<"$directory/config.awk")
+    local stop_before=$ssm_deadline
+    local inputs=("${@:2}" address health_timeout healthy_seconds stop_before config_editor)
+    script=$(declare -p inputs "${inputs[@]}" && cat "$directory"/{job.sh,server.sh,package.sh,"$1"})
+    restarts_synchronously=yes
+    shell_on_node '' <<<"bash -s <<'END_OF_JOB'
+$script
+submit_job </dev/null
+END_OF_JOB"
+}
+
+assume_role

@@ -11,8 +11,8 @@ pub use super::hooks::Hooks;
 use super::{ConfigReader, Section, non_empty_string, seconds};
 use crate::domain::ids::ClusterName;
 
-/// The default `PATH` of a command. It includes `/usr/local/bin` because the AWS CLI installer puts `aws` there.
-const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin";
+/// The default `PATH` of a command. The AWS CLI's installer puts `aws` in `/usr/local/bin`, and snap in `/snap/bin`.
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin:/snap/bin";
 
 /// The default timeout of a command.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -29,7 +29,7 @@ pub struct ConfiguredCommand {
     pub restarts: bool,
     /// The arguments that a request supplies, each with the pattern that its value must match.
     pub arguments: BTreeMap<String, Regex>,
-    /// The command's entire environment, apart from the `ESDB_ROLLOUT_*` variables.
+    /// The command's environment, apart from the `ESDB_ROLLOUT_*` variables and the cluster's AWS settings.
     pub environment: BTreeMap<String, String>,
     /// The time after which the command is terminated.
     pub timeout: Duration,

@@ -1,6 +1,6 @@
 //! Runs a configured command as a child process, and captures the end of its output.
 //!
-//! The command inherits none of the worker's environment. It runs under `timeout`, so the command and its children are
+//! The command does not inherit the worker's environment. It runs under `timeout`, so the command and its children are
 //! terminated on time even if the worker dies.
 
 use std::fs::Permissions;
@@ -91,7 +91,8 @@ pub(super) fn not_started(reason: String) -> RunResult {
 
 /// Whether the program exists and is executable.
 ///
-/// Exit codes 126 and 127 do not prove otherwise, because a script may return them after it has scheduled a reboot.
+/// Exit codes 126 and 127 alone do not show that the program never ran: a script may return them after it has
+/// scheduled a reboot.
 fn is_executable(command: &ConfiguredCommand) -> bool {
     let is_executable_file =
         |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
@@ -114,6 +115,7 @@ fn spawn(
     let mut program = tokio::process::Command::new("timeout");
     program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
+    program.env("ESDB_ROLLOUT_TIMEOUT_SECONDS", limit(command).as_secs().to_string());
     program.envs(signal.map(|file| ("ESDB_ROLLOUT_NO_RESTART_FILE", file.path())));
     program.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     Ok((program.spawn()?, output))

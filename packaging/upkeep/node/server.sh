@@ -1,0 +1,116 @@
+# shellcheck shell=bash disable=SC2154,SC2034 # The files of this directory are concatenated, and share variables.
+# Finds, validates, restarts and checks the node's server.
+
+# use_layout eventstore|kurrentdb: sets the names that differ between EventStoreDB and KurrentDB.
+use_layout() {
+    unit=$1 config=$root/etc/$1/$1.conf
+    if [ "$1" = kurrentdb ]; then program=kurrentd; else program=eventstored; fi
+}
+
+# Prints the user that the unit runs as.
+unit_user() {
+    local user
+    user=$(systemctl show --property User --value "$unit")
+    echo "${user:-root}"
+}
+
+# Prints the unit's directives, including those of its drop-ins.
+unit_directives() { systemctl cat "$unit" | grep -vE '^\s*[#;]'; }
+
+# Finds the installed server by its unit. An upgrade to KurrentDB leaves the old configuration file behind.
+find_server() {
+    local name found=()
+    for name in eventstore kurrentdb; do
+        [ "$(systemctl show --property LoadState --value $name)" != loaded ] || found+=("$name")
+    done
+    if ((${#found[@]} == 2)); then
+        found=()
+        for name in eventstore kurrentdb; do
+            ! systemctl --quiet is-active $name || found+=("$name")
+        done
+    fi
+    ((${#found[@]} == 1)) || fail 'expected exactly one of the systemd units eventstore and kurrentdb on this node'
+    use_layout "${found[0]}"
+    [ -f "$config" ] || fail "the server has no configuration file at $config"
+    if unit_directives | grep -iE -- '(--|(eventstore|kurrentdb)_)config[= ]' |
+        grep -vF "${config#"$root"}" >/dev/null; then
+        fail "the unit $unit names another configuration file than $config, which this script does not support"
+    fi
+    command -v curl >/dev/null || fail "install curl on the node: it is needed to check the server's health"
+    user=$(unit_user)
+    # The server validates files in this directory. They may hold secrets, so other users have no access.
+    chown ":$(id -g "$user")" "$job"
+    remember unit config program
+}
+
+# edit_config FILE get|set|remove SETTING [VALUE]: prints the setting's value, or the changed file.
+edit_config() {
+    FILE=$1 ACTION=$2 SETTING=$3 VALUE=${4:-} awk "$config_editor" <"$1"
+}
+
+# what_if USER PROGRAM OPTION...: has a server validate its configuration, without opening the database. On a failure,
+# prints the server's reason. The server creates its log directory, so this must not run as root.
+what_if() {
+    local output status=0
+    output=$(cd / && runuser -u "$1" -- timeout 120 "${@:2}" --what-if 2>&1) || status=$?
+    ((status != 0)) || return 0
+    # The output also lists every option, so select the errors.
+    grep -E 'not a known option|Invalid Configuration|Exception: |FTL\]' <<<"$output" |
+        sed -E 's/^\[[^]]*\] *//; s/^(EventStore|KurrentDB)  +//' | awk 'NR <= 4 { printf "%s ", $0 }' | grep . ||
+        echo "exit code $status: ${output##*$'\n'}"
+    return 1
+}
+
+# Succeeds if the node is serving. Otherwise prints why it is not.
+probe() {
+    local url code info request=(curl --silent --insecure --noproxy '*' --max-time 5)
+    # The advertised address may be unreachable from the node itself. No credentials are sent.
+    for url in {https,http}://"$address" {https,http}://127.0.0.1:"${address##*:}"; do
+        code=$("${request[@]}" --output /dev/null --write-out '%{http_code}' "$url/health/live") || continue
+        [[ $code == 2* ]] || { echo "/health/live returns $code" && return 1; }
+        # Without projections, a node reports that it is live before it has joined the cluster.
+        info=$("${request[@]}" "$url/info") || { echo '/info does not respond' && return 1; }
+        [[ ${info,,} =~ \"state\":\ *\"([a-z]+)\" ]] || return 0
+        case ${BASH_REMATCH[1]} in leader | follower | readonlyreplica) return 0 ;; esac
+        echo "its state is ${BASH_REMATCH[1]}"
+        return 1
+    done
+    echo "it does not respond at $address"
+    return 1
+}
+
+# Restarts the server, and succeeds once one process has served for `healthy_seconds`. Otherwise sets `problem`.
+restart_and_check() {
+    local started now properties pid healthy_pid='' healthy_since=0
+    started=$(date +%s)
+    # systemd may have reached the unit's start limit, and would then refuse the restart.
+    systemctl reset-failed "$unit" 2>/dev/null || true
+    if ! problem=$(systemctl restart "$unit" 2>&1); then
+        problem="systemctl restart $unit failed: $problem"
+        return 1
+    fi
+    while sleep 5; do
+        now=$(date +%s)
+        properties=$(systemctl show --property ActiveState,MainPID,NRestarts "$unit")
+        # A sound server may exit after a start in order to truncate its log, so two restarts are tolerated.
+        if [[ $properties =~ ActiveState=(failed|inactive)|NRestarts=([3-9]|[0-9][0-9]) ]]; then
+            problem=$(journalctl --unit "$unit" --since "@$started" --output cat --no-pager |
+                grep -E 'FTL\]|Exception: ' | tail -n 1 | sed -E 's/^\[[^]]*\] *//') || true
+            problem="the server exits: ${problem:-see journalctl -u $unit}"
+            return 1
+        fi
+        [[ $properties =~ MainPID=([0-9]+) ]] && pid=${BASH_REMATCH[1]} || pid=0
+        if ! problem=$(probe) || ((pid == 0)); then
+            healthy_pid=''
+        elif [ "$pid" != "$healthy_pid" ]; then
+            healthy_pid=$pid healthy_since=$now
+        elif ((now - healthy_since >= healthy_seconds)); then
+            return 0
+        fi
+        if [ -z "$healthy_pid" ] && ((now - started >= health_timeout)); then
+            problem="not healthy after $health_timeout s: ${problem:-the server is not running}"
+            return 1
+        fi
+    done
+    exit 1
+}

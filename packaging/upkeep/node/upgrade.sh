@@ -1,0 +1,299 @@
+# shellcheck shell=bash disable=SC2154,SC2034 # The files of this directory are concatenated, and share variables.
+# The job that replaces the server's package. Its phases:
+#
+#   prepared    The old server is running.
+#   exchanging  Neither server can start, so the new server has not opened the database.
+#   restoring   The exchange failed, and the old server is being reinstalled.
+#   committed   The new server may have opened the database, so the old server must never start again.
+
+# The drop-in that prevents a unit from starting.
+blocker=zz-esdb-rollout-blocked.conf
+
+is_older() { dpkg --compare-versions "$1" lt "$2"; }
+
+# Sets `new_package` and `new_unit`, or refuses the upgrade.
+choose_package() {
+    case $version in
+    23.*) new_package=$old_package new_unit=eventstore ;;
+    24.*) new_package=eventstoredb-ee new_unit=eventstore ;;
+    *) new_package=kurrentdb new_unit=kurrentdb ;;
+    esac
+    ! is_older "$version" "${old_version%%-*}" ||
+        fail "$old_version is installed, and an older server must not open its database; choose a newer version"
+    [ "$new_unit" != "$old_unit" ] || return 0
+    [ "$migrates" = yes ] || fail "$old_version is installed; use upgrade-to-kurrentdb.sh to upgrade it to $version"
+    [[ $old_version == 24.10.* ]] || fail "$old_version is installed; upgrade it to 24.10 with upgrade-server.sh first"
+}
+
+check_unit_file() {
+    local edited
+    edited=$(dpkg --verify "$old_package" | awk '$1 ~ /^..5/ && $NF ~ /\.service$/ { print $NF }') || true
+    [ -z "$edited" ] || [ "$discard_unit_edits" = yes ] ||
+        fail "the upgrade would discard your edits of $edited; copy them to a drop-in (systemctl edit $unit),\
+ then set DISCARD_UNIT_EDITS=yes in the command's environment"
+}
+
+# From 24.2 on, nodes reject each other's certificates unless they have these usages. --what-if does not check them.
+check_certificate() {
+    is_older "$old_version" 24.2 && ! is_older "$version" 24.2 || return 0
+    local insecure relaxed file usages missing=''
+    insecure=$(edit_config "$config" get Insecure)
+    relaxed=$(edit_config "$config" get DisableClientAuthEkuValidation)
+    file=$(edit_config "$config" get CertificateFile)
+    [ "${insecure,,}" != true ] || return 0
+    if ! usages=$(openssl x509 -in "$root$file" -noout -ext keyUsage,extendedKeyUsage 2>/dev/null); then
+        echo "warning: the key usages of the node's certificate were not checked, because it is not a readable PEM file"
+        return
+    fi
+    [[ $usages == *'Digital Signature'* ]] || missing+=' digitalSignature'
+    [[ $usages =~ Key\ (Encipherment|Agreement) ]] || missing+=' keyEncipherment'
+    if [[ $usages == *'Extended Key Usage'* ]]; then
+        [[ $usages == *'Server Authentication'* ]] || missing+=' serverAuth'
+        [[ $usages == *'Client Authentication'* || ${relaxed,,} == true ]] || missing+=' clientAuth'
+    fi
+    [ -z "$missing" ] || fail "nodes of $version would reject the certificate $file; reissue it with:$missing"
+}
+
+# Prepares the move to KurrentDB's unit, user and configuration file.
+prepare_migration() {
+    local file name path
+    # systemd does not apply the old unit's overrides to the new unit. `migrate` copies those that fit both.
+    for file in "$units/$old_unit.service" "$units/$old_unit.service.d"/*.conf; do
+        [[ -f $file && ! -e $units/$new_unit${file#"$units/$old_unit"} ]] || continue
+        if [[ $file == *.service ]] || grep -qiE '^\s*(EnvironmentFile|[^#; ].*eventstore)' "$file"; then
+            fail "$file is specific to EventStoreDB; write its equivalent to $units/$new_unit${file#"$units/$old_unit"}"
+        fi
+    done
+    # With its own default directory, KurrentDB would create an empty database.
+    database=$(edit_config "$config" get Db)
+    if [ -z "$database" ]; then
+        database=/var/lib/eventstore
+        edit_config "$config" set Db $database >"$job/new.conf"
+    fi
+    [[ $database == /* && -f $root$database/writer.chk ]] ||
+        fail "found no database in $database; set Db in $config to its absolute path"
+    paths=("$(realpath "$root/etc/eventstore")")
+    for name in Db Index Log CertificateFile CertificatePrivateKeyFile TrustedRootCertificatesPath; do
+        path=$(edit_config "$job/new.conf" get $name)
+        [[ $path != /?* || ! -e $root$path ]] || paths+=("$(realpath "$root$path")")
+    done
+    [ "$user" != root ] || fail "the unit $unit runs as root, which this script does not support"
+    old_owner=$(id -u "$user"):$(id -g "$user") old_groups=$(id -G "$user")
+    file=$root/etc/kurrentdb/kurrentdb.conf
+    [[ ! -f $file || -e $file.before ]] || cp -p "$file" "$file.before"
+    remember database paths old_owner old_groups
+}
+
+# Has the downloaded server validate the configuration, without installing it.
+validate_with_download() {
+    local server reason
+    dpkg-deb --extract "$job/new.deb" "$job/new"
+    # The program in /usr/bin is a link, which may point to the installed server.
+    server=$(find "$job/new" -type f -perm -u+x -regextype posix-extended \
+        -regex '.*/(eventstored|kurrentd|EventStore\.ClusterNode|KurrentDB)' | sort | tail -n 1)
+    [ -n "$server" ] || fail "found no server program in $new_package $version; nothing was changed"
+    mkdir -m 0777 "$job/scratch"
+    reason=$(what_if "$user" env "DOTNET_BUNDLE_EXTRACT_BASE_DIR=$job/scratch" \
+        "$server" --config "$job/new.conf" --log "$job/scratch") ||
+        fail "nothing was changed, because $version rejects $config: $reason"
+    # This also frees the disk space that the installation needs.
+    rm -rf "$job/new" "$job/scratch"
+}
+
+prepare() {
+    command -v dpkg >/dev/null || fail 'this script needs Debian or Ubuntu'
+    find_package
+    find_server
+    old_unit=$unit was_enabled=$(systemctl is-enabled "$unit" || true)
+    choose_package
+    remember blocker old_package old_version old_selection old_unit was_enabled new_package new_unit
+    # The running process may still be an older server, so `apply` restarts it in any case.
+    [ "$new_package ${old_version%%-*}" != "$old_package $version" ] || return 0
+
+    check_unit_file
+    check_certificate
+    cp -p "$config" "$job/old.conf"
+    cat "$config" >"$job/new.conf"
+    [ "$new_unit" = "$old_unit" ] || prepare_migration
+    download_package "$new_package" "$version" "$job/new.deb"
+    save_package "$old_package" "$job/old.deb"
+    validate_with_download
+}
+
+# block UNIT: makes every start a no-op, whether by a package's script or at boot. Packages undo `systemctl mask`.
+block() {
+    printf '[Unit]\n# esdb-rollout: this server must not open the database.\nConditionPathExists=!/\n' >"$job/blocker"
+    install_file "$job/blocker" "$units/$1.service.d/$blocker"
+}
+
+# unblock UNIT
+unblock() {
+    rm -f "$units/$1.service.d/$blocker"
+    systemctl --quiet unmask "$1"
+    systemctl daemon-reload
+}
+
+stop_server() {
+    block "$old_unit"
+    block "$new_unit"
+    systemctl daemon-reload
+    # After an interruption, the unit may have been removed with its package.
+    systemctl stop "$old_unit" || ! systemctl --quiet is-active "$old_unit"
+}
+
+# change_owner FROM TO: reassigns the server's files and their parent directories. Both arguments are UID:GID. Files of
+# other owners are left alone.
+change_owner() {
+    local path parents
+    for path in "${paths[@]}"; do
+        chown --recursive --no-dereference --from="${1%:*}" "${2%:*}" "$path"
+        chown --recursive --no-dereference --from=":${1#*:}" ":${2#*:}" "$path"
+        sync --file-system "$path"
+        parents=()
+        while path=${path%/*} && [[ $path == "$root"/?* ]]; do parents+=("$path"); done
+        ((${#parents[@]} > 0)) || continue
+        chown --from="${1%:*}" "${2%:*}" "${parents[@]}"
+        chown --from=":${1#*:}" ":${2#*:}" "${parents[@]}"
+    done
+}
+
+# Gives KurrentDB the old unit's drop-ins, and gives its user the old user's files and groups.
+migrate() {
+    local file group path
+    for file in "$units/$old_unit.service.d"/*.conf; do
+        [ -e "$units/$new_unit.service.d/${file##*/}" ] || install_file "$file" "$units/$new_unit.service.d/${file##*/}"
+    done
+    systemctl daemon-reload
+    user=$(unit_user)
+    [ "$user" != root ] || fail "the unit $unit would run as root"
+    for group in $old_groups; do
+        [ "$group" = "${old_owner#*:}" ] || usermod --append --groups "$group" "$user"
+    done
+    # The package's sample file is readable by all users, but the real configuration may hold secrets.
+    chmod --reference "$job/old.conf" "$config"
+    chown "$user:" "$config"
+    echo "$(id -u "$user"):$(id -g "$user")" >"$job/new-owner"
+    sync "$job/new-owner"
+    change_owner "$old_owner" "$(<"$job/new-owner")"
+    runuser -u "$user" -- test -w "$root$database/writer.chk" || fail "the user $user cannot write to $database"
+    for path in "${paths[@]}"; do
+        runuser -u "$user" -- test -r "$path" || fail "the user $user cannot read $path"
+    done
+}
+
+exchange() {
+    local reason
+    stop_server
+    [ "$new_unit" = "$old_unit" ] || systemctl --quiet disable "$old_unit" || true
+    [ "$new_package" = "$old_package" ] || remove_package "$old_package"
+    install_package "$job/new.deb"
+    # Prevent unattended upgrades and similar tools from restarting the server.
+    dpkg --set-selections <<<"$new_package hold"
+    use_layout "$new_unit"
+    install_file "$job/new.conf" "$config"
+    systemctl --quiet unmask "$unit"
+    systemctl daemon-reload
+    [ "$new_unit" = "$old_unit" ] || migrate
+    reason=$(what_if "$(unit_user)" "$root/usr/bin/$program" --config "$config") ||
+        fail "the installed server rejects $config: $reason"
+    systemctl --quiet enable "$unit"
+}
+
+# Prints the line of a failed step's output that explains the failure. dpkg ends with a list of package names.
+summarize() {
+    awk '/^dpkg.*error/ && !error { error = $0; if (/:$/) { getline; error = error $0 } } NF { last = $0 }
+        END { print error ? error : last }'
+}
+
+# Runs with dpkg's lock. Ends in the phase `committed` or `restoring`.
+try_exchange() {
+    local output
+    if [ "$(phase)" = prepared ]; then
+        require_supervision
+        cmp -s "$job/old.conf" "$config" || finish failed "$config was edited meanwhile; nothing was changed"
+        set_phase exchanging
+    fi
+    if output=$("$BASH" "$job/run" exchange 2>&1); then
+        echo "$output"
+        set_phase committed
+    else
+        echo "$output"
+        note_cause "$(summarize <<<"$output")"
+        set_phase restoring
+    fi
+}
+
+reinstall_old_package() {
+    stop_server
+    [ "$new_unit" = "$old_unit" ] || systemctl --quiet disable "$new_unit" || true
+    [ "$new_package" = "$old_package" ] || remove_package "$new_package"
+    install_package "$job/old.deb"
+    dpkg --set-selections <<<"$old_package $old_selection"
+}
+
+# Prints a value that changes whenever the old server's program is replaced.
+program_identity() { stat --dereference --format '%i %z' "$root/usr/bin/$program" 2>/dev/null; }
+
+# Whether a suspended `restore` may run again. It must not if an operator has since installed or unblocked a server,
+# because that server may be newer and may have opened the database.
+may_resume() {
+    [ "$(program_identity)" = "$(<"$job/restored")" ] || return 1
+    [[ $new_unit == "$old_unit" || -e $units/$new_unit.service.d/$blocker ]] || return 1
+    # Keep any edits since the suspension.
+    cp -p "$config" "$job/old.conf"
+}
+
+# Returns the node to the old server, and ends the job.
+restore() {
+    local result=failed outcome="$old_version was restored" output
+    # The failure may be a full disk.
+    rm -f "$job/new.deb"
+    if output=$(with_dpkg_lock reinstall_old_package 2>&1); then
+        echo "$output"
+        rm -f "$units/$new_unit.service.d/$blocker"
+    else
+        echo "$output"
+        # The node needs a server even if dpkg is unusable. The next script repairs dpkg's records.
+        stop_server
+        dpkg-deb --fsys-tarfile "$job/old.deb" | tar -xp -C "$root/" --keep-directory-symlink --no-overwrite-dir
+        program_identity >"$job/restored" || true
+        result=suspended outcome="the files of $old_version were restored without dpkg; fix dpkg and retry"
+    fi
+    install_file "$job/old.conf" "$config"
+    [ ! -s "$job/new-owner" ] || change_owner "$(<"$job/new-owner")" "$old_owner"
+    unblock "$old_unit"
+    [ "$was_enabled" != enabled ] || systemctl --quiet enable "$old_unit"
+    restart_and_check || outcome+=", but the node is unhealthy ($problem)"
+    finish $result "cannot install $version; $outcome. Cause: $(cause)"
+}
+
+apply() {
+    local status give_up=$(($(date +%s) + dpkg_lock_seconds))
+    if [ "$(phase)" = prepared ] && [ ! -e "$job/new.deb" ]; then
+        require_supervision
+        set_phase committed
+    fi
+    while [[ $(phase) =~ prepared|exchanging ]]; do
+        with_dpkg_lock try_exchange && status=0 || status=$?
+        # `try_exchange` may have ended the job.
+        [ -e "$job/run" ] || exit 0
+        if ((status == 0)); then
+            break
+        elif (($(date +%s) < give_up)); then
+            sleep 5
+        elif [ "$(phase)" = prepared ]; then
+            finish failed "dpkg was locked for $dpkg_lock_seconds s; the server was not touched. Retry when apt is idle"
+        else
+            note_cause "dpkg was locked for $dpkg_lock_seconds s"
+            set_phase restoring
+        fi
+    done
+    [ "$(phase)" != restoring ] || restore
+
+    # After a move to KurrentDB, the old unit stays blocked in case its package is installed again.
+    use_layout "$new_unit"
+    unblock "$unit"
+    restart_and_check || finish failed "$version is installed, and is not rolled back because it may have opened the\
+ database. Fix the node and retry. Cause: $problem"
+    finish succeeded "the node is healthy with $new_package $version"
+}

@@ -1,0 +1,126 @@
+"""Tests of `change-setting.sh`, and of its editor for the configuration file."""
+
+import subprocess
+import unittest
+
+from sandbox import CONFIG, SCRIPTS, Node, write
+
+SEEDS = "GossipSeed:\n  - a:2113\n  # b is in another zone\n  - b:2113\n"
+NESTED = "Licensing:\n    LicenseKey: k\nEnabled: 1\nAutoScavenge:\n    Enabled: true # nightly\n"
+
+# The file, the action, the setting, and the expected output. `set` gives the setting the value 9.
+EDITS = [
+    ("A: 1\nB: 2\n", "set", "a", "A: 9\nB: 2\n"),
+    ("A: 1\n", "set", "AB", "A: 1\nAB: 9\n"),
+    ("\n", "set", "A", "\nA: 9\n"),
+    ("# A: 1\n", "set", "A", "# A: 1\nA: 9\n"),
+    ("'A' : \"x # y\"  # why\n", "set", "A", "'A': 9 # why\n"),
+    (f"{SEEDS}\n# disks\nDb: /d\n", "set", "GossipSeed", "GossipSeed: 9\n\n# disks\nDb: /d\n"),
+    ("GossipSeed:\n- a:2113\n- b:2113\nDb: /d\n", "remove", "GossipSeed", "Db: /d\n"),
+    (SEEDS, "set", "A", f"{SEEDS}A: 9\n"),
+    ("A: [\n  x,\n'y]'\n]\nB: 2\n", "set", "A", "A: 9\nB: 2\n"),
+    ('A: "x\nB: 1"\n', "set", "B", 'A: "x\nB: 1"\nB: 9\n'),
+    ("A: |\n  B: it's\n  # text\nC: it's\n", "remove", "A", "C: it's\n"),
+    ("  A: 1\n  B: 2\n", "set", "B", "  A: 1\n  B: 9\n"),
+    ("  A: 1\n", "set", "B", "  A: 1\n  B: 9\n"),
+    (NESTED, "set", "Enabled", NESTED.replace("1", "9")),
+    (NESTED, "set", "AutoScavenge:Enabled", NESTED.replace("true", "9")),
+    (NESTED, "set", "Licensing:Url", NESTED.replace("k\n", "k\n    Url: 9\n")),
+    (NESTED, "set", "A:B:C", f"{NESTED}A:\n  B:\n    C: 9\n"),
+    (NESTED, "remove", "Licensing:LicenseKey", NESTED[NESTED.index("Enabled") :]),
+    (NESTED, "remove", "LicenseKey", NESTED),
+    ("A:\n  B: 1\n  C: 2\n", "remove", "A:B", "A:\n  C: 2\n"),
+    ("A:B: 1\n", "set", "A:B", "A:B: 9\n"),
+    ("Db: '/my data' # disk\n", "get", "db", "/my data\n"),
+    ("Db:\n  /data\n", "get", "Db", "/data\n"),
+    ("A:\n  Db: /data\n", "get", "Db", ""),
+]
+
+# The file, the setting, and why it cannot be set.
+REFUSALS = [
+    ("A: 1\na: 2\n", "A", "line 2 of FILE repeats the key of line 1"),
+    (NESTED, "Licensing", "is a section"),
+    ("A:B: 1\n", "A", "is part of the section"),
+    ("A: {B: 1}\n", "A:B", "has a value on the same line"),
+    (SEEDS, "GossipSeed:A", "is not a key"),
+    ('{"A": 1}\n', "A", "is not a key"),
+    ("  A: 1\nB: 2\n", "B", "is not a key"),
+    ("A: &x 1\nB: *x\n", "A", "anchor"),
+    ("A:\n\tB: 1\n", "A:B", "tab"),
+    ("A: 1\n---\nA: 2\n", "A", "document"),
+    ("A: [1,\n", "B", "ends inside"),
+    ("A: 1\rB: 2\r", "B", "line endings"),
+]
+
+
+def edit(text: str, action: str, setting: str, value: str = "9") -> tuple[str, str]:
+    """Runs the editor, and returns its output and its error."""
+    environment = {"PATH": "/usr/bin:/bin", "FILE": "FILE", "ACTION": action, "SETTING": setting, "VALUE": value}
+    line = ["awk", "-f", str(SCRIPTS / "node/config.awk")]
+    ran = subprocess.run(line, input=text.encode(), env=environment, capture_output=True)
+    assert bool(ran.returncode) == bool(ran.stderr), ran
+    return ran.stdout.decode(), ran.stderr.decode()
+
+
+class Editor(unittest.TestCase):
+    def test_edits_in_every_form_of_a_file(self) -> None:
+        for text, action, setting, expected in EDITS:
+            for prefix, newline in [("", "\n"), ("", "\r\n"), ("\ufeff", "\n"), ("\ufeff# note\n---\n", "\r\n")]:
+                file = (prefix + text).replace("\n", newline)
+                wanted = expected if action == "get" else (prefix + expected).replace("\n", newline)
+                with self.subTest(file=file, action=action, setting=setting):
+                    self.assertEqual(edit(file, action, setting), (wanted, ""))
+                    if text.strip() and file.count("\n") > 1:
+                        self.assertEqual(edit(file.removesuffix(newline), action, setting), (wanted, ""))
+
+    def test_value_that_is_yaml_syntax_is_quoted(self) -> None:
+        for value in ["-", "a:", ",a"]:
+            self.assertEqual(edit("A: 1", "set", "A", value), (f'A: "{value}"\n', ""))
+
+    def test_refusals(self) -> None:
+        for text, setting, reason in REFUSALS:
+            with self.subTest(text):
+                self.assertIn(reason, edit(text, "set", setting)[1])
+
+
+class ChangeSetting(unittest.TestCase):
+    def test_setting_is_changed_and_removed(self) -> None:
+        node = Node.running()
+        node.config().write_text(SEEDS + CONFIG)
+        result = node.run("change-setting.sh", setting="GossipSeed", value="c:2113,d:2113")
+        self.assertTrue(result.succeeded and result.signalled, result.output)
+        self.assertEqual(node.config().read_text(), "GossipSeed: c:2113,d:2113\n" + CONFIG)
+        self.assertTrue(node.run("change-setting.sh", "--remove", setting="GossipSeed").succeeded)
+        self.assertEqual((node.config().read_text(), node.config().stat().st_mode & 0o777), (CONFIG, 0o640))
+        self.assertEqual(len(node.opened()), 3)
+
+    def test_refusals_do_not_restart_the_server(self) -> None:
+        node = Node.running()
+        override = "[Service]\nEnvironment=EVENTSTORE_NODE_PRIORITY=1\n"
+        write(node.root / "etc/systemd/system/eventstore.service.d/env.conf", override)
+        node.call("systemctl", "daemon-reload")
+        for setting, value, cause in [
+            ("not a name", "1", "expected --argument setting"),
+            ("Db", "$(reboot)", "expected --argument value"),
+            ("Db", "", "expected --argument value"),
+            ("Db:Path", "1", "line 2 of"),
+            ("NodePriority", "2", "overrides the configuration file"),
+            ("NoSuchOption", "1", "is not a known option"),
+            ("StreamInfoCacheCapacity", "many", "Failed to convert"),
+        ]:
+            result = node.run("change-setting.sh", setting=setting, value=value)
+            self.assertIn(cause, result.last_line, result.output)
+            self.assertEqual((result.succeeded, result.signalled), (False, True))
+            self.assertEqual((node.config().read_text(), len(node.opened())), (CONFIG, 1))
+
+    def test_setting_that_passes_validation_is_judged_by_health(self) -> None:
+        # With the first setting, the server exits after 8 s, and systemd restarts it 10 s later.
+        for setting, value, cause in [
+            ("ClusterSize", "0", "the server exits: Host terminated unexpectedly"),
+            ("GossipSeed", "nowhere:2113", "not healthy after 60 s: its state is discoverleader"),
+        ]:
+            node = Node.running()
+            result = node.run("change-setting.sh", setting=setting, value=value, env={"HEALTH_TIMEOUT_SECONDS": "60"})
+            self.assertIn(f"the previous configuration was restored. Cause: {cause}", result.last_line)
+            self.assertEqual((result.succeeded, result.signalled), (False, True))
+            self.assertEqual((node.config().read_text(), node.serving()), (CONFIG, "24.10.13"))

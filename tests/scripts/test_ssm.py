@@ -1,0 +1,103 @@
+"""Tests of `ssm.sh` and `ssm-patch.sh`: delivery, polling, cancellation, credentials and output."""
+
+import unittest
+
+from sandbox import SCRIPTS, UPDATE, Node, Result, write
+
+PATCH = "ssm-patch.sh"
+
+
+class SystemsManager(unittest.TestCase):
+    def setUp(self) -> None:
+        self.node = Node.running()
+
+    def own_script(self, body: str) -> Result:
+        """Runs a user's script that sources `ssm.sh`."""
+        script = self.node.sandbox / "own.sh"
+        write(script, f"#!/usr/bin/env bash\nsource '{SCRIPTS}/ssm.sh'\n{body}\n", 0o755)
+        return self.node.run(str(script))
+
+    def count(self, operation: str) -> int:
+        return [call[0] for call in self.node.aws()["calls"]].count(operation)
+
+    def assert_unknown(self, result: Result, cause: str) -> None:
+        """Asserts that the script failed, and left the worker waiting for a restart."""
+        self.assertIn(cause, result.last_line, result.output)
+        self.assertEqual((result.succeeded, result.signalled), (False, False))
+
+    def test_rerun_after_a_crash_does_not_send_again(self) -> None:
+        for run_id, sent in [("a", 1), ("a", 1), ("b", 2)]:
+            result = self.node.run(PATCH, run_id=run_id)
+            self.assertEqual((result.succeeded, result.signalled, self.count("send-command")), (True, True, sent))
+        self.node.aws(denied={"list-commands": 1})
+        self.assert_unknown(self.node.run(PATCH), "AccessDenied")
+        self.assertEqual(self.count("send-command"), 2)
+
+    def test_nodes_share_one_patch_snapshot(self) -> None:
+        earlier = UPDATE.replace("1", "2")
+        self.node.run(PATCH)
+        self.node.run(PATCH, snapshot=earlier)
+        sent = [command["parameters"] for command in self.node.aws()["commands"].values()]
+        install = {"Operation": ["Install"], "RebootOption": ["RebootIfNeeded"]}
+        self.assertEqual(sent, [install | {"SnapshotId": [snapshot]} for snapshot in (UPDATE, earlier)])
+
+    def test_nothing_is_sent_to_an_offline_agent(self) -> None:
+        self.node.aws(ping="ConnectionLost")
+        self.assertIn("is not online (ConnectionLost)", self.node.run(PATCH).last_line)
+        self.assertEqual(self.count("send-command"), 0)
+        # The permission for this check is optional.
+        self.node.aws(denied={"describe-instance-information": 1})
+        self.assertTrue(self.node.run(PATCH).succeeded)
+
+    def test_late_command_does_nothing(self) -> None:
+        self.node.aws(delivery_delay=3000)
+        self.assertIn("too late", self.own_script("shell_on_node '' <<<'shutdown -r now'").last_line)
+        self.assertEqual(self.node.steps(), [])
+
+    def test_job_does_not_restart_the_server_after_the_workers_timeout(self) -> None:
+        self.node.aws(delivery_delay=100)
+        env = {"ESDB_ROLLOUT_TIMEOUT_SECONDS": "60"}
+        result = self.node.run("change-setting.sh", setting="ClusterSize", value="5", env=env)
+        self.assertIn("timed out before the restart", result.last_line)
+        self.assertEqual(len(self.node.opened()), 1)
+
+    def test_undelivered_or_overdue_command_is_cancelled(self) -> None:
+        for cancelled, (state, cause) in enumerate([("Delayed", "did not reach"), ("InProgress", "not finished")], 1):
+            self.node.aws(states=[state])
+            self.assert_unknown(self.node.run(PATCH), cause)
+            self.assertEqual(self.count("cancel-command"), cancelled)
+
+    def test_failed_polls_do_not_cancel(self) -> None:
+        self.node.aws(denied={"list-command-invocations": 3})
+        self.assertTrue(self.node.run(PATCH).succeeded)
+        self.assertEqual(self.count("cancel-command"), 0)
+        self.node.aws(denied={"list-command-invocations": 99})
+        terminate_at = str(int(self.node.read("clock")) + 10)
+        self.assert_unknown(self.node.run(PATCH, env={"TERMINATE_AT": terminate_at}), "AccessDenied")
+
+    def test_command_is_found_after_a_lost_response(self) -> None:
+        self.node.aws(loses_response=True)
+        self.assertTrue(self.node.run(PATCH).succeeded)
+        self.assertEqual(self.count("send-command"), 1)
+        self.node.aws(denied={"send-command": 1})
+        self.assert_unknown(self.node.run(PATCH), "AccessDenied")
+
+    def test_script_that_the_agent_lost_may_still_restart_the_node(self) -> None:
+        self.node.aws(states=["Failed"])
+        self.assert_unknown(self.node.run(PATCH), "with the status Failed")
+
+    def test_role_is_assumed_and_renewed(self) -> None:
+        self.node.aws(states=["InProgress"] * 8 + ["Success"])
+        result = self.node.run(PATCH, env={"ESDB_ROLLOUT_AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/x"})
+        self.assertTrue(result.succeeded, result.output)
+        for operation, key in self.node.aws()["calls"]:
+            self.assertEqual(key == "worker", operation == "assume-role", operation)
+
+    def test_cause_is_the_last_line_even_after_long_output(self) -> None:
+        result = self.own_script("""shell_on_node 'x="a\tb"' <<<'seq 2000; echo "disk full: $x" >&2; false; echo no'""")
+        self.assertEqual((result.succeeded, result.last_line), (False, "disk full: a\tb"))
+
+    def test_users_script_sends_each_document_and_must_opt_in_to_the_signal(self) -> None:
+        result = self.own_script("shell_on_node x=1 <<<'shutdown -c'\nshell_on_node x=1 <<<'shutdown -r +$x'")
+        self.assertEqual((result.succeeded, result.signalled), (True, False), result.output)
+        self.assertEqual(self.node.steps(), ["shutdown -c", "shutdown -r +1"])

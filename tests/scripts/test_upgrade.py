@@ -1,0 +1,154 @@
+"""Tests of `upgrade-server.sh` and `upgrade-to-kurrentdb.sh`."""
+
+import unittest
+from contextlib import ExitStack
+
+from sandbox import BASE, CONFIG, Node, Result, write
+
+UPGRADE, MOVE = "upgrade-server.sh", "upgrade-to-kurrentdb.sh"
+OSS, EE = "eventstore-oss_23.10.5", "eventstoredb-ee_24.10.13"
+
+
+class Upgrade(unittest.TestCase):
+    def assert_refused(self, node: Node, result: Result, cause: str) -> None:
+        self.assertIn(cause, result.last_line, result.output)
+        self.assertEqual((result.succeeded, result.signalled), (False, True))
+        self.assertEqual((len(node.opened()), node.serving()), (1, node.opened()[0]), "the server keeps running")
+
+    def assert_upgrades(self, node: Node, script: str, package: str, version: str, **env: str) -> None:
+        result = node.run(script, version=version, env=env)
+        self.assertTrue(result.succeeded and result.signalled, result.output + node.read("journal"))
+        self.assertEqual((node.serving(), node.packages()), (version, [f"{package} {version} hold ok installed"]))
+
+    def test_every_supported_upgrade_in_turn(self) -> None:
+        node = Node.running(OSS)
+        write(node.root / "etc/systemd/system/eventstore.service.d/limits.conf", "[Service]\nLimitNOFILE=500000\n")
+        self.assert_upgrades(node, UPGRADE, "eventstore-oss", "23.10.8")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.13")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.2")
+        self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.0.3")
+        self.assertEqual(node.opened(), ["23.10.5", "23.10.8", "24.10.13", "24.10.14", "26.0.2", "26.0.3"])
+        config = node.config("kurrentdb")
+        self.assertEqual((config.read_text(), config.stat().st_mode & 0o777), (CONFIG, 0o640))
+        self.assertIn("LimitNOFILE=500000", node.call("systemctl", "cat", "kurrentdb"))
+        self.assertIn("usermod --append --groups 110 kurrent", node.steps())
+        # A setting now goes to KurrentDB's file, and a reinstalled old package does not start.
+        self.assertTrue(node.run("change-setting.sh", setting="ClusterSize", value="5").succeeded)
+        self.assertEqual((node.config().read_text(), config.read_text()), (CONFIG, CONFIG.replace("3", "5")))
+        node.call("dpkg", "--install", f"{BASE}/{EE}.deb")
+        self.assertEqual(node.serving(), "26.0.3")
+
+    def test_commercial_package_is_replaced(self) -> None:
+        self.assert_upgrades(Node.running("eventstore-commercial_23.10.5"), UPGRADE, "eventstoredb-ee", "24.10.14")
+
+    def test_move_names_the_default_database_directory(self) -> None:
+        node = Node.running(EE)
+        node.config().write_text("ClusterSize: 3\n")
+        write(node.sandbox / "owners", "/var/lib/eventstore 901 901\n")
+        self.assert_refused(node, node.run(MOVE, version="26.0.3"), "found no database in /var/lib/eventstore")
+        write(node.root / "var/lib/eventstore/writer.chk", "")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+        self.assertEqual(node.config("kurrentdb").read_text(), "ClusterSize: 3\nDb: /var/lib/eventstore\n")
+
+    def test_refusals_leave_the_server_running(self) -> None:
+        for package, script, version, setting, cause in [
+            (OSS, UPGRADE, "24.10.14; reboot", "", "expected a version"),
+            (OSS, UPGRADE, "24.10.99", "", "Version '24.10.99' for 'eventstoredb-ee' was not found"),
+            (OSS, UPGRADE, "24.10.14", "TcpReadTimeoutMs: 1\n", "The option TcpReadTimeoutMs is not a known option"),
+            (OSS, MOVE, "26.0.3", "", "upgrade it to 24.10"),
+            (EE, MOVE, "26.0.3", "ExtIp: 10.0.1.11\n", "The option ExtIp is not a known option"),
+            (EE, UPGRADE, "26.0.3", "", "use upgrade-to-kurrentdb.sh"),
+            (EE, UPGRADE, "23.10.8", "", "an older server must not open"),
+            (EE, UPGRADE, "24.10.9", "", "an older server must not open"),
+        ]:
+            with self.subTest(cause):
+                node = Node.running(package)
+                node.config().write_text(CONFIG + setting)
+                self.assert_refused(node, node.run(script, version=version), cause)
+
+    def test_changes_to_the_unit_are_not_lost_silently(self) -> None:
+        node = Node.running(EE)
+        unit = node.root / "lib/systemd/system/eventstore.service"
+        unit.write_text(unit.read_text() + "LimitNOFILE=500000\n")
+        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "would discard your edits")
+        drop_in = "etc/systemd/system/{}.service.d/env.conf"
+        write(node.root / drop_in.format("eventstore"), "[Service]\nEnvironment=EVENTSTORE_INDEX=/index\n")
+        result = node.run(MOVE, version="26.0.3", env={"DISCARD_UNIT_EDITS": "yes"})
+        self.assert_refused(node, result, "write its equivalent")
+        write(node.root / drop_in.format("kurrentdb"), "[Service]\nEnvironment=KURRENTDB_INDEX=/index\n")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3", DISCARD_UNIT_EDITS="yes")
+
+    def test_certificate_needs_both_usages(self) -> None:
+        node = Node.running(OSS)
+        node.config().write_text(CONFIG + "CertificateFile: /node.crt\n")
+        issue = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=node -keyout key -out root/node.crt".split()
+        issue += ["-addext", "keyUsage=digitalSignature,keyAgreement", "-addext"]
+        node.call(*issue, "extendedKeyUsage=serverAuth")
+        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "reissue it with: clientAuth")
+        node.call(*issue, "extendedKeyUsage=serverAuth,clientAuth")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
+    def test_locked_dpkg_does_not_stop_the_server(self) -> None:
+        for script, package, version, cause in [
+            (UPGRADE, "eventstoredb-ee", "24.10.14", "dpkg was locked for 300 s"),
+            (MOVE, "kurrentdb", "26.0.3", "Could not get lock"),
+        ]:
+            node = Node.running(EE)
+            with node.dpkg_locked():
+                self.assert_refused(node, node.run(script, version=version), cause)
+            self.assert_upgrades(node, script, package, version)
+
+    def test_old_server_returns_if_dpkg_is_locked_after_a_reboot_between_the_packages(self) -> None:
+        reference, node = Node.running(EE), Node.running(EE)
+        reference.run(MOVE, version="26.0.3")
+        node.kill_at(next(n for n, step in enumerate(reference.steps(), 1) if "--install" in step), "reboot")
+        with ExitStack() as locks:
+            node.after_boot = lambda: locks.enter_context(node.dpkg_locked())
+            node.run(MOVE, version="26.0.3")
+        self.assertEqual((node.packages(), node.serving()), ([], "24.10.13"), node.read("journal"))
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+
+    def test_failed_installation_restores_the_old_server(self) -> None:
+        for old, script, new, version, failing, cause in [
+            (OSS, UPGRADE, "eventstoredb-ee", "24.10.14", "^preinst 24", "pre-installation script"),
+            (EE, UPGRADE, "eventstoredb-ee", "24.10.14", "^postinst 24.10.14", "post-installation script"),
+            (EE, MOVE, "kurrentdb", "26.0.3", "enable kurrentdb", "No space left"),
+        ]:
+            with self.subTest(failing):
+                node = Node.running(old)
+                packages = node.packages()
+                node.fail(failing)
+                result = node.run(script, version=version)
+                self.assertRegex(result.last_line, f"was restored. Cause: .*{cause}", node.read("journal"))
+                self.assertEqual((result.succeeded, node.serving()), (False, old.split("_")[1]))
+                self.assertEqual((node.packages(), node.config().read_text()), (packages, CONFIG))
+                node.fail()
+                self.assert_upgrades(node, script, new, version)
+
+    def test_old_server_returns_even_if_dpkg_can_install_nothing(self) -> None:
+        node = Node.running(OSS)
+        node.fail("^dpkg .*--install")
+        for _ in range(2):
+            result = node.run(UPGRADE, version="24.10.14")
+            self.assertIn("restored without dpkg", result.last_line)
+            self.assertEqual((result.succeeded, node.serving()), (False, "23.10.5"))
+        node.fail()
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
+    def test_suspended_restoration_does_not_undo_a_manual_upgrade(self) -> None:
+        node = Node.running(OSS)
+        node.fail("^dpkg .*--install")
+        node.run(UPGRADE, version="24.10.14")
+        node.fail()
+        node.call("dpkg", "--force-confold", "--install", f"{BASE}/{EE}.deb")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
+    def test_new_server_that_has_opened_the_database_is_not_rolled_back(self) -> None:
+        node = Node.running(OSS)
+        write(node.sandbox / "crashes-24.10.14", "")
+        result = node.run(UPGRADE, version="24.10.14")
+        self.assertRegex(result.last_line, "is not rolled back.*Host terminated unexpectedly")
+        self.assertEqual((result.succeeded, node.opened()), (False, ["23.10.5", "24.10.14"]))
+        (node.sandbox / "crashes-24.10.14").unlink()
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
