@@ -288,7 +288,7 @@ async fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
     let fixture = Fixture::new().await;
-    // This history has the added fields, so its text is never parsed.
+    // This history records unresponsive nodes in a typed field, so the report never parses an event's `detail`.
     let recorded = include_str!("../fixtures/projections/command-with-hooks.jsonl").lines().map(json);
     let prefix: Vec<Value> = recorded.take_while(|event| event["type"] != "HealthChanged").collect();
     for (number, detail, unresponsive, bars) in [
@@ -360,7 +360,7 @@ async fn a_missing_worker_is_reported() {
 /// The only worker dies while a node is stopped. Every status command must show that.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
-    // Long enough for the worker to be killed in between.
+    // Stop slowly, so that the test can kill the worker while the instance is still stopping.
     let fixture = Fixture::with(|world| world.ec2_stop = Duration::from_secs(15)).await;
     fixture.data(&["init"]).await;
     let mut worker = fixture.worker();

@@ -773,7 +773,7 @@ async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
     }
 }
 
-/// An alert depends on this: an unreadable event store must not appear to have been read recently.
+/// An alert rule uses the last read time to detect an unreadable event store.
 #[tokio::test(start_paused = true)]
 async fn a_failed_read_does_not_advance_the_last_read_time() {
     let away = Arc::new(Away::default());

@@ -794,7 +794,8 @@ fn the_engine_rejects_what_the_server_rejects() {
     }
 }
 
-/// A deployment resets, updates and resets again. The first reset drops the old states even if the second never runs.
+/// `projections deploy` resets a projection, updates its source code and resets it again. The first reset drops the old
+/// states, even if the deployment is interrupted before the second reset.
 #[test]
 fn updated_source_code_inherits_old_states_unless_reset_first() {
     let log = records(&recorded("completed"));
