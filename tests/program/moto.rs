@@ -6,6 +6,8 @@
 //! addresses for a subnet, checks no signatures, authorizes every dry run, schedules no events, and reports neither
 //! ENA support nor CPU options.
 
+mod auto_scaling;
+
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};

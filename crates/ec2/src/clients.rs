@@ -45,8 +45,17 @@ pub(super) struct Ec2Clients {
     current: Mutex<CurrentClient>,
 }
 
+/// A client for each AWS service. They share their credentials.
+#[derive(Clone)]
+pub(super) struct Services {
+    pub ec2: Client,
+    pub auto_scaling: aws_sdk_autoscaling::Client,
+    pub target_groups: aws_sdk_elasticloadbalancingv2::Client,
+    pub classic_load_balancers: aws_sdk_elasticloadbalancing::Client,
+}
+
 struct CurrentClient {
-    client: Client,
+    services: Services,
     /// Whether EC2 rejected this client's credentials.
     refused: bool,
     /// When this client replaced the previous one.
@@ -68,24 +77,22 @@ impl Ec2Clients {
                  the profile",
             ));
         };
-        let named =
-            config.endpoint.clone().or_else(|| std::env::var(ENDPOINT_OF_EC2).ok().filter(|url| !url.is_empty()));
-        let endpoint = named.as_deref().or(shared.endpoint_url());
+        let endpoint = ec2_endpoint(&config, &shared);
         // A custom endpoint may use any region name.
         if endpoint.is_none() && !region::is_region_code(region.as_ref()) {
             let place =
                 if config.region.is_some() { "the cluster's `aws` section" } else { "AWS_REGION or the profile" };
             return Err(ours("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
         }
-        let is_loopback = endpoint.is_some_and(is_this_machine);
+        let is_loopback = endpoint.as_deref().is_some_and(is_this_machine);
         // Pin the region, so that renewed clients do not resolve it again.
         config.region = Some(region.to_string());
-        let client = client(&config, shared).await;
+        let services = services(&config, shared).await;
         Ok(Self {
             config,
             source,
             is_loopback,
-            current: Mutex::new(CurrentClient { client, refused: false, renewed: None }),
+            current: Mutex::new(CurrentClient { services, refused: false, renewed: None }),
         })
     }
 
@@ -100,7 +107,12 @@ impl Ec2Clients {
 
     /// The client in use.
     pub(super) fn get(&self) -> Client {
-        self.current().client.clone()
+        self.current().services.ec2.clone()
+    }
+
+    /// The clients in use, for all services.
+    pub(super) fn services(&self) -> Services {
+        self.current().services.clone()
     }
 
     /// Returns the current client, first recreating it from the profile if its credentials were rejected and a renewal
@@ -116,8 +128,8 @@ impl Ec2Clients {
         };
         if is_due {
             tracing::info!("recreating the EC2 client because its credentials were rejected");
-            let renewed = client(&self.config, load(&self.config, &self.source).await).await;
-            self.current().client = renewed;
+            let renewed = services(&self.config, load(&self.config, &self.source).await).await;
+            self.current().services = renewed;
         }
         self.get()
     }
@@ -161,7 +173,13 @@ pub(super) async fn load(config: &AwsConfig, source: &Source) -> aws_config::Sdk
     shared.into_builder().credentials_provider(SharedCredentialsProvider::new(credentials)).build()
 }
 
-async fn client(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Client {
+/// The URL that replaces EC2's regional endpoint, if there is one.
+fn ec2_endpoint(config: &AwsConfig, shared: &aws_config::SdkConfig) -> Option<String> {
+    let named = config.endpoint.clone().or_else(|| std::env::var(ENDPOINT_OF_EC2).ok().filter(|url| !url.is_empty()));
+    named.or_else(|| shared.endpoint_url().map(str::to_owned))
+}
+
+async fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Services {
     if let Some(role) = &config.role_arn {
         let provider = AssumeRoleProvider::builder(role).configure(&shared).session_name("esdb-rollout").build().await;
         shared = shared.into_builder().credentials_provider(SharedCredentialsProvider::new(provider)).build();
@@ -170,7 +188,17 @@ async fn client(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Client
     if let Some(endpoint) = &config.endpoint {
         builder = builder.endpoint_url(endpoint);
     }
-    Client::from_conf(builder.build())
+    let ec2 = Client::from_conf(builder.build());
+    // If the instances are simulated, so are their groups. The calls must not reach a real group with the same name.
+    if let Some(simulator) = ec2_endpoint(config, &shared).filter(|url| is_this_machine(url)) {
+        shared = shared.into_builder().endpoint_url(simulator).build();
+    }
+    Services {
+        ec2,
+        auto_scaling: aws_sdk_autoscaling::Client::new(&shared),
+        target_groups: aws_sdk_elasticloadbalancingv2::Client::new(&shared),
+        classic_load_balancers: aws_sdk_elasticloadbalancing::Client::new(&shared),
+    }
 }
 
 /// Whether a URL points to loopback, where a simulator listens. Any other host may be real AWS, because each partition

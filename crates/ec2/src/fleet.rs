@@ -17,8 +17,12 @@ use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::types::{AttributeValue, Filter, InstanceStateName, LocationType, Tag};
 use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 
-use super::clients::{Ec2Clients, Source};
+use super::clients::{Ec2Clients, Services, Source};
 use super::{AwsConfig, OwnMachine, classify, details};
+use crate::domain::auto_scaling::{
+    AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
+    StatusByInstance, TargetStates,
+};
 use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::Inspection;
@@ -59,6 +63,10 @@ impl Ec2Fleet {
 
     pub(super) fn client(&self) -> Client {
         self.clients.get()
+    }
+
+    pub(super) fn services(&self) -> Services {
+        self.clients.services()
     }
 
     /// Whether the EC2 endpoint is on loopback. If so, the instances are simulated and no worker runs on them.
@@ -129,12 +137,15 @@ impl Ec2Fleet {
 
 /// The configuration for mutating calls: a single attempt with the full timeout.
 pub(super) fn once() -> aws_sdk_ec2::config::Builder {
-    let time_outs = TimeoutConfig::builder()
+    aws_sdk_ec2::Config::builder().retry_config(RetryConfig::disabled()).timeout_config(single_attempt_timeouts())
+}
+
+pub(super) fn single_attempt_timeouts() -> TimeoutConfig {
+    TimeoutConfig::builder()
         .connect_timeout(CONNECT_TIME)
         .operation_attempt_timeout(CALL_TIME)
         .operation_timeout(CALL_TIME)
-        .build();
-    aws_sdk_ec2::Config::builder().retry_config(RetryConfig::disabled()).timeout_config(time_outs)
+        .build()
 }
 
 pub(super) fn fence_tag(value: &str) -> Tag {
@@ -180,7 +191,7 @@ fn observed(found: &aws_sdk_ec2::types::Instance) -> Result<Instance, FleetError
     })
 }
 
-fn state_of(name: &InstanceStateName) -> InstanceState {
+pub(super) fn state_of(name: &InstanceStateName) -> InstanceState {
     match name.as_str() {
         "pending" => InstanceState::Pending,
         "running" => InstanceState::Running,
@@ -454,6 +465,42 @@ impl Fleet for Ec2Fleet {
 
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
         self.cancel_reserved(id).await
+    }
+
+    async fn describe_group(&self, group: &str) -> Result<Option<Group>, FleetError> {
+        self.read_group(group).await
+    }
+
+    async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.suspend(group, processes).await
+    }
+
+    async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.resume(group, processes).await
+    }
+
+    async fn instance_refreshes(&self, group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
+        self.read_refreshes(group).await
+    }
+
+    async fn scheduled_actions(&self, group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
+        self.read_scheduled_actions(group).await
+    }
+
+    async fn launch_type(&self, source: &LaunchSource) -> Result<Option<InstanceType>, FleetError> {
+        self.read_launch_type(source).await
+    }
+
+    async fn target_states(&self, balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {
+        self.read_target_states(balancer).await
+    }
+
+    async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        self.read_status_checks(ids).await
+    }
+
+    async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
+        self.read_attached_volumes(ids).await
     }
 }
 

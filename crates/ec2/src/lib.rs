@@ -2,6 +2,7 @@
 
 use esdb_rollout_core::{domain, ports};
 
+mod auto_scaling;
 mod capacity;
 mod clients;
 mod details;
@@ -31,5 +32,6 @@ pub struct AwsConfig {
     /// Role to assume with the credentials found.
     pub role_arn: Option<String>,
     /// A custom EC2 endpoint URL, for tests and private endpoints. Overrides `AWS_ENDPOINT_URL_EC2`. STS is unaffected.
+    /// An endpoint on loopback is also used for Auto Scaling and Elastic Load Balancing.
     pub endpoint: Option<String>,
 }

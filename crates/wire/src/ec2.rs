@@ -10,7 +10,7 @@ use axum::{Router, routing};
 use uuid::Uuid;
 
 use super::ec2_query::{OWNER, Parameters, element, paged, state, text};
-use super::{ec2_capacity, ec2_facts};
+use super::{auto_scaling, ec2_capacity, ec2_facts};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_sim::model::{Ec2Fault, fault};
@@ -28,8 +28,17 @@ pub(super) fn router(world: SimWorld) -> Router {
 async fn query(State(world): State<SimWorld>, headers: HeaderMap, RawForm(form): RawForm) -> Response {
     let parameters = Parameters::parse(&form);
     let request = request_id();
-    let action = parameters.get("Action").unwrap_or_default().to_owned();
-    let (status, body) = match world.with(|w| perform(w, &action, &parameters, signed_region(&headers))) {
+    let (status, body) = world.with(|w| {
+        auto_scaling::respond(w, &parameters, request)
+            .unwrap_or_else(|| respond(w, &parameters, request, signed_region(&headers)))
+    });
+    (status, [(CONTENT_TYPE, "text/xml;charset=UTF-8")], format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{body}"))
+        .into_response()
+}
+
+fn respond(world: &mut World, parameters: &Parameters, request: Uuid, region: Option<&str>) -> (StatusCode, String) {
+    let action = parameters.get("Action").unwrap_or_default();
+    match perform(world, action, parameters, region) {
         Ok(inside) => {
             let body = element(
                 &format!("{action}Response xmlns=\"{NAMESPACE}\""),
@@ -45,9 +54,7 @@ async fn query(State(world): State<SimWorld>, headers: HeaderMap, RawForm(form):
             );
             (status_of(&fault.code), body)
         }
-    };
-    (status, [(CONTENT_TYPE, "text/xml;charset=UTF-8")], format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{body}"))
-        .into_response()
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the id appears only in this response")]
@@ -91,6 +98,7 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
         | "DescribeVolumes"
         | "DescribeInstanceTypes"
         | "DescribeInstanceTypeOfferings"
+        | "DescribeLaunchTemplateVersions"
         | "CreateCapacityReservation"
         | "DescribeCapacityReservations"
         | "CancelCapacityReservation" => parameters.flag("DryRun"),
@@ -129,6 +137,7 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
         "DescribeInstanceStatus" => ec2_facts::instance_status(world, parameters),
         "DescribeVolumes" => ec2_facts::volumes(world, parameters),
         "DescribeInstanceTypes" => describe_instance_types(world, parameters),
+        "DescribeLaunchTemplateVersions" => auto_scaling::launch_template_versions(world, parameters),
         "CreateCapacityReservation" => ec2_capacity::create(world, parameters),
         "DescribeCapacityReservations" => ec2_capacity::describe(world, parameters),
         "CancelCapacityReservation" => ec2_capacity::cancel(world, parameters),

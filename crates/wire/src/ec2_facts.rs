@@ -28,6 +28,7 @@ pub(super) fn instance_status(world: &mut World, parameters: &Parameters) -> Res
     let all = parameters.flag("IncludeAllInstances");
     let instances = world.describe_instances(&parameters.instances()?)?;
     let ids: Vec<InstanceId> = instances.iter().map(|i| i.id.clone()).collect();
+    let checks = world.status_checks(&ids)?;
     let mut set = String::new();
     for (instance, (id, events)) in instances.iter().zip(world.scheduled_events(&ids)?) {
         if !all && instance.state != esdb_rollout_core::domain::instance::InstanceState::Running {
@@ -38,7 +39,12 @@ pub(super) fn instance_status(world: &mut World, parameters: &Parameters) -> Res
             let what = text("code", &e.code) + &text("description", &e.description) + &of("notBefore", e.not_before);
             list += &element("item", &what);
         }
+        let statuses = checks.get(&id).map(|checks| {
+            element("systemStatus", &text("status", &checks.system))
+                + &element("instanceStatus", &text("status", &checks.instance))
+        });
         let what = text("instanceId", &id.0)
+            + &statuses.unwrap_or_default()
             + &element("instanceState", &state(instance.state))
             + &element("eventsSet", &list);
         set += &element("item", &what);
@@ -56,11 +62,17 @@ pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<Stri
     }
     let ids: Vec<InstanceId> = ids.iter().cloned().map(InstanceId).collect();
     let found = world.volumes(&ids)?;
+    let attachments = world.attached_volumes(&ids)?;
     let (page, next) = paged(&found, parameters)?;
     let mut set = String::new();
     for v in page {
-        let attachment = text("volumeId", &v.id) + &text("instanceId", &v.instance.0) + &text("status", "attached");
+        let attached = attachments.iter().find(|attached| attached.id == v.id);
+        let attachment = text("volumeId", &v.id)
+            + &text("instanceId", &v.instance.0)
+            + &text("status", "attached")
+            + &of("deleteOnTermination", attached.map(|attached| attached.delete_on_termination));
         let what = text("volumeId", &v.id)
+            + &of("size", attached.map(|attached| attached.size_gib))
             + &text("status", "in-use")
             + &text("volumeType", "gp3")
             + &of("iops", v.iops)

@@ -3,6 +3,7 @@
 
 mod admin;
 mod atom;
+mod auto_scaling;
 mod batch;
 mod convert;
 mod ec2;
