@@ -26,9 +26,12 @@ pub(crate) struct CompletionsArgs {
 pub(super) fn run(args: &CompletionsArgs) -> Result<Exit, Failure> {
     let mut definition = CommandLine::definition();
     let program = definition.get_name().to_owned();
+    // The bash generator escapes a hyphen in the program's name inconsistently, so that no option would be completed.
+    // That script is generated for a name without hyphens, and its `complete` lines are then given the real name.
+    let name = if args.shell == Shell::Bash { program.replace('-', "_") } else { program.clone() };
     // The generator panics on a write error, so it must not write to stdout directly.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut definition, program, &mut script);
-    print(&String::from_utf8_lossy(&script))?;
+    clap_complete::generate(args.shell, &mut definition, &name, &mut script);
+    print(&String::from_utf8_lossy(&script).replace(&format!(" {name}\n"), &format!(" {program}\n")))?;
     Ok(Exit::Completed)
 }

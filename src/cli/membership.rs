@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::cluster::{MemberEntry, NodeState, View};
+use crate::domain::cluster::{MemberEntry, NodeState, ServerVersion, View};
 use crate::domain::ids::Address;
 use crate::esdb::HttpAdmin;
 use crate::ports::{ClusterAdmin, NodeError};
@@ -37,9 +37,20 @@ impl Members {
         self.0.iter().map(|member| u32::from(!member.is_read_only_replica)).sum()
     }
 
-    /// The distinct server versions. `None` stands for a server before 23.10, whose gossip has no version.
-    pub fn versions(&self) -> BTreeSet<Option<&str>> {
-        self.0.iter().map(|member| member.version.as_deref()).collect()
+    /// The distinct server versions. Servers before 23.10 do not report theirs in gossip.
+    pub fn versions(&self) -> BTreeSet<&str> {
+        self.0.iter().map(|member| member.version.as_deref().unwrap_or("a version before 23.10")).collect()
+    }
+
+    /// Returns a warning and its remedy if the server versions are untested or differ.
+    pub fn version_warning(&self) -> Option<(String, &'static str)> {
+        let versions = Vec::from_iter(self.versions());
+        let is_untested = |version: &&str| !ServerVersion::parse(version).is_some_and(ServerVersion::is_tested);
+        if let Some(untested) = versions.iter().copied().find(is_untested) {
+            let remedy = "try the update on a staging cluster first (docs/servers.md)";
+            return Some((format!("esdb-rollout is not tested with {untested}"), remedy));
+        }
+        (versions.len() > 1).then(|| (format!("the nodes run {}", versions.join(" and ")), "finish the server upgrade"))
     }
 }
 

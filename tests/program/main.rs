@@ -10,6 +10,7 @@ mod moto;
 mod notify;
 mod processes;
 mod projections;
+mod setup;
 mod store_lost;
 #[path = "../support/mod.rs"]
 mod support;

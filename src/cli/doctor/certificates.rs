@@ -63,24 +63,23 @@ pub(super) async fn check_nodes(
     }
     findings.ok("connection", format!("{} {} TLS", list(&usable), if tls.enabled { "with" } else { "without" }));
     if tls.enabled {
-        // A CA file may be a bundle, in which only the issuers of the nodes' certificates matter.
         let issuers: Vec<String> = certificates.iter().flat_map(|(_, found)| found).map(|c| c.issuer.clone()).collect();
         let authorities = ca_file.and_then(|file| text::read(file).ok()).map(|pem| Certificate::all_in(&pem));
-        let authorities = relevant_authorities(authorities.unwrap_or_default(), &issuers);
+        let authorities = relevant_authorities(&authorities.unwrap_or_default(), &issuers);
         certificates.extend(authorities.into_iter().map(|ca| (format!("the CA {}", ca.subject), Some(ca))));
         check_expiry(&certificates, now, findings);
     }
     Ok(usable)
 }
 
-/// Selects the CAs whose expiry matters: the latest certificate of each issuer, because during a rotation the file has
-/// both the old and the new one. If the file has none of the issuers, they are intermediate CAs, and all are selected.
-fn relevant_authorities(authorities: Vec<Certificate>, issuers: &[String]) -> Vec<Certificate> {
-    let has_issuer = authorities.iter().any(|ca| issuers.contains(&ca.subject));
-    let is_renewed = |ca: &Certificate| {
-        authorities.iter().any(|other| other.subject == ca.subject && other.not_after > ca.not_after)
+/// Selects the CAs whose expiry matters: those that issued a node's certificate, or else the file's only CA, which is
+/// the root above an intermediate issuer. Of a CA that is listed twice during a rotation, only the newer entry counts.
+fn relevant_authorities(authorities: &[Certificate], issuers: &[String]) -> Vec<Certificate> {
+    let is_relevant = |ca: &&Certificate| {
+        let is_only = authorities.iter().all(|other| other.subject == ca.subject);
+        let is_renewed = authorities.iter().any(|other| other.subject == ca.subject && other.not_after > ca.not_after);
+        (is_only || issuers.contains(&ca.subject)) && !is_renewed
     };
-    let is_relevant = |ca: &&Certificate| (!has_issuer || issuers.contains(&ca.subject)) && !is_renewed(ca);
     authorities.iter().filter(is_relevant).cloned().collect()
 }
 
@@ -132,10 +131,12 @@ mod tests {
     #[test]
     fn replaced_and_unrelated_authorities_are_ignored() {
         let bundle = [("ca", "2020-01-01"), ("ca", "2040-01-01"), ("other", "2021-01-01")];
-        let ends = |issuer: &str| {
-            let bundle = bundle.map(|(name, end)| certificate(name, end)).to_vec();
-            list(relevant_authorities(bundle, &[issuer.into()]).iter().map(|ca| date(ca.not_after)))
+        let bundle = bundle.map(|(name, end)| certificate(name, end));
+        let ends = |file: &[Certificate], issuer: &str| {
+            list(relevant_authorities(file, &[issuer.into()]).iter().map(|ca| date(ca.not_after)))
         };
-        assert_eq!((ends("ca").as_str(), ends("intermediate").as_str()), ("2040-01-01", "2040-01-01, 2021-01-01"));
+        assert_eq!(ends(&bundle, "ca"), "2040-01-01");
+        assert_eq!(ends(&bundle, "intermediate"), "");
+        assert_eq!(ends(&bundle[..2], "intermediate"), "2040-01-01");
     }
 }

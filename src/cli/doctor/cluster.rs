@@ -16,9 +16,6 @@ use crate::domain::ids::{Address, ClusterName};
 use crate::esdb::{AdminConfig, HttpAdmin};
 use crate::ports::{ClusterAdmin, NodeError};
 
-/// The server releases that this program is tested with, as `major.minor`.
-const TESTED_RELEASES: [&str; 2] = ["23.10", "24.10"];
-
 /// Checks a configured cluster in the database and in AWS.
 pub(super) async fn check(name: &ClusterName, config: &Config, now: Timestamp) -> Findings {
     let mut findings = Findings::of(format!("clusters.{name}"));
@@ -47,12 +44,15 @@ async fn check_database(cluster: &Cluster, now: Timestamp, findings: &mut Findin
         members.iter().flat_map(Members::addresses).chain(cluster.seeds.iter().cloned()).collect();
     let tls = TlsSettings { enabled: cluster.tls, verified: true, ca_file: cluster.ca_file.as_deref() };
     let responsive = check_nodes(&Vec::from_iter(nodes), &tls, now, findings).await?;
-    let user = credentials.and(Ok(user))?;
+    credentials?;
     let allowed = check_user(&admin, &responsive, user.as_deref(), findings).await;
     match members {
         Ok(members) => {
             check_members(&members, cluster.voters, findings);
-            check_versions(&members, findings);
+            match members.version_warning() {
+                Some((problem, fix)) => findings.warn("versions", problem, fix),
+                None => findings.ok("versions", list(members.versions())),
+            }
             allowed.map(|()| responsive)
         }
         // Gossip can require a user, whose failure is already reported.
@@ -102,21 +102,5 @@ fn check_members(members: &Members, configured: Option<u32>, findings: &mut Find
         findings.fail("members", detail, "start the missing nodes, or correct `voters`");
     } else {
         findings.ok("members", format!("{} alive, of which {voters} voting", members.all().len()));
-    }
-}
-
-fn check_versions(members: &Members, findings: &mut Findings) {
-    let versions = members.versions();
-    let shown = list(versions.iter().map(|version| version.unwrap_or("older than 23.10")));
-    let is_tested = |version: &Option<&str>| {
-        version.is_some_and(|version| TESTED_RELEASES.iter().any(|release| version.starts_with(&format!("{release}."))))
-    };
-    if !versions.iter().all(is_tested) {
-        let detail = format!("{shown}; esdb-rollout is tested with {}", list(TESTED_RELEASES));
-        findings.warn("versions", detail, "try the update on a staging cluster first");
-    } else if versions.len() > 1 {
-        findings.warn("versions", format!("the nodes differ: {shown}"), "finish the server upgrade");
-    } else {
-        findings.ok("versions", shown);
     }
 }

@@ -40,7 +40,11 @@ pub(super) async fn check(
     findings.ok("aws", format!("the credentials can describe instances in {region}"));
 
     let Some(seeds) = responsive else {
-        return findings.warn("instances", "not checked, nor are the IAM permissions", "fix the failures above first");
+        return findings.warn(
+            "instances",
+            "not checked, nor are the IAM permissions",
+            "correct the failures above first",
+        );
     };
     let mut handle = match handle(cluster, fleet) {
         Ok(handle) => handle,

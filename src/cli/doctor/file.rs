@@ -71,9 +71,9 @@ async fn check_cluster(cluster: &Cluster, mut findings: Findings) -> Findings {
     if !cluster.tls && cluster.login.is_some() {
         findings.warn(CHECK, UNENCRYPTED, "set tls = true, or remove `credentials_file`");
     }
+    // With an explicit region, creating the client only validates that region and makes no request.
     if cluster.aws.region.is_none() {
         findings.warn(CHECK, "no region is set, so it depends on the environment", "set `aws.region`");
-    // With an explicit region, creating the client only validates it and makes no request.
     } else if let Err(error) = fleet(cluster).await {
         findings.fail(CHECK, error.message, "correct `aws.region`");
     }

@@ -40,9 +40,7 @@ pub(super) async fn discover(target: Target) -> Result<Nodes, Failure> {
     let (admin, login) = log_in(&seed, AdminConfig { tls, ca_file: ca_file.clone(), credentials: None }, login).await?;
     let members = Members::of(admin.gossip(&seed).await.map_err(not_a_node)?);
     warnings.extend(check_members(&members, &probe).await?);
-    if members.versions().len() > 1 {
-        warnings.push("the nodes run different server versions".to_owned());
-    }
+    warnings.extend(members.version_warning().map(|(problem, remedy)| format!("{problem}; {remedy}")));
     Ok(Nodes { members, tls, ca_file, login, warnings })
 }
 
@@ -80,8 +78,8 @@ async fn connect(target: &Target) -> Result<(Address, Transport, TransportProbe,
         if transport.rejection != Some(CertificateRejection::UnknownIssuer) {
             return Err(Failure::usage(plain(&format!("{problem}; {remedy}"))));
         }
-        let trusted = ca_file.map_or("the system's CAs".to_owned(), |path| path.display().to_string());
-        ca_file = ask_for_ca(&format!("{problem}, according to {trusted}"))?;
+        let tried = ca_file.map(|path| format!(", and {} is not its CA", path.display())).unwrap_or_default();
+        ca_file = ask_for_ca(&format!("{problem}{tried}"))?;
     }
 }
 
@@ -121,15 +119,17 @@ async fn log_in(
 
 /// Explains the error of a host that accepts connections, but does not respond as a node does.
 fn not_a_node(error: NodeError) -> Failure {
-    let remedy = match error {
-        NodeError::Status { status: 404, .. } | NodeError::Other { .. } => {
-            "check that this is the HTTP port of an EventStoreDB node (usually 2113), and that gossip over HTTP is \
-             enabled"
+    let check_port = "check that this is the HTTP port of an EventStoreDB node (usually 2113)";
+    Failure::unreachable(plain(&match &error {
+        NodeError::Status { node, status: 404, .. } => {
+            format!("{node} does not serve /gossip; {check_port}, and that DisableGossipOnHttp is off")
         }
-        NodeError::Status { .. } => "if the node is starting, try again when it is ready",
-        NodeError::Refused { .. } | NodeError::TimedOut { .. } | NodeError::Tls { .. } => CHECK_ROUTE,
-    };
-    Failure::unreachable(plain(&format!("{error}; {remedy}")))
+        NodeError::Other { .. } => format!("{error}; {check_port}"),
+        NodeError::Status { .. } => format!("{error}; if the node is starting, try again when it is ready"),
+        NodeError::Refused { .. } | NodeError::TimedOut { .. } | NodeError::Tls { .. } => {
+            format!("{error}; {CHECK_ROUTE}")
+        }
+    }))
 }
 
 /// Connects to each member at the address that it advertises, as an update does. Returns a warning for each member
