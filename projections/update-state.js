@@ -156,6 +156,7 @@
         UpdatePlanned: obj({
             hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
             licensed: def(list(str)),
+            managed: def(list(obj({ node: str, tool: opt(str), autoScalingGroup: opt(str) }))),
             voters: u32, order: list(name), digest: str, checks: list(obj({
                 code: str, found: str, outcome: opt(one("passed", "failed", "unknown")), severity: opt(one("refuse", "warn", "info")),
                 node: opt(str), wanted: opt(str), remedy: opt(str), waivedBy: opt(str), why: opt(str), until: opt(time)

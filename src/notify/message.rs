@@ -9,6 +9,7 @@ use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::state::round_ms;
+use crate::views::drift::Drift;
 use crate::views::task_failure::TaskFailure;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::why::Why;
@@ -69,6 +70,9 @@ pub struct Message {
     /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// What to change in infrastructure code or a launch template. Only an `ended` message has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drift: Option<Drift>,
     /// `running`, `parked`, `completed`, `failed`, `cancelled` or `rejected`.
     pub verdict: &'static str,
     /// The code of the problem or failure, as listed in docs/troubleshooting.md.
@@ -147,6 +151,7 @@ impl Message {
             operation: snapshot.progress.operation().cloned(),
             task_failure,
             warnings: snapshot.progress.warnings.clone(),
+            drift: snapshot.progress.drift.clone().filter(|_| due == Due::Ended),
             verdict: snapshot.progress.verdict,
             code,
             found,
@@ -179,6 +184,7 @@ impl Message {
             operation: None,
             task_failure: None,
             warnings: Vec::new(),
+            drift: None,
             verdict: "running",
             code,
             found,
@@ -384,5 +390,9 @@ fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording
         lines.push("Restore the node first: the update has ended, so no worker will start it.".to_owned());
     }
     lines.extend(remedy.as_ref().map(|remedy| format!("What to do: {remedy}")));
+    if let Some(drift) = &progress.drift {
+        lines.push(format!("Drift: {}", drift.message));
+        lines.extend(drift.nodes.iter().map(ToString::to_string));
+    }
     Wording { subject, lines, code, found, remedy, command: status }
 }

@@ -257,9 +257,16 @@ pub fn summary(
                     dt { "Write availability" }
                     dd { (capitalize(&writes)) }
                 }
+                @if let Some(drift) = &progress.drift {
+                    dt { "Drift" }
+                    dd {
+                        strong { (drift.message) }
+                        ul { @for node in &drift.nodes { li { (node) } } }
+                    }
+                }
                 dt { @if state.end.is_some() { "Follow-up" } @else { "Status" } }
                 dd {
-                    @if actions.is_empty() { "None" }
+                    @if actions.is_empty() { @if progress.drift.is_some() { "See Drift above" } @else { "None" } }
                     @else { ul { @for what in actions { li { (what) } } } }
                 }
             }

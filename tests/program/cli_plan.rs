@@ -180,6 +180,7 @@ async fn preflight_checks_detect_misconfigured_instances() {
         details.tenancy = Some("host".into());
         details.capacity_reservation = Some("cr-1".into());
         details.tags.insert("terraform".into(), "true".into());
+        w.keep_in_memory(0);
     });
     let (code, plan) = fixture.plan(&["--target-type", "r6i.large"]).await;
     let refused = [
@@ -198,6 +199,7 @@ async fn preflight_checks_detect_misconfigured_instances() {
         "scheduledEvent",
         "enaMissing",
         "virtualizationDiffers",
+        "inMemoryDatabase",
         "publicAddress",
         "capacityReservation",
     ];

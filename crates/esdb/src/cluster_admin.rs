@@ -56,6 +56,11 @@ impl ClusterAdmin for HttpAdmin {
         }
     }
 
+    async fn is_in_memory(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+        let body = self.get(node, "/info/options", self.credentials.as_ref()).await?;
+        gossip::parse_mem_db(&body).map(Some).map_err(|e| unreadable(node, "GET /info/options", e))
+    }
+
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
         let body = self.get(node, "/stats/replication", self.credentials.as_ref()).await?;
         gossip::parse_replication(&body).map_err(|e| unreadable(node, "GET /stats/replication", e))

@@ -260,8 +260,9 @@ pub(super) fn parse_usage(json: &[u8]) -> Option<Usage> {
     )
 }
 
-/// Extracts `ClusterSize` from the response to `GET /info/options`, an array of objects with `name` and `value`.
-pub(super) fn parse_cluster_size(json: &[u8]) -> Result<Option<u32>, String> {
+/// Extracts an option's value from the response to `GET /info/options`, an array of objects with `name` and `value`.
+/// Returns `None` if the option is not listed.
+fn parse_option(json: &[u8], wanted: &str) -> Result<Option<String>, String> {
     let options: Vec<serde_json::Map<String, serde_json::Value>> =
         serde_json::from_slice(json).map_err(|e| e.to_string())?;
     let get = |option: &serde_json::Map<String, serde_json::Value>, key: &str| {
@@ -270,9 +271,21 @@ pub(super) fn parse_cluster_size(json: &[u8]) -> Result<Option<u32>, String> {
             .find(|(k, _)| k.eq_ignore_ascii_case(key))
             .map(|(_, v)| v.as_str().map_or_else(|| v.to_string(), str::to_owned))
     };
-    let named = |name: String| name.replace(['-', '_', ' '], "").eq_ignore_ascii_case("ClusterSize");
+    let named = |name: String| name.replace(['-', '_', ' '], "").eq_ignore_ascii_case(wanted);
     let Some(option) = options.iter().find(|o| get(o, "name").is_some_and(named)) else { return Ok(None) };
-    let value = get(option, "value").ok_or("ClusterSize has no value")?;
+    get(option, "value").map(Some).ok_or_else(|| format!("{wanted} has no value"))
+}
+
+/// Extracts `MemDb` from the response to `GET /info/options`.
+pub(super) fn parse_mem_db(json: &[u8]) -> Result<bool, String> {
+    // A server lists every option that it supports, including those that have their default value.
+    let Some(value) = parse_option(json, "MemDb")? else { return Ok(false) };
+    value.trim().to_ascii_lowercase().parse().map_err(|_| format!("MemDb is `{value}`, expected true or false"))
+}
+
+/// Extracts `ClusterSize` from the response to `GET /info/options`.
+pub(super) fn parse_cluster_size(json: &[u8]) -> Result<Option<u32>, String> {
+    let Some(value) = parse_option(json, "ClusterSize")? else { return Ok(None) };
     match value.trim().parse::<u32>() {
         Ok(size) if size > 0 => Ok(Some(size)),
         Ok(_) | Err(_) => Err(format!("ClusterSize is `{value}`, expected a positive number")),
@@ -390,6 +403,12 @@ mod tests {
             assert_eq!(usage.total_memory, Some(25_276_137_472));
         }
         assert_eq!(parse_usage(br#"{"proc":{"startTime":"x"}}"#), None);
+    }
+
+    #[test]
+    fn mem_db_is_a_boolean_in_any_spelling() {
+        let parse = |value: &str| parse_mem_db(format!(r#"[{{"name":"MemDb","value":{value}}}]"#).as_bytes()).ok();
+        assert_eq!([r#""True""#, "true", r#""False""#, "null"].map(parse), [Some(true), Some(true), Some(false), None]);
     }
 
     #[test]

@@ -172,6 +172,9 @@ impl ClusterAdmin for Tapped<dyn ClusterAdmin> {
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.cluster_size(n)).await
     }
+    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+        self.intercept(Kind::Node, &n.host, self.inner.is_in_memory(n)).await
+    }
     async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.replication(n)).await
     }
@@ -224,6 +227,9 @@ impl Fleet for Tapped<dyn Fleet> {
     }
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
         self.intercept(Kind::Ec2, "", self.inner.find(w)).await
+    }
+    async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.client_tokens(ids)).await
     }
     async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
         self.intercept(Kind::Ec2, &t.0, self.inner.type_info(t)).await

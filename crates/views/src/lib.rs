@@ -10,6 +10,7 @@ pub mod article;
 #[doc(hidden)]
 pub mod compat;
 pub mod current_node;
+pub mod drift;
 pub mod gate;
 pub mod hearing;
 pub mod old_streams;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
+use super::drift::Drift;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
 use super::operation::{options, possibly_changed, rollback_limits, with_arguments};
 use super::progress::Progress;
@@ -80,6 +81,9 @@ pub struct Overview {
     /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// What to change in infrastructure code or a launch template, if one of them also defines the instance types.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drift: Option<Drift>,
     /// Write availability during the update, if a probe measured it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes: Option<ProbedWrites>,
@@ -164,6 +168,7 @@ impl Overview {
             task: operation.and_then(Operation::task_name).map(str::to_owned),
             task_failure: None,
             warnings: Vec::new(),
+            drift: None,
             writes: None,
             writes_warning: None,
             unmeasured_seconds: None,
@@ -188,6 +193,7 @@ impl Overview {
             overview.possibly_changed = possibly_changed(update);
         }
         overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
+        overview.drift = Drift::of(update);
         overview.task_failure = TaskFailure::of(update);
         overview.warnings = update.warnings().to_vec();
         overview.unmeasured_seconds =
@@ -303,7 +309,8 @@ impl fmt::Display for Overview {
         self.write(f, &(self.headline() + &options + &versions))?;
         let warnings = self.warnings.iter().map(|warning| format!("WARNING: {}: {}", warning.code, warning.message));
         let mut lines = self.not_undone_in_words().into_iter().chain(warnings).chain(self.writes_in_words());
-        lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))
+        lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;
+        self.drift.iter().try_for_each(|drift| write!(f, "{drift}"))
     }
 }
 

@@ -345,6 +345,12 @@ async fn options(State(node): State<Node>) -> Response {
         option("ClusterSize", "Cluster", "The number of nodes in the cluster.", voters.to_string()),
         option("ReadOnlyReplica", "Cluster", "Sets this node as a read only replica.", replica.to_string()),
         option("NodePriority", "Cluster", "The node priority used during leader election.", "0".to_owned()),
+        option(
+            "MemDb",
+            "Database",
+            "Keep everything in memory.",
+            node.world.with(|w| w.is_in_memory(node.n)).to_string(),
+        ),
         option("NodeIp", "Interface", "The IP Address for the node.", address.host),
         option("NodePort", "Interface", "The Port to run the HTTP server on.", address.port.to_string()),
         option(

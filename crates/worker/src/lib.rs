@@ -31,6 +31,7 @@ mod slots;
 mod store;
 mod supersede;
 mod survey;
+mod survey_details;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -119,7 +119,7 @@ async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &
 }
 
 /// Classifies an EC2 error. Permission and credential errors are permanent; any other may clear on a retry.
-fn fleet_failed(error: FleetError, survey: &mut Survey) {
+pub(super) fn fleet_failed(error: FleetError, survey: &mut Survey) {
     if matches!(error.class, CallClass::Denied | CallClass::Unauthenticated) {
         survey.reasons.push(reason("ec2Denied", error.to_string()));
     } else {

@@ -286,6 +286,7 @@ function warnings(update) {
   return [
     ...update?.warnings?.map(warning => warning.message) ?? [],
     update?.writesWarning,
+    update?.drift && `${update.drift.message} Types: ${update.drift.nodes.map(({ node, type }) => `${node} = ${type}`).join(', ')}`,
     update?.unmeasuredSeconds && `write availability was not measured for ${took(update.unmeasuredSeconds)}`,
     changed && `nothing was undone because the ${goal(update)} cannot be rolled back; ${changed.length === 0 ? 'no node was' : `${list(changed)} ${changed.length === 1 ? 'remains' : 'remain'}`} changed`,
   ].filter(Boolean);

@@ -110,13 +110,29 @@ stored! {
         spec: Spec,
     }
 
+    /// A node whose instance type is also defined elsewhere, and has to be changed there too.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    struct ManagedNode {
+        /// The node.
+        node: NodeName,
+        /// The infrastructure-as-code tool that manages the node's instance, such as `Terraform`.
+        tool?: String,
+        /// The Auto Scaling group of the node's instance.
+        auto_scaling_group?: String,
+    }
+
     /// Added to `UpdatePlanned`.
+    #[derive(Default)]
     #[non_exhaustive]
     struct PlannedFields {
         /// The hooks that a worker needs for this update.
         hooks: HookNames,
         /// The estimated time per node, from past updates, in seconds.
         seconds_per_node?: f64,
+        /// The members that infrastructure code or an Auto Scaling group manages, if the update stops instances.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        managed: Vec<ManagedNode>,
         /// The nodes whose server license is checked after their update.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         licensed: Vec<NodeName>,

@@ -40,6 +40,7 @@ pub struct Update {
     versions: fold::ChangedVersions,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
+    managed: Vec<ManagedNode>,
 }
 
 impl Update {
@@ -61,6 +62,7 @@ impl Update {
         if counts {
             if let Some(Extension::Planned(planned)) = extension {
                 self.seconds_per_node = planned.seconds_per_node;
+                self.managed.clone_from(&planned.managed);
             }
             self.task.evolve(folded);
             self.hooks.evolve(folded);

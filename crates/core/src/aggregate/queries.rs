@@ -2,7 +2,7 @@
 
 use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN};
 use super::fold::Folded;
-use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, Outcome, Update};
+use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, ManagedNode, Outcome, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
@@ -52,6 +52,11 @@ impl Update {
     /// The plan's estimated time per node, in seconds.
     pub fn seconds_per_node(&self) -> Option<f64> {
         self.seconds_per_node
+    }
+
+    /// The members whose instance type is also defined by infrastructure code or by a launch template.
+    pub fn managed_nodes(&self) -> &[ManagedNode] {
+        &self.managed
     }
 
     /// The gate at which the update is parked. `RetryRequested` overrides only this gate.

@@ -18,6 +18,7 @@ pub mod instance;
 pub mod quorum;
 pub mod scavenge;
 pub(crate) mod stored;
+pub mod survey_details;
 pub mod time;
 pub mod usage;
 pub mod watch;

@@ -14,6 +14,7 @@ use super::catch_up::{Delay, LeaderSamples};
 use super::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use super::disk::Disk;
 use super::ids::{Address, NodeName, ProcessId};
+use super::survey_details::SurveyDetails;
 use super::time::Moment;
 
 /// The age at which a response is stale: the polling interval plus the call timeout (3 s), with a margin.
@@ -296,9 +297,20 @@ pub struct ClusterWatch {
     /// The node that is being updated.
     current_node: Option<NodeName>,
     projections: ProjectionsSeen,
+    survey_details: SurveyDetails,
 }
 
 impl ClusterWatch {
+    /// The facts that were collected before planning. Empty if the update was already planned.
+    pub fn survey_details(&self) -> &SurveyDetails {
+        &self.survey_details
+    }
+
+    /// Replaces the facts that were collected before planning.
+    pub fn set_survey_details(&mut self, details: SurveyDetails) {
+        self.survey_details = details;
+    }
+
     /// Creates an empty record for these nodes.
     pub fn new(nodes: impl IntoIterator<Item = NodeName>) -> Self {
         Self { nodes: nodes.into_iter().map(|n| (n, NodeTrack::default())).collect(), ..Self::default() }

@@ -64,6 +64,11 @@ pub trait ClusterAdmin: Send + Sync {
     /// The configured number of voters (`ClusterSize`) from `GET /info/options`, or `None` if the node does not report
     /// it.
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError>;
+    /// Whether the node keeps its database only in memory (`MemDb` in `GET /info/options`). The default implementation
+    /// returns `None`, which omits the preflight check. Needs credentials on a secure cluster.
+    async fn is_in_memory(&self, _node: &Address) -> Result<Option<bool>, NodeError> {
+        Ok(None)
+    }
     /// `GET /stats/replication`: non-empty on the leader only. Needs credentials on a secure cluster.
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError>;
     /// `GET /admin/scavenge/current`: the ID of the running scavenge, if any. Needs credentials on a secure cluster.

@@ -79,6 +79,11 @@ pub trait Fleet: Send + Sync {
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError>;
     /// Finds the instances that match a filter.
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError>;
+    /// The idempotency token (`ClientToken`) with which each of these instances was launched. Instances without a token
+    /// are omitted, and by default all are.
+    async fn client_tokens(&self, _ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
+        Ok(BTreeMap::new())
+    }
     /// Describes an instance type. Returns `None` if it does not exist.
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError>;
     /// Runs the read-only queries for the preflight checks, and reports failed queries in the result.

@@ -57,6 +57,13 @@ impl ClusterAdmin for SimPorts {
         self.call_node(node, "GET /info/options", |w, _| u32::try_from(w.config().voters).ok()).await
     }
 
+    async fn is_in_memory(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+        let n = self.index(node, "GET /info/options")?;
+        // This call draws no random latency, because doing so would change the history that each seed produces.
+        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
+        Ok(Some(self.world.with(|w| w.is_in_memory(n))))
+    }
+
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
         self.call_node(node, "GET /stats/replication", |w, n| w.replication(n)).await
     }

@@ -78,6 +78,13 @@ impl Fleet for SimPorts {
         Ok(all.into_iter().filter(fits).collect())
     }
 
+    async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
+        // This call draws no random latency, because doing so would change the history that each seed produces.
+        Ok(self
+            .world
+            .with(|w| ids.iter().filter_map(|id| Some((id.clone(), w.client_token(id)?.to_owned()))).collect()))
+    }
+
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
         self.simulate_latency().await;
         for call in ["DescribeInstanceTypes", "DescribeInstanceTypeOfferings"] {

@@ -13,7 +13,7 @@ const ROOT: (u64, u64) = (8 * GB, 2 * GB);
 
 impl Default for Volume {
     fn default() -> Self {
-        Self { size: (500 * GB, 0), reported: true, unmounted: None }
+        Self { size: (500 * GB, 0), reported: true, in_memory: false, unmounted: None }
     }
 }
 
@@ -35,6 +35,17 @@ impl World {
     /// Removes the disk from a node's `/stats`.
     pub fn hide_disk(&mut self, n: NodeIx) {
         self.nodes[n].volume.reported = false;
+    }
+
+    /// Makes a node run with `MemDb`, so that each new process starts with an empty database. The conditions of
+    /// [`World::lose_data`] apply.
+    pub fn keep_in_memory(&mut self, n: NodeIx) {
+        self.nodes[n].volume.in_memory = true;
+    }
+
+    /// Returns whether a node runs with `MemDb`.
+    pub fn is_in_memory(&self, n: NodeIx) -> bool {
+        self.nodes[n].volume.in_memory
     }
 
     /// Unmounts a node's volume, so that its next process finds an empty directory on the root disk. Like

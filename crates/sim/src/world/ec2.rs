@@ -28,6 +28,7 @@ impl Machine {
             architecture: architecture(config, &config.instance_type).unwrap_or("x86_64").to_owned(),
             transition: 0,
             stops: 0,
+            client_token: None,
         }
     }
 
@@ -96,6 +97,16 @@ fn well_formed(id: &InstanceId) -> bool {
 }
 
 impl World {
+    /// Sets the `ClientToken` of a node's instance, which shows the tool that launched it.
+    pub fn set_client_token(&mut self, n: NodeIx, token: &str) {
+        self.nodes[n].machine.client_token = Some(token.to_owned());
+    }
+
+    /// Returns the `ClientToken` of an instance.
+    pub fn client_token(&self, id: &InstanceId) -> Option<&str> {
+        self.nodes.iter().find(|node| node.machine.id == *id)?.machine.client_token.as_deref()
+    }
+
     /// Availability zones of this world; each offers every type.
     pub fn zones(&self) -> Vec<String> {
         ZONES.iter().map(|z| (*z).to_owned()).collect()

@@ -44,6 +44,9 @@ impl World {
 
     /// Starts a process that responds after `boot`.
     pub(super) fn start_process(&mut self, n: NodeIx, boot: Duration) {
+        if self.is_in_memory(n) {
+            self.lose_data(n, 0);
+        }
         let node = &mut self.nodes[n];
         (node.phase, node.started) = (Phase::Starting, Some(self.now));
         node.generation += 1;

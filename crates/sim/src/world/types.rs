@@ -139,6 +139,8 @@ pub(super) struct Volume {
     pub(super) size: (u64, u64),
     /// Whether the node reports its disk in `/stats`.
     pub(super) reported: bool,
+    /// Whether the node runs with `MemDb`, and so does not use the volume.
+    pub(super) in_memory: bool,
     /// While the volume is unmounted: its log and the number of committed records.
     pub(super) unmounted: Option<(Log, usize)>,
 }
@@ -163,6 +165,8 @@ pub(super) struct Machine {
     pub transition: u64,
     /// The number of times the instance has been stopped.
     pub stops: u32,
+    /// The idempotency token with which the instance was launched.
+    pub client_token: Option<String>,
 }
 
 /// Returns the initial instance id of a node.

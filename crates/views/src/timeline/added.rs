@@ -5,6 +5,7 @@ use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
+use crate::drift::tools;
 use crate::gate::gate_name;
 use crate::operation::{options, with_arguments};
 use crate::short_seconds;
@@ -53,7 +54,9 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
         (_, Extension::Planned(e)) => {
             let all = [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode];
             let hooks = join(all.into_iter().filter_map(|one| Some(hook(one, e.hooks.get(one)?))));
-            if hooks.is_empty() { released } else { format!("{released}; hooks: {hooks}") }
+            let hooks = if hooks.is_empty() { hooks } else { format!("; hooks: {hooks}") };
+            let tools = tools(&e.managed).map(|tools| format!("; managed by {tools}")).unwrap_or_default();
+            format!("{released}{hooks}{tools}")
         }
         (_, Extension::TaskStarted(terms)) => {
             let restart = optional(&terms.restart, |restart| format!("restarts the {}", restart.kind.name()));

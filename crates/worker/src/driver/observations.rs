@@ -18,6 +18,7 @@ use crate::observer::{Cadence, Observer, PollResult};
 use crate::own_instance::is_own_instance;
 use crate::ports::{Clock, Fleet};
 use crate::survey::{SurveyRequest, survey_for, survey_planned};
+use crate::survey_details::survey_details;
 use crate::update::action::Call;
 use crate::update::event::{Event, PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
@@ -59,7 +60,9 @@ impl Observations {
         clock: &Arc<dyn Clock>,
         handle: &ClusterHandle,
     ) {
+        let details = self.watch.survey_details().clone();
         self.watch = ClusterWatch::new(nodes.keys().cloned());
+        self.watch.set_survey_details(details);
         self.disks.iter().for_each(|(node, disk)| self.watch.set_disk_before(node, Some(disk.clone())));
         self.observer = Some(Observer::new(nodes, instances, handle, clock));
     }
@@ -299,7 +302,11 @@ impl Observations {
         if self.survey.as_ref().is_some_and(is_fresh) {
             return;
         }
-        let found = survey_for(handle, neighbours, request).await;
+        let mut found = survey_for(handle, neighbours, request).await;
+        let details = match request {
+            Some((_, operation, _)) => survey_details(handle, operation, &mut found).await,
+            None => None,
+        };
         let nodes: BTreeMap<NodeName, Address> =
             found.members.iter().map(|(n, m)| (n.clone(), m.address.clone())).collect();
         if !nodes.is_empty() && !self.watch.nodes().map(|(n, _)| n).eq(nodes.keys()) {
@@ -311,6 +318,9 @@ impl Observations {
                 let is_valid = has_license(&*handle.admin, &member.address).await;
                 self.watch.absorb_license(node, clock.now(), is_valid);
             }
+        }
+        if let Some(details) = details {
+            self.watch.set_survey_details(details);
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));
         self.keep(found, clock.now());

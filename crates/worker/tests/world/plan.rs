@@ -103,6 +103,9 @@ impl ClusterAdmin for AlteredNodes {
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
         self.inner.cluster_size(n).await
     }
+    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+        self.inner.is_in_memory(n).await
+    }
     async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
         self.inner.replication(n).await
     }
@@ -277,6 +280,7 @@ const TABLE: &[Row] = &[
             v
         }
     }),
+    ("inMemoryDatabase", Failed, Refuse, |s| s.world = |w| w.keep_in_memory(3)),
     ("scavengeRunning", Failed, Warn, |s| s.world = |w| _ = w.facts_mut().scavenges.insert(3, "9cd55be2".into())),
     ("diskNearlyFull", Failed, Warn, |s| s.world = |w| w.resize_volume(3, 500 << 30, 460 << 30)),
     ("ownMachine", Failed, Refuse, |s| s.config.addresses[3] = own_address()),
@@ -628,8 +632,8 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
             "instanceState" => ["instanceState", "memberDown", "scavengeRunning"].into(),
             // A node that claims to be the leader does not count as a caught-up follower.
             "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
-            // A frozen node does not report its scavenges.
-            "memberDown" => ["memberDown", "scavengeRunning"].into(),
+            // A frozen node reports neither its options nor its scavenges.
+            "memberDown" => ["memberDown", "inMemoryDatabase", "scavengeRunning"].into(),
             code => [code].into(),
         };
         assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {findings:#?}");

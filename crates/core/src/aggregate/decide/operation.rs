@@ -14,13 +14,13 @@ use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
 };
-use crate::update::plan::seconds_per_node;
+use crate::update::plan::{managed_nodes, seconds_per_node};
 use crate::update::react::{Next, ec2_message, unwanted_end};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
 use crate::update::task::run_id;
 
 impl Deciding<'_> {
-    /// The decision before a plan exists. Adds the spec to `UpdateAccepted`, and hooks and estimate to `UpdatePlanned`.
+    /// The decision before a plan exists. Adds the extension fields to `UpdateAccepted` and `UpdatePlanned`.
     pub(super) fn accept(&self) -> Decision {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
@@ -31,8 +31,11 @@ impl Deciding<'_> {
             Event::UpdatePlanned(plan) => {
                 let seconds_per_node = self.observed.survey.and_then(|survey| seconds_per_node(survey, &plan.order));
                 let licensed = self.licensed_members(plan);
-                (hooks != Default::default() || seconds_per_node.is_some() || !licensed.is_empty())
-                    .then(|| Extension::Planned(PlannedFields { hooks: hooks.clone(), seconds_per_node, licensed }))
+                let survey = self.observed.survey.filter(|_| self.update.spec.operation.stops_the_instance());
+                let details = self.observed.watch.survey_details();
+                let managed = survey.map(|survey| managed_nodes(survey, details)).unwrap_or_default();
+                let fields = PlannedFields { hooks: hooks.clone(), seconds_per_node, managed, licensed };
+                (fields != PlannedFields::default()).then_some(Extension::Planned(fields))
             }
             _ => None,
         };

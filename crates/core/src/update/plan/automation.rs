@@ -4,15 +4,25 @@ use std::collections::BTreeMap;
 
 use super::check::CheckInput;
 use super::finding::Finding;
+use crate::aggregate::ManagedNode;
+use crate::domain::instance::Instance;
+use crate::domain::survey_details::SurveyDetails;
+use crate::update::event::PlannedMember;
+use crate::update::observed::Survey;
 
 /// Normalized keys of tags that commonly name the tool that provisioned an instance.
 const PROVISIONER_TAGS: [&str; 7] =
     ["managedby", "createdby", "provisioner", "provisionedby", "deployedby", "iac", "tool"];
 
 /// Known infrastructure-as-code tools.
-const PROVISIONERS: [&str; 6] = ["terraform", "opentofu", "pulumi", "cloudformation", "crossplane", "cdk"];
+const PROVISIONERS: [&str; 6] = [TERRAFORM, "OpenTofu", "Pulumi", "CloudFormation", "Crossplane", "CDK"];
 
-/// The infrastructure-as-code tool that a tag names, if any.
+const TERRAFORM: &str = "Terraform";
+
+/// The prefix of the `ClientToken` with which Terraform's AWS provider launches an instance. The provider sets no tag.
+const TERRAFORM_TOKEN_PREFIX: &str = "terraform-";
+
+/// The infrastructure-as-code tool that a tag names, if any, spelled as in the plan digest.
 fn provisioner(key: &str, value: &str) -> Option<String> {
     if key.starts_with("aws:cloudformation:") {
         return Some("CloudFormation".into());
@@ -22,8 +32,39 @@ fn provisioner(key: &str, value: &str) -> Option<String> {
     if normalized.contains("terraform") {
         return (value != "false").then(|| "Terraform".into());
     }
-    let named = PROVISIONERS.iter().find(|m| value.contains(*m));
-    named.filter(|_| PROVISIONER_TAGS.contains(&normalized.as_str())).map(|m| (*m).to_owned())
+    let named = PROVISIONERS.iter().map(|tool| tool.to_ascii_lowercase()).find(|tool| value.contains(tool));
+    named.filter(|_| PROVISIONER_TAGS.contains(&normalized.as_str()))
+}
+
+/// The infrastructure-as-code tool that manages an instance, according to its tags or else its client token.
+fn managing_tool(instance: &Instance, details: &SurveyDetails) -> Option<&'static str> {
+    match instance.details.tags.iter().find_map(|(key, value)| provisioner(key, value)) {
+        Some(named) => PROVISIONERS.into_iter().find(|tool| tool.eq_ignore_ascii_case(&named)),
+        None => details.client_tokens.get(&instance.id)?.starts_with(TERRAFORM_TOKEN_PREFIX).then_some(TERRAFORM),
+    }
+}
+
+/// The members whose instance type is also defined by infrastructure code or by a launch template.
+pub(crate) fn managed_nodes(survey: &Survey, details: &SurveyDetails) -> Vec<ManagedNode> {
+    let nodes = survey.members.iter().map(|(node, member)| ManagedNode {
+        node: node.clone(),
+        tool: managing_tool(&member.instance, details).map(str::to_owned),
+        auto_scaling_group: member.instance.auto_scaling_group.clone(),
+    });
+    nodes.filter(|node| node.tool.is_some() || node.auto_scaling_group.is_some()).collect()
+}
+
+/// The members that an infrastructure-as-code tool manages, each with that tool.
+fn members_with_a_tool<'a>(input: &'a CheckInput<'_>) -> impl Iterator<Item = (&'a PlannedMember, &'static str)> {
+    input.members.iter().filter_map(|member| {
+        let instance = &input.survey.members.get(&member.node)?.instance;
+        Some((member, managing_tool(instance, input.observed.watch.survey_details())?))
+    })
+}
+
+/// Whether the update is planned to change the member's type.
+fn is_resized(input: &CheckInput<'_>, member: &PlannedMember) -> bool {
+    input.order.contains(&member.node) && member.new_type != member.old_type
 }
 
 /// Lists the members with a tag for which `describe` returns a text, grouped by that text. `None` if there are none.
@@ -39,8 +80,35 @@ fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String
 }
 
 pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
-    let list = |verb: &str| tagged(input, |key, value| Some(format!("{verb} {}", provisioner(key, value)?)));
-    Finding::unless(list("managed by"), "no matching tag").digested_as(list("by").unwrap_or_default())
+    // The released check knew only tags, so nothing else may change the digest.
+    let by_tags = tagged(input, |key, value| Some(format!("by {}", provisioner(key, value)?)));
+    let mut nodes_by_tool: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (member, tool) in members_with_a_tool(input) {
+        nodes_by_tool.entry(tool).or_default().push(member.node.as_str());
+    }
+    if nodes_by_tool.is_empty() {
+        return Finding::passed("no matching tag or client token".into());
+    }
+    if by_tags.is_none() && !members_with_a_tool(input).any(|(member, _)| is_resized(input, member)) {
+        return Finding::NOT_APPLICABLE;
+    }
+    let clauses = nodes_by_tool.iter().map(|(tool, nodes)| format!("{} managed by {tool}", nodes.join(", ")));
+    Finding::failed(clauses.collect::<Vec<_>>().join("; ")).digested_as(by_tags.unwrap_or_default())
+}
+
+/// The remedy for `infrastructureAsCode`, with the planned type of each managed node. `None` if none is resized.
+pub(super) fn types_to_set(input: &CheckInput<'_>) -> Option<String> {
+    members_with_a_tool(input).find(|(member, _)| is_resized(input, member))?;
+    let types = members_with_a_tool(input).map(|(member, _)| {
+        let planned = if is_resized(input, member) { &member.new_type } else { &member.old_type };
+        format!("{} = {planned}", member.node)
+    });
+    Some(format!(
+        "make your infrastructure code ignore the instance type, or set the types in it after the update and before \
+         the next apply, which would otherwise stop several nodes at once. Planned: {}. The update's result lists the \
+         actual types",
+        types.collect::<Vec<_>>().join(", ")
+    ))
 }
 
 /// Keys of tags that instance schedulers use, in lower case without punctuation. Covers AWS Instance Scheduler, Cloud

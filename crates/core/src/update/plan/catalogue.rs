@@ -149,6 +149,11 @@ pub const CATALOGUE: &[Check] = &[
         "no scavenge in progress; a restart would interrupt it, and a scavenge on another node would overlap with \
          it",
         "wait for the scavenge to finish, or stop it and start it again after the update"]).only(RestartsOrScavenges),
+    check(Theme::Cluster, "inMemoryDatabase", Refuse, W, Node(cluster::in_memory_database), [
+        "databases are stored on disk",
+        "a database that survives a restart; with MemDb it exists only in the server's memory",
+        "turn MemDb off and restart the nodes by hand, one at a time, each after the previous one has caught up; with \
+         a waiver, the update fails as soon as it finds that a node has lost its data"]).only(Restarts),
     check(Theme::Cluster, "diskNearlyFull", Warn, W, Member(cluster::disk_nearly_full), [
         "enough free disk space",
         "10% free space on every database disk; a node with a full disk exits and cannot start again",

@@ -236,6 +236,15 @@ pub(super) fn scavenge_running(input: &CheckInput<'_>, node: &NodeInput<'_>) -> 
     }
 }
 
+pub(super) fn in_memory_database(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    match input.observed.watch.survey_details().in_memory.get(node.name) {
+        None => Finding::NOT_APPLICABLE,
+        Some(Ok(false)) => Finding::passed("MemDb is off".into()),
+        Some(Ok(true)) => Finding::failed(format!("{} runs with MemDb, so a restart erases its database", node.name)),
+        Some(Err(why)) => Finding::unknown(why.clone()),
+    }
+}
+
 /// The database disk that the node reports.
 fn disk<'a>(input: &CheckInput<'a>, node: &NodeInput<'_>) -> Option<&'a Disk> {
     input.observed.watch.node(node.name)?.disk()

@@ -78,7 +78,9 @@ pub(super) fn digest(
     for c in checks.iter().filter(is_hashed_failure) {
         let node = c.node.as_ref().map_or("-", NodeName::as_str);
         let text = texts.get(&(c.code.clone(), c.node.clone())).unwrap_or(&c.found);
-        hash.update(format!("{} {node} {text}\n", c.code));
+        if !text.is_empty() {
+            hash.update(format!("{} {node} {text}\n", c.code));
+        }
     }
     let suffix = suffix(operation);
     hex(hash.finalize(), LENGTH - suffix.len() / 2) + &suffix

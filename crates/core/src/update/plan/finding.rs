@@ -65,6 +65,7 @@ impl Finding {
     ///
     /// A stored request or a script may carry a digest that an earlier release computed, and that digest must still
     /// match an unchanged cluster. A reworded finding therefore passes its original wording here, which never changes.
+    /// An empty text leaves the finding out of the digest, for a failure that earlier releases did not detect.
     pub fn digested_as(self, text: String) -> Self {
         Self { digest_text: Some(text), ..self }
     }

@@ -24,6 +24,7 @@ mod waiver;
 
 pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan};
 pub(crate) use assess::{check_again_for, plan_for};
+pub(crate) use automation::managed_nodes;
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme, to_be_done};
 pub use estimate::foretold;

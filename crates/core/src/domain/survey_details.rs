@@ -1,0 +1,16 @@
+//! The inputs of preflight checks that the released `Survey` has no fields for.
+
+use std::collections::BTreeMap;
+
+use super::ids::{InstanceId, NodeName};
+use super::inspection::Asked;
+
+/// Facts about the members that are collected once, before the update is planned.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SurveyDetails {
+    /// The idempotency token with which each instance was launched. Instances without a token are omitted.
+    pub client_tokens: BTreeMap<InstanceId, String>,
+    /// Whether each node keeps its database only in memory (`MemDb`). Nodes that were not queried are omitted.
+    pub in_memory: BTreeMap<NodeName, Asked<bool>>,
+}
