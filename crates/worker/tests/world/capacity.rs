@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::codec::event_data;
+use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
@@ -106,6 +107,53 @@ async fn a_fallback_type_is_reserved_if_the_target_type_has_no_capacity() {
     assert!(matches!(state.end, Some(End::Completed(_))) && !shown.contains("InstanceStartFailed"), "{shown}");
     assert!(state.types.values().all(|t| t.as_str() == "m6i.2xlarge"), "{shown}");
     worker.abort();
+}
+
+/// Only an active reservation provides capacity, and a pending one must not be mistaken for an occupied one.
+#[tokio::test(start_paused = true)]
+async fn a_pending_reservation_is_awaited_and_a_failed_one_leads_to_the_fallback_type() {
+    const FALLBACK: &str = "m6i.2xlarge";
+    let rig = Rig::new(quick_world(405));
+    rig.world.with(|w| {
+        w.set_provisioning_time(Duration::from_secs(100));
+        w.sell_out(NEW, true);
+    });
+    let (fallback_types, nodes) = (Some(vec![FALLBACK.into()]), Some(vec!["esdb-2".into()]));
+    submit(&rig, UpdateRequested { fallback_types, nodes, ..request(NEW) }).await;
+    let (worker, _stop) = rig.spawn(0);
+    while !rig.world.with(|w| is_down(w)) {
+        let pending = rig.world.with(|w| w.reservations()).into_iter().filter(|r| r.state == ReservationState::Pending);
+        assert!(pending.count() <= 1 && rig.world.with(|w| w.now()) < LIMIT, "{}", lines(&rig.history().await));
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    let held = rig.world.with(|w| [OLD, FALLBACK].map(|t| w.free_places(t, "eu-west-1b")));
+    let (history, state) = rig.ended(LIMIT).await;
+    let shown = lines(&history);
+    assert_eq!(held, [2, 1], "the stopped node has freed the reservation that it used: {shown}");
+    assert!(matches!(state.end, Some(End::Completed(_))) && shown.contains("is pending"), "{shown}");
+    assert_eq!(rig.world.with(|w| (w.instance_type(1).to_owned(), w.reservations())), (FALLBACK.into(), vec![]));
+    worker.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_after_a_cancel() {
+    for (pending_for, reason) in [(20, "it failed for lack of capacity"), (1000, "still pending after 10 min")] {
+        let rig = Rig::new(quick_world(406));
+        let truth = rig.watch_truth();
+        rig.world.with(|w| {
+            w.set_provisioning_time(Duration::from_secs(pending_for));
+            w.sell_out(OLD, true);
+        });
+        submit(&rig, UpdateRequested { nodes: Some(vec!["esdb-2".into()]), ..request(NEW) }).await;
+        let (worker, _stop) = rig.spawn(0);
+        rig.until("UpdateParked", 1).await;
+        rig.append(CancelRequested::default().into(), 2).await;
+        let (history, _) = rig.ended(LIMIT).await;
+        let shown = lines(&history);
+        assert!(shown.contains(reason) && truth.check() == [0; 4], "{shown}");
+        assert_eq!(rig.world.with(|w| w.reservations()), [], "{shown}");
+        worker.abort();
+    }
 }
 
 /// An operator stops an instance to resize it. The update pauses for that stop before the type has changed.

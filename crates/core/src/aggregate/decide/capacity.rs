@@ -229,14 +229,19 @@ impl Deciding<'_> {
 
     /// The first of these types that has a reservation. If EC2 refuses a type, the next one is tried.
     fn first_held(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
-        if let Some(held) = types.iter().find(|t| matches!(self.availability(t), Availability::Held)) {
-            return Ok(held.clone());
-        }
+        let mut all: Vec<_> = types.iter().enumerate().map(|(n, t)| (t, self.availability(t, &types[n..]))).collect();
+        // A held type comes first. An open request is awaited before another type is requested.
+        all.sort_by_key(|(_, availability)| match availability {
+            Availability::Held => 0,
+            Availability::Pending | Availability::Provisioning(_) => 1,
+            Availability::NotRequested | Availability::Unavailable(_) => 2,
+        });
         let mut refusals = Vec::new();
-        for t in types {
+        for (t, availability) in all {
             let pending = || self.wait(Some(node), CAPACITY_NOT_HELD, format!("reserving {t} capacity for {node}"));
-            match self.availability(t) {
-                Availability::Held | Availability::Pending => return Err(Box::new(pending())),
+            match availability {
+                Availability::Held => return Ok(t.clone()),
+                Availability::Pending => return Err(Box::new(pending())),
                 Availability::Provisioning(age) => {
                     let detail = format!("the {t} reservation for {node} is pending, which can take five minutes");
                     let is_recorded = age > LASTING && self.state.parked.is_none();
@@ -266,7 +271,8 @@ impl Deciding<'_> {
         u32::try_from(self.live().filter(|r| r.instance_type == *t).count()).unwrap_or(u32::MAX)
     }
 
-    fn availability(&self, t: &InstanceType) -> Availability {
+    /// The availability of `t`. `remaining` is `t` and the types that are tried after it.
+    fn availability(&self, t: &InstanceType, remaining: &[InstanceType]) -> Availability {
         if let Some(since) = self.signals.reservations.free_since.get(t) {
             return if self.now.since(*since) >= FREE_FOR { Availability::Held } else { Availability::Pending };
         }
@@ -281,12 +287,16 @@ impl Deciding<'_> {
             return Availability::Pending;
         }
         let last = requests().next_back().and_then(|request| request.result.as_ref());
+        // A refused type is requested again only after the later types have had their turn, which can take minutes.
+        let of_remaining = self.update.capacity.requests.iter().filter(|r| remaining.contains(&r.event.instance_type));
+        let latest_outcome = of_remaining.filter_map(|request| Some(request.result.as_ref()?.0)).max();
+        let is_backing_off = latest_outcome.is_some_and(|at| self.now.since(at) < REFUSAL_BACKOFF);
         let max = self.signals.setup.max_reservations;
         match last.filter(|(_, result)| result.outcome == Outcome::Failed) {
             Some((at, refusal)) if refusal.transient && self.now.since(*at) < TRANSIENT_BACKOFF => {
                 Availability::Pending
             }
-            Some((at, refusal)) if !refusal.transient && self.now.since(*at) < REFUSAL_BACKOFF => {
+            Some((_, refusal)) if !refusal.transient && is_backing_off => {
                 Availability::Unavailable(refusal.reason.clone().unwrap_or_default())
             }
             _ if self.reservations_of(t) >= max => {
