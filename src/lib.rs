@@ -75,6 +75,8 @@ mod app;
 pub mod cli;
 pub mod config;
 pub mod exit;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod iam;
 #[cfg(feature = "store")]
 pub mod notify;
 #[cfg(feature = "store")]

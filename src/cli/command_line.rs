@@ -12,7 +12,7 @@ use crate::cli::{
 use crate::cli::{notify, probe, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::{
-    cli::{apply, completions, doctor, projections, rehearse, setup, sim},
+    cli::{apply, completions, doctor, policy, projections, rehearse, setup, sim},
     serve,
 };
 
@@ -54,6 +54,9 @@ pub(crate) enum CliCommand {
     /// Check the configuration, connections, certificates and permissions
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Doctor(doctor::DoctorArgs),
+    /// Print the least IAM policy for the configured clusters
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    Policy(policy::PolicyArgs),
     /// Run the preflight checks and show what an update would do
     #[command(mut_arg("strategy", operation::with_every_strategy))]
     Plan {

@@ -32,6 +32,8 @@ pub mod notify;
 mod operation;
 mod parsing;
 pub mod plan;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod policy;
 #[cfg(feature = "store")]
 pub mod probe;
 #[cfg(all(feature = "esdb", feature = "ec2"))]

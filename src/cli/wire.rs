@@ -14,7 +14,7 @@ use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
     apply, cluster_or_only, command, completions, doctor, freeze, fresh_id, history, init, list, log_lines, named,
-    notify, plan, probe, projections, rehearse, report, settings, setup, sim, start, status, watch, worker,
+    notify, plan, policy, probe, projections, rehearse, report, settings, setup, sim, start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -73,6 +73,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
+        CliCommand::Policy(args) => policy::run(&args, &settings).await,
         CliCommand::Completions(args) => completions::run(&args),
         CliCommand::Plan { args, display, operation } => {
             show_plan(args, &display, &operation, &settings, log().await?, clock).await

@@ -37,6 +37,7 @@ const LAYERS: &[Layer] = &[
     layer("wire", &["domain", "sim"]),
     layer("exit", &["domain", "update", "aggregate"]),
     layer("config", &["domain"]),
+    pure("iam", &["domain"]),
     layer("runner", &["domain", "update", "aggregate", "views", "ports", "worker", "config"]),
     layer("report", &["domain", "update", "aggregate", "views"]),
     layer("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config"]),

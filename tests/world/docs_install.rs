@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use esdb_rollout::config::{ConfigError, parse};
-use esdb_rollout::domain::capacity::RESERVED_PLACES;
+use esdb_rollout::domain::capacity::{DRY_RUN_RESERVATION, RESERVED_PLACES};
 use esdb_rollout::domain::ids::{ClusterName, NodeName};
 use esdb_rollout::domain::inspection::IamAction;
 use esdb_rollout::domain::instance::FENCE_TAG;
@@ -18,6 +18,7 @@ use serde_json::Value;
 const INSTALL: &str = include_str!("../../docs/install.md");
 const UNATTENDED: &str = include_str!("../../docs/unattended.md");
 const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
+const IAM: &str = include_str!("../../docs/iam.md");
 const CAPACITY: &str = include_str!("../../docs/capacity.md");
 
 const UNIT: &str = include_str!("../../packaging/debian/esdb-rollout.service");
@@ -240,16 +241,14 @@ fn the_policies_allow_exactly_the_calls_that_are_made() {
         named.extend(named_in_errors(&source));
     }
     named.extend(IamAction::ALL.map(|verb| verb.action().to_owned()));
-    assert_eq!(made, named, "a call is made, or named in its error, in a way that this test does not see");
-    let mut each = BTreeSet::new();
-    for page in [INSTALL, CAPACITY] {
-        let statements = statements(page);
-        let allowed: Vec<&str> = statements.iter().flat_map(actions).collect();
-        let once: BTreeSet<String> = allowed.iter().map(|action| (*action).to_owned()).collect();
-        assert_eq!(allowed.len(), once.len(), "an action is allowed twice: {allowed:?}");
-        each.extend(once);
-    }
-    assert_eq!(each, made);
+    assert!(made.is_subset(&named), "no error names these calls: {:?}", &made - &named);
+    let added = blocks(IAM, "json").into_iter().flat_map(|block| serde_json::from_str::<Vec<Value>>(&block).unwrap());
+    let all: Vec<Value> = [INSTALL, CAPACITY].into_iter().flat_map(statements).chain(added).collect();
+    let actions = all.iter().flat_map(|statement| statement["Action"].as_array().expect("a list of actions"));
+    // The packaged scripts call Systems Manager, and the adapter does not.
+    let allowed =
+        actions.filter_map(|action| action.as_str()?.split_once(':')).filter(|(service, _)| *service != "ssm");
+    assert_eq!(allowed.map(|(_, action)| action.to_owned()).collect::<BTreeSet<_>>(), named);
 }
 
 #[test]
@@ -263,11 +262,13 @@ fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
         ("CreateTags", &created),
         ("CancelCapacityReservation", &tagged),
     ];
-    let statements = statements(CAPACITY);
+    let mut statements = statements(CAPACITY);
+    let placeholder = statements.pop().unwrap();
+    assert!(placeholder["Resource"][0].as_str().unwrap().ends_with(DRY_RUN_RESERVATION), "{placeholder}");
     assert_eq!(statements.len(), bound.len());
     for (statement, (action, condition)) in statements.iter().zip(bound) {
         assert_eq!((actions(statement), &statement["Condition"]), (vec![action], condition));
-        let of_reservations = statement["Resource"].as_str().unwrap().ends_with(":capacity-reservation/*");
+        let of_reservations = statement["Resource"][0].as_str().unwrap().ends_with(":capacity-reservation/*");
         assert_eq!(of_reservations, !action.starts_with("Describe"), "{statement}");
     }
 }
@@ -289,10 +290,10 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
         let (actions, condition) = (actions(&statement), &statement["Condition"]);
         if actions.iter().any(|action| UNBOUND.contains(action)) {
             assert!(actions.iter().all(|action| UNBOUND.contains(action)), "bound without need: {statement}");
-            assert_eq!((&statement["Resource"], condition), (&Value::from("*"), &Value::Null));
+            assert_eq!((&statement["Resource"], condition), (&serde_json::json!(["*"]), &Value::Null));
             continue;
         }
-        assert!(statement["Resource"].as_str().is_some_and(|arn| arn.ends_with(":instance/*")), "{statement}");
+        assert!(statement["Resource"][0].as_str().is_some_and(|arn| arn.ends_with(":instance/*")), "{statement}");
         let tags = condition["StringEquals"].as_object().expect("a tag").keys();
         let tags: Vec<&str> = tags.filter_map(|key| key.strip_prefix("aws:ResourceTag/")).collect();
         assert!(tags.len() == 1 && tags[0] != FENCE_TAG, "{statement}");

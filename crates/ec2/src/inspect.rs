@@ -7,11 +7,12 @@ use std::error::Error;
 use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_ec2::types::{AttributeValue, InstanceAttributeName};
 
-use super::fleet::{Ec2Fleet, failed, fence_tag, filter, text};
+use super::fleet::{Ec2Fleet, failed, fence_tag, filter, ours, text};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{
     Attributes, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
 };
+use crate::ports::FleetError;
 
 /// A tag value that no update writes, so that a dry run executed by mistake cannot delete a real tag.
 const NO_UPDATE: &str = "dry-run";
@@ -43,6 +44,17 @@ impl Ec2Fleet {
             volumes: Some(self.volumes(&ids).await),
             rights,
         }
+    }
+
+    /// The ID of the account that owns an instance.
+    ///
+    /// # Errors
+    /// Fails if EC2 does not describe the instance.
+    pub async fn account_of(&self, id: &InstanceId) -> Result<String, FleetError> {
+        let found = self.client().describe_instances().instance_ids(id.as_str()).send().await;
+        let found = found.map_err(|e| failed("DescribeInstances", e))?;
+        let owner = found.reservations().iter().find_map(|launch| text(&launch.owner_id));
+        owner.ok_or_else(|| ours("DescribeInstances", "Unreadable", format!("EC2 did not return the owner of {id}")))
     }
 
     async fn attributes(&self, id: &InstanceId) -> Attributes {

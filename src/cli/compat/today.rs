@@ -146,7 +146,11 @@ impl Today {
             #[cfg(feature = "store")]
             CliCommand::Probe(args) => Verb::Probe(args),
             #[cfg(all(feature = "esdb", feature = "ec2"))]
-            CliCommand::Setup(_) | CliCommand::Apply(_) | CliCommand::Doctor(_) | CliCommand::Completions(_) => {
+            CliCommand::Setup(_)
+            | CliCommand::Apply(_)
+            | CliCommand::Doctor(_)
+            | CliCommand::Policy(_)
+            | CliCommand::Completions(_) => {
                 let message = "this subcommand is available only through `cli::wire::program`";
                 return Err(Self::command().error(clap::error::ErrorKind::InvalidSubcommand, message));
             }
