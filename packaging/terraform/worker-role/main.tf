@@ -1,0 +1,177 @@
+# An IAM role and an instance profile for an esdb-rollout worker. The policy equals the output of `esdb-rollout policy
+# --tag KEY=VALUE`, and tests/terraform/run.py compares the two.
+
+terraform {
+  required_version = ">= 1.5"
+
+  required_providers {
+    aws = {
+      source  = "hashicorp/aws"
+      version = ">= 6.0"
+    }
+  }
+}
+
+data "aws_caller_identity" "current" {}
+data "aws_partition" "current" {}
+data "aws_region" "current" {}
+
+locals {
+  partition = data.aws_partition.current.partition
+  region    = data.aws_region.current.region
+  scope     = "${local.region}:${data.aws_caller_identity.current.account_id}"
+
+  instances    = ["arn:${local.partition}:ec2:${local.scope}:instance/*"]
+  reservations = ["arn:${local.partition}:ec2:${local.scope}:capacity-reservation/*"]
+  groups       = ["arn:${local.partition}:autoscaling:${local.scope}:autoScalingGroup:*:autoScalingGroupName/*"]
+  in_cluster   = { StringEquals = { "aws:ResourceTag/${var.tag_key}" = var.tag_value } }
+
+  always = [
+    {
+      Sid = "Describe"
+      Action = [
+        "ec2:DescribeInstances", "ec2:DescribeInstanceTypes", "ec2:DescribeInstanceTypeOfferings",
+        "ec2:DescribeInstanceStatus", "ec2:DescribeVolumes",
+      ]
+      Resource = ["*"]
+    },
+    {
+      Sid       = "DescribeAttributes"
+      Action    = ["ec2:DescribeInstanceAttribute"]
+      Resource  = local.instances
+      Condition = local.in_cluster
+    },
+    {
+      Sid       = "StopAndStart"
+      Action    = ["ec2:StopInstances", "ec2:StartInstances"]
+      Resource  = local.instances
+      Condition = local.in_cluster
+    },
+    {
+      Sid       = "Reboot"
+      Action    = ["ec2:RebootInstances"]
+      Resource  = local.instances
+      Condition = local.in_cluster
+    },
+    {
+      Sid       = "ModifyInstanceTypeOnly"
+      Action    = ["ec2:ModifyInstanceAttribute"]
+      Resource  = local.instances
+      Condition = merge(local.in_cluster, { StringLike = { "ec2:Attribute/InstanceType" = "*" } })
+    },
+    {
+      Sid      = "TagCurrentInstance"
+      Action   = ["ec2:CreateTags", "ec2:DeleteTags"]
+      Resource = local.instances
+      Condition = merge(local.in_cluster, {
+        "ForAllValues:StringEquals" = { "aws:TagKeys" = "esdb-rollout:update" }
+        Null                        = { "aws:TagKeys" = "false" }
+      })
+    },
+  ]
+
+  volume_keys = [
+    {
+      Sid      = "UseVolumeKeys"
+      Action   = ["kms:Decrypt", "kms:DescribeKey", "kms:GenerateDataKeyWithoutPlaintext", "kms:ReEncrypt*"]
+      Resource = sort(var.kms_key_arns)
+    },
+    {
+      Sid       = "GrantVolumeKeys"
+      Action    = ["kms:CreateGrant"]
+      Resource  = sort(var.kms_key_arns)
+      Condition = { Bool = { "kms:GrantIsForAWSResource" = "true" } }
+    },
+  ]
+
+  hold_capacity = [
+    { Sid = "DescribeReservations", Action = ["ec2:DescribeCapacityReservations"], Resource = ["*"] },
+    { Sid = "Reserve", Action = ["ec2:CreateCapacityReservation"], Resource = local.reservations },
+    {
+      Sid       = "TagOwnReservations"
+      Action    = ["ec2:CreateTags"]
+      Resource  = local.reservations
+      Condition = { StringEquals = { "ec2:CreateAction" = "CreateCapacityReservation" } }
+    },
+    {
+      Sid       = "CancelOwnReservations"
+      Action    = ["ec2:CancelCapacityReservation"]
+      Resource  = local.reservations
+      Condition = { Null = { "aws:ResourceTag/esdb-rollout:update" = "false" } }
+    },
+    {
+      Sid      = "TestCancellation"
+      Action   = ["ec2:CancelCapacityReservation"]
+      Resource = ["arn:${local.partition}:ec2:${local.scope}:capacity-reservation/cr-00000000000000000"]
+    },
+  ]
+
+  read_groups = [{
+    Sid = "DescribeGroups"
+    Action = [
+      "autoscaling:DescribeAutoScalingGroups", "autoscaling:DescribeInstanceRefreshes",
+      "autoscaling:DescribeScheduledActions", "autoscaling:DescribeLaunchConfigurations",
+      "ec2:DescribeLaunchTemplateVersions",
+      "elasticloadbalancing:DescribeTargetHealth", "elasticloadbalancing:DescribeInstanceHealth",
+    ]
+    Resource = ["*"]
+  }]
+
+  suspend_groups = [{
+    Sid       = "SuspendProcesses"
+    Action    = ["autoscaling:SuspendProcesses", "autoscaling:ResumeProcesses"]
+    Resource  = local.groups
+    Condition = local.in_cluster
+  }]
+
+  ssm = [
+    { Sid = "SendToInstances", Action = ["ssm:SendCommand"], Resource = local.instances, Condition = local.in_cluster },
+    {
+      Sid    = "SendDocuments"
+      Action = ["ssm:SendCommand"]
+      Resource = [
+        "arn:${local.partition}:ssm:${local.region}::document/AWS-RunPatchBaseline",
+        "arn:${local.partition}:ssm:${local.region}::document/AWS-RunShellScript",
+      ]
+    },
+    {
+      Sid      = "FollowCommands"
+      Action   = ["ssm:ListCommands", "ssm:ListCommandInvocations", "ssm:CancelCommand"]
+      Resource = ["*"]
+    },
+  ]
+
+  # A conditional expression cannot choose between lists of different shapes, so each list is filtered instead.
+  statements = concat(
+    local.always,
+    [for statement in local.volume_keys : statement if length(var.kms_key_arns) > 0],
+    [for statement in local.hold_capacity : statement if var.hold_capacity],
+    [for statement in local.read_groups : statement if var.auto_scaling_groups != "refuse"],
+    [for statement in local.suspend_groups : statement if var.auto_scaling_groups == "suspend"],
+    [for statement in local.ssm : statement if var.ssm],
+  )
+}
+
+resource "aws_iam_role" "worker" {
+  name = var.name
+
+  assume_role_policy = jsonencode({
+    Version   = "2012-10-17"
+    Statement = [{ Effect = "Allow", Principal = { Service = "ec2.amazonaws.com" }, Action = "sts:AssumeRole" }]
+  })
+}
+
+resource "aws_iam_role_policy" "worker" {
+  name = "esdb-rollout"
+  role = aws_iam_role.worker.id
+
+  policy = jsonencode({
+    Version   = "2012-10-17"
+    Statement = [for statement in local.statements : merge(statement, { Effect = "Allow" })]
+  })
+}
+
+resource "aws_iam_instance_profile" "worker" {
+  name = var.name
+  role = aws_iam_role.worker.name
+}

@@ -1,0 +1,50 @@
+variable "name" {
+  description = "The name of the role and of its instance profile."
+  type        = string
+  default     = "esdb-rollout"
+}
+
+variable "tag_key" {
+  description = "The key of the tag that marks the cluster's instances and its Auto Scaling group."
+  type        = string
+  default     = "Cluster"
+}
+
+variable "tag_value" {
+  description = "The value of that tag. The worker can change only resources that have it."
+  type        = string
+
+  validation {
+    condition     = can(regex("^[^$*?]+$", var.tag_value))
+    error_message = "Expected a tag value without $, * or ?, which have a special meaning in IAM policies."
+  }
+}
+
+variable "kms_key_arns" {
+  description = "The customer managed keys of the instances' volumes. Without them, a stopped instance cannot start."
+  type        = list(string)
+  default     = []
+}
+
+variable "hold_capacity" {
+  description = "Whether to allow capacity reservations, for `start --hold-capacity`."
+  type        = bool
+  default     = false
+}
+
+variable "auto_scaling_groups" {
+  description = "The cluster's `auto_scaling_groups` setting in the worker's configuration."
+  type        = string
+  default     = "refuse"
+
+  validation {
+    condition     = contains(["refuse", "read-only", "suspend"], var.auto_scaling_groups)
+    error_message = "Expected refuse, read-only or suspend."
+  }
+}
+
+variable "ssm" {
+  description = "Whether to allow the packaged maintenance scripts, which run through Systems Manager."
+  type        = bool
+  default     = false
+}
