@@ -4,6 +4,7 @@
 mod apply;
 mod architecture;
 mod docs_install;
+mod drift;
 mod ec2_reactions;
 mod freeze;
 mod fuzzed;

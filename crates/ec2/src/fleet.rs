@@ -356,6 +356,23 @@ impl Fleet for Ec2Fleet {
         Ok(found)
     }
 
+    async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
+        let mut tokens = BTreeMap::new();
+        // Without ids, EC2 would describe every instance.
+        if ids.is_empty() {
+            return Ok(tokens);
+        }
+        let request =
+            self.client().describe_instances().set_instance_ids(Some(ids.iter().map(|id| id.0.clone()).collect()));
+        let mut reservations = request.into_paginator().items().send();
+        while let Some(reservation) = reservations.next().await {
+            for instance in reservation.map_err(|e| failed("DescribeInstances", e))?.instances() {
+                tokens.extend(text(&instance.instance_id).map(InstanceId).zip(text(&instance.client_token)));
+            }
+        }
+        Ok(tokens)
+    }
+
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
         let wanted = aws_sdk_ec2::types::InstanceType::from(instance_type.as_str());
         let described = match self.client().describe_instance_types().instance_types(wanted).send().await {

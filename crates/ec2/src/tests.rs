@@ -82,6 +82,7 @@ fn instance(id: &str, state: &str) -> String {
          <privateDnsName>ip-10-0-0-1.internal</privateDnsName><privateIpAddress>10.0.0.1</privateIpAddress>\
          <instanceType>m6i.large</instanceType><placement><availabilityZone>eu-west-1a</availabilityZone></placement>\
          <stateReason><code>Server.InsufficientInstanceCapacity</code><message>m</message></stateReason>\
+         <clientToken>terraform-1</clientToken>\
          <architecture>x86_64</architecture><rootDeviceType>ebs</rootDeviceType><instanceLifecycle>spot</instanceLifecycle>\
          <tagSet><item><key>Name</key><value>esdb-1</value></item>\
          <item><key>aws:autoscaling:groupName</key><value>asg</value></item></tagSet>\
@@ -134,6 +135,8 @@ async fn describe_maps_every_field() {
     assert_eq!(calls.lock().unwrap().len(), 1, "one call for all ids");
     assert_eq!(fleet.describe(&[]).await.unwrap(), []);
     assert_eq!(calls.lock().unwrap().len(), 1, "no ids must not mean all instances");
+    assert_eq!(fleet.client_tokens(&[]).await.unwrap().len(), 0);
+    assert_eq!(fleet.client_tokens(&[id("i-1")]).await.unwrap()[&id("i-1")], "terraform-1");
 }
 
 /// An instance with a secondary private address on its first interface, and an Elastic IP on its second.

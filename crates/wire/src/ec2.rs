@@ -167,7 +167,8 @@ fn describe_instances(world: &mut World, parameters: &Parameters, region: Option
     for i in page {
         let reservation =
             text("reservationId", &i.id.0.replacen("i-", "r-", 1)) + &text("ownerId", OWNER) + "<groupSet/>";
-        set += &element("item", &(reservation + &element("instancesSet", &element("item", &instance(i)))));
+        let token = world.client_token(&i.id).map(|token| text("clientToken", token)).unwrap_or_default();
+        set += &element("item", &(reservation + &element("instancesSet", &element("item", &(instance(i) + &token)))));
     }
     Ok(element("reservationSet", &set) + &next)
 }

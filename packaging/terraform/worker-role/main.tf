@@ -136,7 +136,7 @@ locals {
     },
     {
       Sid      = "FollowCommands"
-      Action   = ["ssm:ListCommands", "ssm:ListCommandInvocations", "ssm:CancelCommand"]
+      Action   = ["ssm:ListCommands", "ssm:ListCommandInvocations", "ssm:CancelCommand", "ssm:DescribeInstanceInformation"]
       Resource = ["*"]
     },
   ]

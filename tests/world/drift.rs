@@ -1,0 +1,155 @@
+//! Tests that an update reports drift with the types that the simulated instances really have, wherever it shows its
+//! result.
+#![cfg(feature = "esdb")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::config::notify::Occasion;
+use esdb_rollout::domain::ids::Revision;
+use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
+use esdb_rollout::report::html_of;
+use esdb_rollout::sim::model::Fault;
+use esdb_rollout::update::event::{CancelRequested, CheckOutcome, Event, RollbackRequested, UpdateRequested};
+use esdb_rollout::views::timeline::Line;
+use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::worker::{preview, read_all};
+use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use serde_json::json;
+use tokio::sync::{mpsc, watch};
+
+const LIMIT: Duration = Duration::from_secs(2 * 3600);
+const OLD: &str = "m6i.large";
+const TARGET: &str = "m6i.xlarge";
+const FALLBACK: &str = "m5.xlarge";
+
+/// A cluster whose instances have Terraform's client token and no tag.
+fn launched_by_terraform(faults: Vec<Fault>) -> Rig {
+    let mut config = quick_world(61);
+    config.offered_types.push((FALLBACK.into(), "x86_64".into()));
+    config.faults = faults;
+    let rig = Rig::new(config);
+    rig.world.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-2026010100000001")));
+    rig
+}
+
+async fn status(rig: &Rig) -> (Account, History) {
+    let events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
+    let history: History = events.iter().map(|event| Entry::decode(event, rig.clock.now())).collect();
+    (Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()), history)
+}
+
+struct Forwards(mpsc::UnboundedSender<Message>);
+
+#[async_trait]
+impl Receiver for Forwards {
+    async fn take(&self, message: &Message) -> Result<String, NotTaken> {
+        self.0.send(message.clone()).map(|()| "ok".into()).map_err(|error| NotTaken::Never(error.to_string()))
+    }
+}
+
+/// Runs a resize, and appends `command` after the first node. Checks every output against the simulated instances, and
+/// returns their sorted types.
+async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> Vec<String> {
+    let (sender, mut messages) = mpsc::unbounded_channel();
+    let (receiver, on) = (Arc::new(Forwards(sender)), [Occasion::Ended].into());
+    let notifier = Notifier {
+        writer: rig.worker(0).writer,
+        clusters: vec!["prod".into()],
+        log: rig.log.clone(),
+        clock: rig.clock.clone(),
+        addressees: vec![Addressee { name: "test".into(), clusters: [].into(), on, receiver }],
+        heartbeat: None,
+    };
+    let (_end, ending) = watch::channel(false);
+    tokio::spawn(notifier.run(ending));
+    let _worker = rig.spawn(0);
+    rig.append(request.into(), 1).await;
+    rig.until("NodeUpdated", 1).await;
+    let running = status(rig).await.0.to_string();
+    assert!(running.contains("Terraform manages these instances. Do not apply it until"), "{running}");
+    if let Some(command) = command {
+        rig.append(command, 2).await;
+    }
+    let (recorded, _) = rig.ended(LIMIT).await;
+    let message = tokio::time::timeout(LIMIT, messages.recv()).await.unwrap().unwrap();
+
+    let (account, history) = status(rig).await;
+    let (text, json) = (account.to_string(), json!(account));
+    let report = html_of(&account, &recorded, rig.clock.wall(), None);
+    let instances: Vec<(String, String)> = rig
+        .world
+        .with(|w| (0..w.node_count()).map(|n| (w.instance_of(n).to_string(), w.instance_type(n).to_owned())).collect());
+    let last_lines: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("DRIFT: ")).collect();
+    assert_eq!(last_lines.len(), 1 + instances.len(), "{text}");
+    for output in [&last_lines.join("\n"), &report, &message.text] {
+        assert!(output.contains("Terraform manages these instances. Before the next apply"), "{output}");
+        for (n, (id, actual)) in instances.iter().enumerate() {
+            assert!(output.contains(&format!("esdb-{} ({id}): {actual}, ", n + 1)), "{output}\n{}", lines(&recorded));
+        }
+    }
+    let (id, actual) = &instances[3];
+    let replica = json!({ "node": "esdb-4", "tool": "Terraform", "instance": id, "fromType": OLD, "type": actual });
+    assert_eq!((&json["drift"]["nodes"][3], &json!(message)["drift"]), (&replica, &json["drift"]));
+    let mut rows = history.recorded().iter().map(|event| Line::in_history(event, &history));
+    assert!(rows.any(|row| row.type_name == "UpdatePlanned" && row.essence.contains("managed by Terraform")));
+
+    let mut types: Vec<String> = instances.into_iter().map(|(_, actual)| actual).collect();
+    types.sort();
+    types
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fallback_is_reported_with_the_type_that_started() {
+    let code = "InsufficientInstanceCapacity".into();
+    let rig = launched_by_terraform(vec![Fault::StartFails { instance_type: TARGET.into(), code, times: u32::MAX }]);
+    let request = UpdateRequested { fallback_types: Some(vec![FALLBACK.into()]), ..request(TARGET) };
+    assert_eq!(resize(&rig, request, None).await, [FALLBACK; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_update_reports_mixed_types() {
+    let cancel = CancelRequested::default().into();
+    let types = resize(&launched_by_terraform(vec![]), request(TARGET), Some(cancel)).await;
+    assert_eq!([&types[0], &types[3]], [OLD, TARGET]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_reports_the_restored_types() {
+    let rollback = RollbackRequested::default().into();
+    assert_eq!(resize(&launched_by_terraform(vec![]), request(TARGET), Some(rollback)).await, [OLD; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_causes_no_drift() {
+    let rig = launched_by_terraform(vec![]);
+    let restart = serde_json::from_value(json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
+    let (_, state) = rig.run(restart, LIMIT).await;
+    assert!(state.plan.unwrap().checks.iter().all(|check| check.code != "infrastructureAsCode"));
+    assert_eq!(status(&rig).await.0.progress.drift, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
+    for is_tagged in [false, true] {
+        let rig = Rig::new(quick_world(62));
+        if is_tagged {
+            rig.world.with(|w| w.facts_mut().instances[3].details.tags.insert("ManagedBy".into(), "pulumi".into()));
+        }
+        let cluster = rig.worker(0).clusters.values().next().unwrap().clone();
+        let plan = async |token: &str| {
+            rig.world.with(|w| [0, 3].map(|n| w.set_client_token(n, token)));
+            let plan = preview(&cluster, &*rig.log, &rig.clock, &request(TARGET), &[]).await.assessment.plan.unwrap();
+            (plan.digest, plan.checks.into_iter().find(|check| check.code == "infrastructureAsCode").unwrap())
+        };
+        let (before, check) = plan("3f1c-by-hand").await;
+        assert_eq!(check.outcome == Some(CheckOutcome::Failed), is_tagged, "{check:?}");
+        let (after, check) = plan("terraform-1").await;
+        let found = if is_tagged { "esdb-4 managed by Pulumi; esdb-1" } else { "esdb-1, esdb-4" };
+        assert_eq!(check.found, format!("{found} managed by Terraform"));
+        assert!(check.remedy.unwrap().contains("Planned: esdb-1 = m6i.xlarge, esdb-4 = m6i.xlarge."));
+        assert_eq!(before, after);
+    }
+}
