@@ -135,7 +135,8 @@ async fn let_read_all(user: &str, dry_run: bool, log: &dyn EventLog) -> Result<(
     let known = log.has_user(user).await;
     if known == Some(false) {
         return Err(Failure::refused(format!(
-            "--worker-user: the event store has no user {user}; correct the name, or create the user first (docs/install.md)"
+            "--worker-user: the event store has no user {user}; correct the name, or create the user first \
+             (docs/install.md)"
         )));
     }
     if dry_run {

@@ -56,7 +56,7 @@ impl Members {
 
 /// What a client's user may do on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum NodeAccess {
     /// The user can manage the node.
     Operator,
     /// The node requires a user in `$ops` or `$admins`, and the client has another user or none.
@@ -68,16 +68,16 @@ pub(super) enum Access {
 }
 
 /// Tests the client's user with requests that need the same permission as resigning a leader, but change nothing.
-pub(super) async fn access(admin: &HttpAdmin, node: &Address) -> Result<Access, NodeError> {
+pub(super) async fn access(admin: &HttpAdmin, node: &Address) -> Result<NodeAccess, NodeError> {
     let response = match admin.cluster_size(node).await {
         Ok(None) => admin.scavenge(node).await.map(drop),
         response => response.map(drop),
     };
     match response {
-        Ok(()) => Ok(Access::Operator),
-        Err(NodeError::Status { status: 404, .. }) => Ok(Access::Unknown),
+        Ok(()) => Ok(NodeAccess::Operator),
+        Err(NodeError::Status { status: 404, .. }) => Ok(NodeAccess::Unknown),
         Err(NodeError::Status { status: 401 | 403, .. }) => {
-            Ok(if admin.rejects_credentials(node).await? { Access::WrongPassword } else { Access::Denied })
+            Ok(if admin.rejects_credentials(node).await? { NodeAccess::WrongPassword } else { NodeAccess::Denied })
         }
         Err(error) => Err(error),
     }

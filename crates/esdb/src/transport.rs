@@ -88,6 +88,8 @@ impl TransportProbe {
         let certificate = response.extensions().get::<TlsInfo>().and_then(TlsInfo::peer_certificate);
         let no_certificate = || NodeError::Tls { node: node.clone(), found: "the node sent no certificate".to_owned() };
         let certificate = Some(certificate.ok_or_else(no_certificate)?.to_vec());
+        // Close the first connection before opening the second.
+        drop(response);
         let Err(error) = get(&self.verifying, "https").await else {
             return Ok(Transport { certificate, rejection: None });
         };
@@ -103,7 +105,7 @@ impl TransportProbe {
 
 fn rejection(error: &CertificateError) -> CertificateRejection {
     match error {
-        // The signature is bad if the trusted CA only has the same name as the issuer, which is common for generated CAs.
+        // A different CA with the issuer's name causes a bad signature. Generated CAs often share a name.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => CertificateRejection::UnknownIssuer,
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             CertificateRejection::WrongName

@@ -10,7 +10,7 @@ use super::ec2;
 use super::file::without_remedy;
 use super::findings::{Findings, list};
 use super::machine::{Reported, load_credentials};
-use crate::cli::membership::{Access, Members, access};
+use crate::cli::membership::{Members, NodeAccess, access};
 use crate::config::{Cluster, Config};
 use crate::domain::ids::{Address, ClusterName};
 use crate::esdb::{AdminConfig, HttpAdmin};
@@ -71,18 +71,18 @@ async fn check_user(
     findings: &mut Findings,
 ) -> Result<(), Reported> {
     let responses = join_all(nodes.iter().map(|node| access(admin, node))).await;
-    let any = |access: Access| responses.contains(&Ok(access));
+    let any = |access: NodeAccess| responses.contains(&Ok(access));
     let who = user.map_or("an anonymous user".to_owned(), |user| format!("user `{user}`"));
-    if any(Access::WrongPassword) {
+    if any(NodeAccess::WrongPassword) {
         findings.fail("user", format!("the name or password of {who} is wrong"), "correct the `credentials_file`");
         return Err(Reported);
     }
-    if any(Access::Denied) {
+    if any(NodeAccess::Denied) {
         let fix = "set `credentials_file` to a user in $ops or $admins";
         findings.fail("user", format!("{who} cannot manage nodes"), fix);
         return Err(Reported);
     }
-    if any(Access::Operator) {
+    if any(NodeAccess::Operator) {
         findings.ok("user", format!("{who} can manage nodes"));
     } else {
         let error = responses.iter().find_map(|response| response.as_ref().err());

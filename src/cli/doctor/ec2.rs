@@ -113,7 +113,7 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
 
 #[cfg(test)]
 mod tests {
-    use super::super::findings::Status;
+    use super::super::findings::FindingStatus;
     use super::*;
 
     #[test]
@@ -128,7 +128,11 @@ mod tests {
             let rights = BTreeMap::from([(action, Right::Denied("no".into()))]);
             let mut findings = Findings::of("clusters.prod");
             report_inspection(&Inspection { rights, ..Inspection::default() }, fence, &mut findings);
-            assert_eq!((findings.count(Status::Failed), findings.count(Status::Warning)), expected, "{action}");
+            assert_eq!(
+                (findings.count(FindingStatus::Failed), findings.count(FindingStatus::Warning)),
+                expected,
+                "{action}"
+            );
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::views::columns;
 /// The outcome of a check. A check that cannot reach a conclusion is never `Ok`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Status {
+pub(super) enum FindingStatus {
     Ok,
     /// Updates can run, but something needs attention or could not be checked.
     Warning,
@@ -17,8 +17,8 @@ pub(super) enum Status {
 }
 
 #[derive(Debug, Serialize)]
-struct Finding {
-    status: Status,
+struct DoctorFinding {
+    status: FindingStatus,
     subject: String,
     check: &'static str,
     detail: String,
@@ -30,7 +30,7 @@ struct Finding {
 #[derive(Debug)]
 pub(super) struct Findings {
     subject: String,
-    all: Vec<Finding>,
+    all: Vec<DoctorFinding>,
 }
 
 impl Findings {
@@ -40,19 +40,19 @@ impl Findings {
     }
 
     pub fn ok(&mut self, check: &'static str, detail: impl Display) {
-        self.push(Status::Ok, check, detail, None);
+        self.push(FindingStatus::Ok, check, detail, None);
     }
 
     pub fn warn(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
-        self.push(Status::Warning, check, detail, Some(fix.to_string()));
+        self.push(FindingStatus::Warning, check, detail, Some(fix.to_string()));
     }
 
     pub fn fail(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
-        self.push(Status::Failed, check, detail, Some(fix.to_string()));
+        self.push(FindingStatus::Failed, check, detail, Some(fix.to_string()));
     }
 
-    fn push(&mut self, status: Status, check: &'static str, detail: impl Display, fix: Option<String>) {
-        self.all.push(Finding { status, subject: self.subject.clone(), check, detail: detail.to_string(), fix });
+    fn push(&mut self, status: FindingStatus, check: &'static str, detail: impl Display, fix: Option<String>) {
+        self.all.push(DoctorFinding { status, subject: self.subject.clone(), check, detail: detail.to_string(), fix });
     }
 
     /// Appends another list, whose results keep their subject.
@@ -60,16 +60,16 @@ impl Findings {
         self.all.extend(other.all);
     }
 
-    pub fn count(&self, status: Status) -> usize {
+    pub fn count(&self, status: FindingStatus) -> usize {
         self.all.iter().filter(|finding| finding.status == status).count()
     }
 
     pub fn table(&self) -> String {
-        let row = |Finding { status, subject, check, detail, fix }: &Finding| {
+        let row = |DoctorFinding { status, subject, check, detail, fix }: &DoctorFinding| {
             let status = match status {
-                Status::Ok => "ok",
-                Status::Warning => "WARNING",
-                Status::Failed => "FAILED",
+                FindingStatus::Ok => "ok",
+                FindingStatus::Warning => "WARNING",
+                FindingStatus::Failed => "FAILED",
             };
             let fix = fix.as_ref().map(|fix| format!(". Fix: {fix}")).unwrap_or_default();
             vec![status.to_owned(), subject.clone(), (*check).to_owned(), format!("{detail}{fix}")]

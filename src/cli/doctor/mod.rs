@@ -12,7 +12,7 @@ mod store;
 use clap::Args;
 use futures::{StreamExt, stream};
 
-use self::findings::{Findings, Status};
+use self::findings::{FindingStatus, Findings};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::{Global, Output, note, print};
 use crate::config::Settings;
@@ -61,7 +61,7 @@ pub(super) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
         Output::Json => findings.json_lines().map_err(Failure::other)?,
     };
     ignore_broken_pipe(print(&text))?;
-    let (failed, warnings) = (findings.count(Status::Failed), findings.count(Status::Warning));
+    let (failed, warnings) = (findings.count(FindingStatus::Failed), findings.count(FindingStatus::Warning));
     note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
     Ok(match settings {
         None => Exit::Usage,

@@ -14,7 +14,7 @@ use clap::{Args, ValueHint};
 use self::files::Destination;
 use self::instances::Instances;
 use self::nodes::Nodes;
-use self::target::Target;
+use self::target::GivenCluster;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::{Global, note, print};
 use crate::config::DEFAULT_FILE;
@@ -80,7 +80,7 @@ fn cluster_name(text: &str) -> Result<ClusterName, String> {
 /// Discovers the cluster and writes its configuration.
 pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
     let destination = Destination::new(global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into()))?;
-    let nodes = nodes::discover(Target::of(args)?).await?;
+    let nodes = nodes::discover(GivenCluster::of(args)?).await?;
     let instances = instances::discover(args, &nodes).await?;
     let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
     let written = destination.write(&name, &nodes, &instances)?;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use futures::future::{join_all, select_ok};
 
 use super::prompt;
-use super::target::Target;
+use super::target::GivenCluster;
 use crate::cli::certificate::explain_rejection;
 use crate::cli::failure::Failure;
-use crate::cli::membership::{Access, CHECK_ROUTE, Members, access};
+use crate::cli::membership::{CHECK_ROUTE, Members, NodeAccess, access};
 use crate::cli::wire::credentials;
 use crate::config::LoginSource;
 use crate::domain::ids::Address;
@@ -29,7 +29,7 @@ pub(super) struct Nodes {
 }
 
 /// Connects to the first host that responds, and reads the members from its gossip.
-pub(super) async fn discover(target: Target) -> Result<Nodes, Failure> {
+pub(super) async fn discover(target: GivenCluster) -> Result<Nodes, Failure> {
     let (seed, transport, probe, ca_file) = connect(&target).await?;
     let tls = transport.certificate.is_some();
     let mut warnings = Vec::new();
@@ -46,7 +46,7 @@ pub(super) async fn discover(target: Target) -> Result<Nodes, Failure> {
 
 /// Finds a host that responds, and asks for a CA until the host's certificate is trusted. Returns the host, its
 /// transport, and the probe and CA file that accept it.
-async fn connect(target: &Target) -> Result<(Address, Transport, TransportProbe, Option<PathBuf>), Failure> {
+async fn connect(target: &GivenCluster) -> Result<(Address, Transport, TransportProbe, Option<PathBuf>), Failure> {
     let ask_for_ca = |problem: &str| prompt::ask_path(problem, "CA certificate file", SET_CA).map(Some);
     let mut ca_file = target.ca_file.clone();
     loop {
@@ -102,7 +102,7 @@ async fn log_in(
         let user = credentials.as_ref().map(|credentials| credentials.user.clone());
         let admin = HttpAdmin::new(AdminConfig { credentials, ..anonymous.clone() }).map_err(Failure::usage)?;
         let problem = match (access(&admin, seed).await.map_err(not_a_node)?, user) {
-            (Access::Operator | Access::Unknown, _) => return Ok((admin, login)),
+            (NodeAccess::Operator | NodeAccess::Unknown, _) => return Ok((admin, login)),
             _ if !anonymous.tls => {
                 return Err(Failure::usage(format!(
                     "{seed} requires a user but does not use TLS, and setup never sends a password unencrypted; \
@@ -110,8 +110,8 @@ async fn log_in(
                 )));
             }
             (_, None) => format!("{seed} requires a user"),
-            (Access::WrongPassword, Some(user)) => format!("{seed} rejected the user name or password of `{user}`"),
-            (Access::Denied, Some(user)) => format!("user `{user}` is not in $ops or $admins"),
+            (NodeAccess::WrongPassword, Some(user)) => format!("{seed} rejected the user name or password of `{user}`"),
+            (NodeAccess::Denied, Some(user)) => format!("user `{user}` is not in $ops or $admins"),
         };
         login = Some(LoginSource::Given(prompt::ask_login(&problem, SET_USER)?));
     }

@@ -10,7 +10,7 @@ use crate::esdb::ConnectionString;
 
 /// The cluster as the user specified it.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct GivenCluster {
     pub hosts: Vec<Address>,
     /// The TLS setting that a URL or connection string states. A bare address states none.
     pub tls: Option<bool>,
@@ -18,7 +18,7 @@ pub(super) struct Target {
     pub login: Option<LoginSource>,
 }
 
-impl Target {
+impl GivenCluster {
     /// Parses `ADDRESS`. The options override the CA and the credentials in a connection string.
     pub fn of(args: &SetupArgs) -> Result<Self, Failure> {
         let mut target = Self::parse(text::unquoted(&args.address))?;
@@ -84,7 +84,7 @@ mod tests {
             ("esdb+discover://a", "a:2113", Some(true)),
             ("kurrentdb://a:1,b?tls=false&nodePreference=random", "a:1 b:2113", Some(false)),
         ] {
-            let target = Target::parse(text).unwrap();
+            let target = GivenCluster::parse(text).unwrap();
             let found: Vec<String> = target.hosts.iter().map(ToString::to_string).collect();
             assert_eq!((found.join(" ").as_str(), target.tls), (hosts, tls), "{text}");
         }
@@ -99,7 +99,7 @@ mod tests {
             "DefaultUserCredentials=admin:secret;ConnectTo=tcp://a:1113",
             ",",
         ] {
-            let error = Target::parse(text).unwrap_err().to_string();
+            let error = GivenCluster::parse(text).unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
     }
