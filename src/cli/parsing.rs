@@ -69,7 +69,7 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     (&["run", "exec", "patch"], "`start --run NAME` runs a command from the worker's configuration for each node"),
     (&["undo", "revert", "restore", "back"], "`rollback` restores the previous instance type of updated nodes"),
     (
-        &["resize", "scale", "update", "upgrade", "change", "begin", "create", "apply", "deploy"],
+        &["resize", "scale", "update", "upgrade", "change", "begin", "create", "deploy"],
         "`start --target-type TYPE` starts a resize",
     ),
     (
