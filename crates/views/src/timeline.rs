@@ -33,7 +33,8 @@ pub struct Line {
 }
 
 impl Line {
-    /// The row for an event as the released `decode` returns it, without the operation and the added fields.
+    /// The row for an event from the released `codec::decode`. It omits what [`Recorded`] cannot hold: the full
+    /// operation ([`Spec`]) and any added fields ([`Extension`]). [`Line::in_history`] includes both.
     pub fn of(recorded: &Recorded) -> Self {
         Self::with(recorded, None, None)
     }
