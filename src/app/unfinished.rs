@@ -11,10 +11,8 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Event, UpdateRequested};
+use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{heir, read_without_leader};
-
-/// The requester that `apply` records in its own pause commands. It resumes only those pauses, never an operator's.
-pub(crate) const PAUSED_BY: &str = "apply";
 
 /// If the update is paused once its pending commands are processed, returns the requester of that pause.
 fn pause_requester(tracked: &Tracked) -> Option<Option<&str>> {
@@ -35,7 +33,7 @@ pub(crate) fn is_paused(tracked: &Tracked) -> bool {
 /// Whether `apply` paused the update and may resume it. It may not after an external change, because resuming would
 /// accept that change on the operator's behalf.
 pub(crate) fn is_paused_by_apply(tracked: &Tracked) -> bool {
-    pause_requester(tracked) == Some(Some(PAUSED_BY)) && tracked.state().foreign.is_none()
+    pause_requester(tracked) == Some(Some(PAUSED_BY_APPLY)) && tracked.state().foreign.is_none()
 }
 
 /// Reads an update. If the event store has no leader, reads it from the nodes that still respond, because the event

@@ -169,8 +169,10 @@ fn status_remedy(other: UpdateId) -> String {
 }
 
 /// The remedy for an unresponsive worker.
-pub(crate) const RESTART_WORKER_REMEDY: &str =
-    "restart it, or start another worker that is configured for this cluster: esdb-rollout worker";
+pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it or the `apply` command that ran it, or start another worker that is configured for this cluster: esdb-rollout worker";
+
+/// The requester that `apply` records in its own pause commands. It resumes only those pauses, never an operator's.
+pub const PAUSED_BY_APPLY: &str = "apply";
 
 /// The code for an update that has no live worker.
 pub const NO_WORKER: &str = "noWorker";
@@ -321,7 +323,9 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
             format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))
         }
     };
-    Some(Why::new("paused", detail).remedy(format!("to continue: esdb-rollout resume {update}")))
+    let is_interrupted_apply = paused.by.as_deref() == Some(PAUSED_BY_APPLY) && state.foreign.is_none();
+    let command = if is_interrupted_apply { "apply --update" } else { "resume" };
+    Some(Why::new("paused", detail).remedy(format!("to continue: esdb-rollout {command} {update}")))
 }
 
 fn awaited(update: UpdateId, state: &State) -> Option<Why> {

@@ -20,8 +20,7 @@ use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{
-    PAUSED_BY, abandoned_request, is_paused, is_paused_by_apply, is_same_request, read_even_without_leader,
-    unfinished_update,
+    abandoned_request, is_paused, is_paused_by_apply, is_same_request, read_even_without_leader, unfinished_update,
 };
 use crate::app::waiting_requests::{holder_is_standing_worker, standing_worker};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
@@ -34,6 +33,7 @@ use crate::exit::Exit;
 use crate::update::event::{ResumeRequested, UpdateRequested};
 use crate::views::plan::PlanView;
 use crate::views::trouble::Heard;
+use crate::views::why::PAUSED_BY_APPLY;
 use crate::views::{plain, quoted};
 use crate::worker::{ClusterHandle, checkpoint, neighbours};
 
@@ -328,7 +328,7 @@ enum Confirmation {
 /// Resumes the update if `apply` paused it.
 async fn lift_own_pause(tracked: &Tracked, foreground: &Foreground) -> Result<(), Failure> {
     if is_paused_by_apply(tracked) {
-        let resume = ResumeRequested { by: Some(PAUSED_BY.into()), why: None };
+        let resume = ResumeRequested { by: Some(PAUSED_BY_APPLY.into()), why: None };
         append_command(foreground.log(), foreground.clock(), tracked.update, &resume.into()).await?;
     }
     Ok(())
@@ -361,7 +361,5 @@ fn interrupted(outcome: &str) -> Exit {
 }
 
 fn how_to_continue(update: UpdateId) -> String {
-    format!(
-        "the update has not ended; to continue it, repeat its apply command or run: esdb-rollout apply --update {update}"
-    )
+    format!("the update has not ended; to continue it, repeat its command or run: esdb-rollout apply --update {update}")
 }

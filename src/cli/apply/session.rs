@@ -13,7 +13,7 @@ use super::{Foreground, lift_own_pause};
 use crate::app::admissions::queue_wait;
 use crate::app::append::append_command;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::{PAUSED_BY, is_paused};
+use crate::app::unfinished::is_paused;
 use crate::app::waiting_requests::holder_is_standing_worker;
 use crate::cli::failure::Failure;
 use crate::cli::follow::{Follow, Follower, POLL_INTERVAL};
@@ -25,6 +25,7 @@ use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::update::event::PauseRequested;
 use crate::views::plain;
+use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{Stop, WorkerError};
 
 /// How long the event store may be unavailable while a node is down. The event store may need that node for its
@@ -327,7 +328,7 @@ impl<'a> Session<'a> {
         if !self.must_pause() || self.outage().is_some() {
             return;
         }
-        let pause = PauseRequested { by: Some(PAUSED_BY.into()), why: Some(why) };
+        let pause = PauseRequested { by: Some(PAUSED_BY_APPLY.into()), why: Some(why) };
         if let Err(error) = append_command(log, clock, tracked.update, &pause.into()).await {
             tracing::debug!(%error, "cannot pause the update");
             // Without the pause, the worker would continue with the next node. As the lease holder, it still brings its

@@ -1,0 +1,244 @@
+//! The README's three commands in an empty directory, and `apply` under real signals. `tests/world/apply.rs` covers
+//! the interruptions that take minutes, in virtual time.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use esdb_rollout::esdb::{Credentials, EventStoreLog, StoreConfig};
+use esdb_rollout::ports::EventLog;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::processes::stage::{Process, net};
+
+const README: &str = include_str!("../../README.md");
+const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
+
+/// A simulated cluster of three voters, and a user's empty directory and AWS environment.
+struct Laptop {
+    net: String,
+    home: TempDir,
+    /// The simulator's files, and the output of background commands.
+    scratch: TempDir,
+    _sim: Process,
+}
+
+impl Laptop {
+    fn new(is_secure: bool) -> Self {
+        let (net, home, scratch) = (net(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let mut sim = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
+        sim.args(["sim", "--seed", "5", "--speed", "15", "--replicas", "0", "--port", "2179", "--ec2-port", "4579"]);
+        sim.args(["--base-ip", &format!("{net}.1"), "--ec2-ip", &format!("{net}.100")]);
+        sim.args(["--write-config", "sim.toml"]).current_dir(scratch.path());
+        if is_secure {
+            sim.args(["--tls", "--tls-folder", "tls"]);
+        }
+        let sim = Process(sim.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        let laptop = Self { net, home, scratch, _sim: sim };
+        laptop.until("the simulator", || laptop.run(&["list", "--config", &laptop.path("sim.toml")], "").0 == 0);
+        laptop
+    }
+
+    /// Like [`Self::new`], with the simulator's own configuration in the user's directory.
+    fn configured() -> Self {
+        let laptop = Self::new(false);
+        fs::copy(laptop.path("sim.toml"), laptop.home.path().join("esdb-rollout.toml")).unwrap();
+        laptop
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.scratch.path().join(name).display().to_string()
+    }
+
+    fn command(&self, line: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
+        command.args(line).current_dir(self.home.path()).env_clear().stdin(Stdio::null());
+        command.env("HOME", self.scratch.path()).env("AWS_EC2_METADATA_DISABLED", "true");
+        command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
+        command.env("AWS_REGION", "eu-west-1").env("AWS_ENDPOINT_URL", format!("http://{}.100:4579", self.net));
+        command
+    }
+
+    /// Runs a command with this input, and returns its exit code, and its stdout followed by its stderr.
+    fn run(&self, line: &[&str], input: &str) -> (i32, String) {
+        finish(&mut self.command(line), input)
+    }
+
+    /// Starts `apply --yes`, and returns once it has stopped a voter.
+    fn stops_a_voter(&self, output: impl Fn() -> Stdio) -> Process {
+        let process = Process(self.command(&RESIZE).arg("--yes").stdout(output()).stderr(output()).spawn().unwrap());
+        self.until("a stopped voter", || self.count("instanceState", "running") < 3);
+        process
+    }
+
+    fn log(&self) -> Stdio {
+        File::options().create(true).append(true).open(self.path("apply.log")).unwrap().into()
+    }
+
+    /// EC2's description of all instances.
+    fn instances(&self) -> String {
+        let request = reqwest::Client::new().post(format!("http://{}.100:4579", self.net));
+        let request = request.form(&[("Action", "DescribeInstances"), ("Version", "2016-11-15")]);
+        let response = Runtime::new().unwrap().block_on(async { request.send().await?.text().await }).unwrap();
+        response.split_once("<reservationSet>").expect("a description").1.to_owned()
+    }
+
+    /// The number of instances whose `element` contains `text`.
+    fn count(&self, element: &str, text: &str) -> usize {
+        let (instances, start, end) = (self.instances(), format!("<{element}>"), format!("</{element}>"));
+        let contents = instances.split(&start).skip(1).filter_map(|after| after.split(&end).next());
+        contents.filter(|content| content.contains(text)).count()
+    }
+
+    /// Asserts that every instance runs, that `resized` have the new type, and that only those were stopped, once each.
+    fn assert_running(&self, resized: usize) {
+        let (_, history) = self.run(&["history", "--output", "json"], "");
+        let events = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let stops = events.filter(|event| event["type"] == "InstanceStopRequested").count();
+        let found = (self.count("instanceState", "running"), self.count("instanceType", "m6i.xlarge"), stops);
+        assert_eq!(found, (3, resized, resized), "{}", fs::read_to_string(self.path("apply.log")).unwrap_or(history));
+        assert!(!self.instances().contains("esdb-rollout:update"), "no fencing tag is left");
+    }
+
+    /// The stream and revision of every event, including metadata and ACLs, but not the simulator's own load.
+    fn events(&self) -> Vec<String> {
+        let admin = fs::read_to_string(self.path("tls/sim-admin.cred")).ok();
+        let login = admin.as_deref().and_then(|line| line.trim_end().split_once(':'));
+        let config = StoreConfig {
+            connection: format!("esdb+discover://{}.1:2179?tls={}", self.net, admin.is_some()),
+            ca_file: admin.as_ref().map(|_| self.path("tls/sim-ca.pem").into()),
+            credentials: login.map(|(user, password)| Credentials::new(user.to_owned(), password.to_owned())),
+            connection_name: "test".into(),
+        };
+        let read = async { EventStoreLog::new(config).unwrap().read_back(&[""], 100_000, 100_000).await };
+        let (events, count) = Runtime::new().unwrap().block_on(read).unwrap();
+        assert!(count < 100_000, "the whole log is read");
+        events
+            .iter()
+            .filter(|event| !event.stream.as_str().starts_with("load-"))
+            .map(|event| format!("{}@{}", event.stream, event.revision))
+            .collect()
+    }
+
+    fn until(&self, what: &str, holds: impl Fn() -> bool) {
+        for _ in 0..1800 {
+            if holds() {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        panic!("timed out waiting for {what}\n{}", fs::read_to_string(self.path("apply.log")).unwrap_or_default());
+    }
+}
+
+fn finish(command: &mut Command, input: &str) -> (i32, String) {
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    (output.status.code().unwrap_or(-1), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+fn signal(process: &Process, name: &str) {
+    assert!(Command::new("sh").args(["-c", &format!("kill -s {name} {}", process.0.id())]).status().unwrap().success());
+}
+
+/// The README's three commands, for a node at `address`.
+fn readme_commands(address: &str) -> [Vec<&str>; 3] {
+    let lines = README.lines().filter_map(|line| line.strip_prefix("esdb-rollout ")).take(3);
+    let word = |word: &'static str| if word.contains("example.com") { address } else { word };
+    let commands = lines.map(|line| line.split('#').next().unwrap().split_whitespace().map(word).collect());
+    let commands: [Vec<&str>; 3] = commands.collect::<Vec<_>>().try_into().unwrap();
+    assert_eq!(commands.each_ref().map(|command| command[0]), ["setup", "plan", "apply"]);
+    commands
+}
+
+fn follow_the_readme(is_secure: bool) {
+    let laptop = Laptop::new(is_secure);
+    let [ca, admin, worker] = ["tls/sim-ca.pem", "tls/sim-admin.cred", "tls/sim-worker.cred"].map(|f| laptop.path(f));
+    let answers: &[&str] = if is_secure { &["--ca-file", &ca, "--credentials-file", &worker] } else { &[] };
+    let address = format!("{}.1:2179", laptop.net);
+    let [setup, plan, apply] = readme_commands(&address);
+    let before = (laptop.events(), laptop.instances());
+
+    let (code, output) = laptop.run(&[&setup[..], answers].concat(), "");
+    assert_eq!(code, 0, "{output}");
+    let (code, output) = laptop.run(&plan, "");
+    assert!(code == 0 && output.contains("esdb-3") && output.contains(" apply --target-type"), "{output}");
+    assert_eq!((laptop.events(), laptop.instances()), before, "setup and plan write nothing");
+
+    if is_secure {
+        let (code, output) = laptop.run(&apply, "");
+        assert!(code == 1 && output.contains("esdb-rollout init --worker-user"), "{output}");
+        assert_eq!(laptop.events(), before.0, "apply changes no ACL");
+        assert_eq!(laptop.run(&["init", "--worker-user", "worker", "--credentials-file", &admin], "").0, 0);
+    }
+    let (code, output) = laptop.run(&apply, "yes\n");
+    assert!(code == 0 && output.contains("nothing brings a stopped node back"), "{output}");
+    assert!(!output.contains("AWS credentials"), "a long-term key does not expire: {output}");
+    assert_ne!(laptop.events(), before.0);
+    laptop.assert_running(3);
+}
+
+#[test]
+fn the_readme_resizes_a_plain_cluster() {
+    follow_the_readme(false);
+}
+
+#[test]
+fn the_readme_resizes_a_cluster_with_tls_and_users() {
+    follow_the_readme(true);
+}
+
+#[test]
+fn nothing_is_written_without_a_confirmation() {
+    let laptop = Laptop::configured();
+    let before = laptop.events();
+    let (code, output) = laptop.run(&["plan", "--target-type", "m6i.xlarge"], "");
+    assert!(code == 3 && output.contains("OUT OF SERVICE"), "a missing standing worker refuses the plan: {output}");
+    let soon = "1970-01-01T00:01:00Z";
+    let mut expiring = laptop.command(&RESIZE);
+    let (code, output) = finish(expiring.env("AWS_SESSION_TOKEN", "t").env("AWS_CREDENTIAL_EXPIRATION", soon), "no\n");
+    assert!(code == 3 && output.contains("the AWS credentials expire at Thu 1 Jan 1970 00:01"), "{output}");
+    let (code, output) = laptop.run(&RESIZE, "");
+    assert!(code == 2 && output.contains("--yes"), "{output}");
+    assert_eq!(laptop.events(), before);
+}
+
+#[test]
+fn each_signal_brings_the_node_back_and_pauses() {
+    std::thread::scope(|scope| {
+        for name in ["INT", "TERM", "HUP"] {
+            scope.spawn(move || {
+                let laptop = Laptop::configured();
+                let mut apply = laptop.stops_a_voter(|| if name == "HUP" { Stdio::piped() } else { laptop.log() });
+                // A closed terminal also fails every write.
+                drop((apply.0.stdout.take(), apply.0.stderr.take()));
+                signal(&apply, name);
+                assert_eq!(apply.0.wait().unwrap().code(), Some(130), "{name}");
+                laptop.assert_running(1);
+                assert!(laptop.run(&["status"], "").1.contains("paused by apply"), "{name}");
+            });
+        }
+    });
+}
+
+#[test]
+fn closed_output_does_not_disturb_the_update() {
+    let laptop = Laptop::configured();
+    let mut apply = laptop.stops_a_voter(Stdio::piped);
+    drop((apply.0.stdout.take(), apply.0.stderr.take()));
+    assert_eq!(apply.0.wait().unwrap().code(), Some(0));
+    laptop.assert_running(3);
+}
+
+#[test]
+fn after_a_kill_the_node_is_brought_back_before_the_question() {
+    let laptop = Laptop::configured();
+    drop(laptop.stops_a_voter(|| laptop.log()));
+    let (code, output) = laptop.run(&RESIZE, "no\n");
+    assert!(code == 3 && output.contains("Continue this update?"), "{output}");
+    laptop.assert_running(1);
+}
