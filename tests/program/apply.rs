@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use esdb_rollout::esdb::{Credentials, EventStoreLog, StoreConfig};
-use esdb_rollout::ports::EventLog;
+use esdb_rollout::ports::{EventLog, StoredEvent};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -113,14 +113,13 @@ impl Laptop {
             credentials: login.map(|(user, password)| Credentials::new(user.to_owned(), password.to_owned())),
             connection_name: "test".into(),
         };
-        let read = async { EventStoreLog::new(config).unwrap().read_back(&[""], 100_000, 100_000).await };
-        let (events, count) = Runtime::new().unwrap().block_on(read).unwrap();
-        assert!(count < 100_000, "the whole log is read");
-        events
-            .iter()
-            .filter(|event| !event.stream.as_str().starts_with("load-"))
-            .map(|event| format!("{}@{}", event.stream, event.revision))
-            .collect()
+        let runtime = Runtime::new().unwrap();
+        let log = runtime.block_on(async { EventStoreLog::new(config).unwrap() });
+        // On a busy machine, a read can time out and return only the newest events.
+        let reads = (0..20).filter_map(|_| runtime.block_on(log.read_back(&[""], 100_000, 100_000)).ok());
+        let is_complete = |events: &Vec<StoredEvent>| events.iter().any(|e| is_load(e) && e.revision.0 == 0);
+        let events = reads.map(|(events, _)| events).find(is_complete).expect("the whole log is read");
+        events.iter().filter(|event| !is_load(event)).map(|e| format!("{}@{}", e.stream, e.revision)).collect()
     }
 
     fn until(&self, what: &str, holds: impl Fn() -> bool) {
@@ -132,6 +131,10 @@ impl Laptop {
         }
         panic!("timed out waiting for {what}\n{}", fs::read_to_string(self.path("apply.log")).unwrap_or_default());
     }
+}
+
+fn is_load(event: &StoredEvent) -> bool {
+    event.stream.as_str().starts_with("load-")
 }
 
 fn finish(command: &mut Command, input: &str) -> (i32, String) {

@@ -141,6 +141,8 @@ fn documented_defaults_match_the_source() {
     let node = &cluster.nodes[&NodeName::from("NODE")];
     let first_answer = cluster.first_answer_timeout.unwrap_or(FIRST_ANSWER_TIMEOUT);
     let defaults = BTreeMap::from([
+        // The parsed value is private. `tests/program/apply.rs` checks the default by its effect on `plan`.
+        ("standing_worker", true.to_string()),
         ("store.max_concurrent_updates", store.max_concurrent_updates.to_string()),
         ("clusters.NAME.tls", cluster.tls.to_string()),
         ("clusters.NAME.max_replication_delay_seconds", cluster.max_replication_delay.as_secs_f64().to_string()),

@@ -32,8 +32,8 @@ const REQUESTS: [&str; 6] = [
     "src/app/waiting_requests.rs",
 ];
 
-/// camelCase literals that need no entry: a stream name, a field, a preflight check and a stored task result.
-const NOT_CODES: [&str; 4] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted"];
+/// Literals that need no entry: a stream name, a field, a preflight check, a stored task result and a requester.
+const NOT_CODES: [&str; 5] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted", "apply"];
 
 /// Source fragments that precede a code. A single-word code can be recognized only by these.
 const CODE_PREFIXES: [&str; 8] = [

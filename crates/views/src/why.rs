@@ -171,7 +171,7 @@ fn status_remedy(other: UpdateId) -> String {
 /// The remedy for an unresponsive worker.
 pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it or the `apply` command that ran it, or start another worker that is configured for this cluster: esdb-rollout worker";
 
-/// The requester that `apply` records in its own pause commands. It resumes only those pauses, never an operator's.
+/// The requester that `apply` records in its own pause commands. It never resumes an operator's pause.
 pub const PAUSED_BY_APPLY: &str = "apply";
 
 /// The code for an update that has no live worker.

@@ -118,7 +118,7 @@ pub(super) struct Session<'a> {
     worker: RunningWorker,
     started: Moment,
     ending: Option<Ending>,
-    /// Whether a pause by an earlier `apply` has yet to be lifted. This is retried while the event store is unavailable.
+    /// Whether a pause by an earlier `apply` has yet to be lifted. A failed attempt is retried.
     must_resume: bool,
     /// The error of the latest read, if it is permanent or the outage has outlasted an election.
     store_failure: Option<Failure>,
