@@ -19,7 +19,8 @@ use crate::domain::ids::{InstanceId, UpdateId};
 use crate::domain::instance::{FENCE_TAG, is_fence_of};
 use crate::ports::{Done, FleetError};
 
-/// The states of a reservation that is listed: all that an immediate reservation has before it ends.
+/// The reservation states to list. These are all the states that a reservation for immediate use can have before it
+/// ends.
 const LISTED_STATES: [CapacityReservationState; 6] = [
     CapacityReservationState::Active,
     CapacityReservationState::Assessing,
@@ -52,7 +53,8 @@ struct ReservationAttributes {
     tenancy: String,
 }
 
-/// Reads those attributes from an instance. Fails with the reason if the instance would not use an open reservation.
+/// Reads the attributes that a reservation must match from an instance. Fails with the reason if the instance would not
+/// use an open reservation.
 fn attributes(found: &Instance) -> Result<ReservationAttributes, String> {
     let placement = found.placement.as_ref().ok_or("EC2 did not return its placement")?;
     if text(&placement.group_name).is_some() {

@@ -213,7 +213,7 @@ pub(super) fn ours(call: &str, code: &str, message: impl Into<String>) -> FleetE
     }
 }
 
-/// Converts an SDK error, using EC2's error code if there is one and a code for the transport failure otherwise.
+/// Converts an SDK error. The code is EC2's error code if there is one, and otherwise describes the transport failure.
 pub(super) fn failed<E>(call: &str, error: SdkError<E>) -> FleetError
 where
     E: Error + ProvideErrorMetadata + 'static,
@@ -317,7 +317,8 @@ impl Fleet for Ec2Fleet {
             return Ok(Vec::new());
         }
         match self.matching(ids, Vec::new()).await {
-            // One unknown id fails the whole call, whereas in a filter it just matches nothing.
+            // A single unknown id fails the whole call. Retry with the ids in a filter, where an unknown id just
+            // matches nothing.
             Err(e) if e.code == "InvalidInstanceID.NotFound" => {
                 self.matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await
             }

@@ -22,7 +22,8 @@ pub(super) struct ProfileCredentials {
 impl ProfileCredentials {
     pub(super) async fn new(name: &str, config: &ProviderConfig, chain: Option<SharedCredentialsProvider>) -> Self {
         let (files, of) = (Default::default(), Some(name.to_owned().into()));
-        // Unreadable files count as defining the profile, so that the provider reports the real error.
+        // If the files cannot be read, assume that they define the profile, so that the provider reports the real
+        // error.
         let is_defined = profile::load(&Default::default(), &Default::default(), &files, of)
             .await
             .map_or(true, |profiles| profiles.get_profile(name).is_some());
@@ -36,7 +37,8 @@ impl ProfileCredentials {
             return Err(CredentialsError::invalid_configuration(found));
         }
         match (self.own.provide_credentials().await, &self.chain) {
-            // An error without a source means that the profile has no credentials, not that they are invalid.
+            // If the error has no underlying cause (`source`), the profile's credentials are absent rather than
+            // invalid.
             (Err(error @ CredentialsError::CredentialsNotLoaded(_)), Some(chain))
                 if std::error::Error::source(&error).is_none() =>
             {

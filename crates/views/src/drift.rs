@@ -1,7 +1,8 @@
 //! Drift: the instance types that an update leaves behind, and where else they must be set.
 //!
-//! Infrastructure code that still has another type stops the instances at its next apply, all at once. The code itself
-//! is never read, so drift is also reported after a rollback: the code may already have the abandoned target type.
+//! If infrastructure code still specifies another type, applying that code stops all affected instances at once. This
+//! program never reads the code, so it also reports drift after a rollback: the code may already specify the abandoned
+//! target type.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -93,7 +94,8 @@ fn while_running(nodes: &[DriftedNode]) -> Option<String> {
 }
 
 fn after_the_end(nodes: &[DriftedNode]) -> String {
-    // A tool never stops the members of a group. It manages only the group and its launch template.
+    // An infrastructure-as-code tool never stops the members of an Auto Scaling group. It manages only the group and
+    // its launch template.
     let separate = nodes.iter().filter(|node| node.managed.auto_scaling_group.is_none());
     let tool = tools(separate.map(|node| &node.managed)).map(|tool| {
         format!(

@@ -13,7 +13,7 @@ use crate::update::event::UpdatePlanned;
 pub(crate) struct ServerVersions(BTreeMap<NodeName, Option<String>>);
 
 impl ServerVersions {
-    /// The versions in a plan, except for the nodes whose version `changed` returns.
+    /// The versions in a plan. If `changed` returns a version for a node, that version replaces the planned one.
     pub fn of<'a>(plan: Option<&UpdatePlanned>, changed: impl Fn(&NodeName) -> Option<&'a str>) -> Self {
         let members = plan.iter().flat_map(|plan| &plan.members);
         Self(members.map(|m| (m.node.clone(), changed(&m.node).map(str::to_owned).or(m.version.clone()))).collect())

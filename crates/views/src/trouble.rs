@@ -57,8 +57,8 @@ impl Heard {
         Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
     }
 
-    /// Records which nodes respond. If none does, the event store is on another cluster or is unreachable, so no node
-    /// is marked as unresponsive.
+    /// Records which nodes of the event store respond. If none of them is a member of the updated cluster, the store
+    /// runs on another cluster or is unreachable, so no node is marked as unresponsive.
     pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
         let members = || state.plan.iter().flat_map(|plan| &plan.members);
         let responds = |member: &&PlannedMember| answering.contains(&member.address);

@@ -171,7 +171,8 @@ fn status_remedy(other: UpdateId) -> String {
 /// The remedy for an unresponsive worker.
 pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it or the `apply` command that ran it, or start another worker that is configured for this cluster: esdb-rollout worker";
 
-/// The requester that `apply` records in its own pause commands. It never resumes an operator's pause.
+/// The requester that `apply` records in its own pause commands, so that it never resumes a pause that an operator
+/// requested.
 pub const PAUSED_BY_APPLY: &str = "apply";
 
 /// The code for an update that has no live worker.
@@ -189,7 +190,8 @@ fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
 pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now: jiff::Timestamp) -> Option<Why> {
     let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
     let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;
-    // An active update that is neither the named update nor being cancelled causes this request to be rejected.
+    // This request will be rejected if the active update is not the one that it names, unless that active update is
+    // being cancelled.
     let Some((old, old_state)) = active.filter(|(old, old_state)| *old == named || old_state.cancelled.is_some())
     else {
         return Some(no_worker(state, now));
@@ -203,7 +205,8 @@ pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now:
     Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
 
-/// Describes a running hook. Returns `None` if the hook's worker has exited, because a `hookRuns` delay describes that.
+/// Describes a running hook. Returns `None` if the worker that started the hook has exited, because the recorded
+/// `hookRuns` delay already describes that case.
 fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
     let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;

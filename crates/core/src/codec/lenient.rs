@@ -44,7 +44,7 @@ fn read<T>(document: Value, parse: impl Fn(Value) -> Result<T, serde_json::Error
         Err(error) => error.to_string(),
     };
     let alone = |fields: Map<String, Value>| parse(Value::Object(fields)).err().map(|e| e.to_string());
-    // Each field is tested alone, so ignore the error about the other fields being missing.
+    // Each field is parsed alone, which fails because the other fields are missing. Ignore that particular error.
     let missing = alone(Map::new());
     let field_error = |name: &str, value: &Value| {
         alone(Map::from_iter([(name.to_owned(), value.clone())])).filter(|found| Some(found) != missing.as_ref())

@@ -191,8 +191,8 @@ pub fn encode_command(command: &Event, id: Uuid, metadata: Value) -> Result<NewE
 }
 
 /// Encodes the command that cancels update `old` in favour of `new`. It is a command instead of a fact, because another
-/// worker may hold the old update's lease. Its ID depends only on the two updates, so it is stored once regardless of
-/// who sends it and how often.
+/// worker may hold the old update's lease. Its ID depends only on the two updates, so it is stored only once, even if
+/// several workers send it repeatedly.
 pub fn encode_supersession(
     old: UpdateId,
     new: UpdateId,

@@ -257,7 +257,7 @@ fn event_fixtures_match_their_schemas() {
         let of_type = released.iter().chain(&added).filter(|(file, _)| file.split('.').next() == Some(name));
         let examples: Vec<Value> = of_type.map(|(_, text)| serde_json::from_str(text).expect("JSON")).collect();
         examples.iter().for_each(|example| assert_valid(&definitions, name, example, "tests/fixtures/events"));
-        // Every field has an example, and exactly the required fields cannot be omitted.
+        // Every field has an example, and a field can be omitted if and only if it is not required.
         let schema = &definitions[data];
         for field in fields(schema).into_iter().flat_map(Map::keys) {
             let example = examples.iter().find(|example| example.get(field).is_some());

@@ -9,8 +9,9 @@ use super::ec2::{self, CallClass};
 use super::ids::{InstanceId, InstanceType};
 use super::instance::InstanceState;
 
-/// The processes that must be suspended while a node is down. Neither is enough alone: `HealthCheck` marks a member
-/// for replacement after the resume, and `ReplaceUnhealthy` also acts on marks that were set through the API.
+/// The processes that must be suspended while a node is down. Suspending only one is not enough. If `HealthCheck` runs,
+/// it marks the member as unhealthy, and the member is replaced once the group is resumed. If `ReplaceUnhealthy` runs,
+/// it still replaces a member that was marked as unhealthy through the API.
 pub const REQUIRED_PROCESSES: [&str; 2] = ["HealthCheck", "ReplaceUnhealthy"];
 
 /// The processes that a worker suspends: the required ones, and those that could replace a healthy member meanwhile.
@@ -22,12 +23,12 @@ pub const REPLACING_PROCESSES: [&str; 5] =
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupAccess {
-    /// The plan refuses them, unless the check is waived.
+    /// The plan refuses members of a group, unless the check is waived.
     #[default]
     Refuse,
-    /// They are updated while their group's owner keeps it suspended. The worker never changes the group.
+    /// Members are updated while the group's owner keeps its processes suspended. The worker never changes the group.
     ReadOnly,
-    /// They are updated, and the worker suspends and resumes their group.
+    /// Members are updated, and the worker suspends and resumes the group's processes.
     Suspend,
 }
 

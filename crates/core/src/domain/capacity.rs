@@ -21,7 +21,7 @@ pub struct WantedPlace {
     pub instance_type: InstanceType,
     /// When the reservation expires.
     pub until: jiff::Timestamp,
-    /// The update and revision of the event that requested it. Used as the reservation's tag and idempotency token.
+    /// The reservation's tag and idempotency token: the update's ID and the revision of the requesting event.
     pub tag: String,
 }
 
@@ -128,7 +128,7 @@ impl ReservationSettings {
     }
 }
 
-/// The reservation that the dry run of a cancellation names. It does not exist.
+/// A reservation ID that does not exist, for use in the dry run of a cancellation.
 pub const DRY_RUN_RESERVATION: &str = "cr-00000000000000000";
 
 /// The results of the EC2 queries that only an update with reserved capacity needs.

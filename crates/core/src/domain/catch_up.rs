@@ -52,7 +52,7 @@ impl Behind {
         }
     }
 
-    /// The measured time, a lower bound for [`Behind::AtLeast`].
+    /// The lag as a duration. For [`Behind::AtLeast`], this is a lower bound.
     pub fn duration(self) -> Duration {
         match self {
             Behind::By(d) | Behind::AtLeast(d) => d,
@@ -228,9 +228,9 @@ impl fmt::Display for NotCaughtUp {
 /// a longer gap means that it was not polled, and the earlier measurements are stale.
 const REFRESH_GAP_MAX: Duration = Duration::from_secs(8);
 
-/// Checks whether a node's log and index have caught up with the leader. The node needs the right state, the leader's
-/// epoch, and [`REFRESHES_NEEDED`] consecutive refreshes within `max` that span [`SPAN_NEEDED`], all while it
-/// replicates from the leader. The leader itself always passes.
+/// Checks whether a node's log and index have caught up with the leader. The node must be in the right state and in the
+/// leader's epoch. It also needs [`REFRESHES_NEEDED`] consecutive refreshes in which it replicates from the leader and
+/// lags by at most `max`. Those refreshes must span [`SPAN_NEEDED`]. The leader itself always passes.
 ///
 /// A leader change does not reset the count, because a node in the new epoch has everything that the new leader had at
 /// its election. Each refresh is measured against the leader of its time, and transitional states are ignored.
@@ -310,13 +310,13 @@ stored! {
     }
 }
 
-/// Determines whether a node kept its data, from the end of its log when its process was first observed and from how
-/// much the leader has sent it since. The index position is ignored, because a starting server rebuilds it from its
-/// last index table, which may be hundreds of megabytes behind.
+/// Determines whether a node kept its data. The evidence is the node's writer position when its process was first
+/// observed, and the number of bytes that the leader has sent to it since. The index position is ignored, because a
+/// starting server rebuilds its index from the last index table, which may be hundreds of megabytes behind.
 ///
-/// Let *missed* be the leader's current writer position minus the node's before the stop. The leader may have sent up
-/// to 2 × *missed* + min(256 MiB, half of its log). On 23.10.5 it sent 0.85–1.07 × *missed* if the data was kept, and
-/// the whole log if the data was lost.
+/// Let *missed* be the leader's current writer position minus the node's writer position before the stop. The data
+/// counts as lost if the leader has sent more than 2 × *missed* + min(256 MiB, half of the leader's log). On 23.10.5
+/// the leader sent 0.85–1.07 × *missed* if the data was kept, and the whole log if the data was lost.
 pub fn judge_data(
     baseline: Option<&Baseline>,
     first: Option<&FirstSeen>,

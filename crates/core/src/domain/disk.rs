@@ -29,9 +29,10 @@ impl Disk {
         self.available < self.total / 10
     }
 
-    /// Whether a database that was on this disk and is now on `now` has lost its volume. There are two signs of that:
-    /// `now` is mounted at a parent directory, so the volume is not mounted; or `now` is less than half the size of
-    /// this disk. A disk that grew or reports a slightly different size counts as the same.
+    /// Whether a database has lost its volume, given that it was on this disk and is now on the disk `now`. Either of
+    /// two signs shows that: `now` is mounted at a parent directory of this disk, which means that the volume is not
+    /// mounted, or `now` is less than half the size of this disk. A disk that grew or reports a slightly different size
+    /// counts as the same.
     pub fn is_missing_from(&self, now: &Disk) -> bool {
         let below = self.mount.strip_prefix(now.mount.as_str()).filter(|rest| !rest.is_empty());
         let is_parent = below.is_some_and(|rest| now.mount.ends_with(['/', '\\']) || rest.starts_with(['/', '\\']));

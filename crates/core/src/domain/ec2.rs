@@ -81,7 +81,8 @@ pub const STOPPED_BY: &[(&str, &str)] = &[
     ("Server.SpotInstanceTermination", "AWS reclaimed the Spot Instance"),
 ];
 
-/// The codes of failed starts, as (code, explanation, remedy). A remedy is given if no other type would start either.
+/// The codes of failed starts, as (code, explanation, remedy). A code has a remedy only if the start would fail with
+/// every other type too.
 const START_FAILURES: &[(&str, &str, Option<&str>)] = &[
     (
         "Client.InternalError",
@@ -138,7 +139,7 @@ pub fn why_no_start(code: &str) -> String {
     explain_start_failure(code).map_or_else(|| code.to_owned(), |meaning| format!("{meaning} ({code})"))
 }
 
-/// The remedy for a failed start, if no other type would start either.
+/// The remedy for a failed start, if the start would fail with every other type too.
 pub fn repair_of_start(code: &str) -> Option<&'static str> {
     let listed = START_FAILURES.iter().find(|(known, ..)| *known == code).and_then(|(.., repair)| *repair);
     let denied = || classify(code) == CallClass::Denied;

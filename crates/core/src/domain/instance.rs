@@ -145,8 +145,8 @@ pub struct InstanceDetails {
     pub placement_group: Option<String>,
     /// `default`, `dedicated` or `host`.
     pub tenancy: Option<String>,
-    /// The targeted capacity reservation or group. Without a target, [`RESERVED_ONLY`] if that is the instance's
-    /// preference.
+    /// The capacity reservation or group that the instance targets. If there is no target and the instance starts only
+    /// in reserved capacity, the value is [`RESERVED_ONLY`].
     pub capacity_reservation: Option<String>,
     pub tags: BTreeMap<String, String>,
 }
@@ -188,8 +188,8 @@ pub struct TypeDetails {
     pub max_interfaces: Option<u32>,
     /// The maximum number of EBS volumes, with only the primary network interface attached.
     pub max_volumes: Option<u32>,
-    /// Whether additional network interfaces count against `max_volumes`. EC2 reports `shared` for Xen types too,
-    /// although it does not apply to them.
+    /// Whether additional network interfaces count against `max_volumes`. EC2 also reports `shared` for Xen types,
+    /// although their interfaces do not count.
     pub shared_attachments: bool,
     /// Support for EBS optimization: `unsupported`, `supported` or `default`.
     pub ebs_optimized: Option<String>,

@@ -73,8 +73,8 @@ impl Refresh {
     }
 }
 
-/// The first observed entry of a process, with the worst values since. Used to determine whether the node kept its
-/// data.
+/// The first observed gossip entry of a process, combined with the worst values observed since. Used to determine
+/// whether the node kept its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstSeen {
     pub process: ProcessId,
@@ -168,13 +168,13 @@ impl NodeTrack {
         self.age.is_some_and(|age| age.started_by_update)
     }
 
-    /// When the current process was observed replacing another, unless an update caused the restart.
+    /// When the current process was observed to replace an earlier one, unless an update caused that restart.
     #[doc(hidden)]
     pub fn restarts(&self) -> impl DoubleEndedIterator<Item = Moment> {
         self.age.filter(|age| age.ran_for.is_zero() && !age.started_by_update).map(|age| age.at).into_iter()
     }
 
-    /// When the oldest process that is still remembered first responded.
+    /// The time of the first response from the oldest process in this record.
     #[doc(hidden)]
     pub fn heard_since(&self) -> Option<Moment> {
         self.firsts.front().map(|first| first.at)
@@ -225,8 +225,9 @@ impl NodeTrack {
         self.fresh_view(now).and_then(View::own)
     }
 
-    /// Combines the processes first observed after `moment`: returns the first entry of the earliest, with the worst
-    /// values of all of them. All count, because a node that lost its data may restart between two polls.
+    /// Combines the processes that were first observed after `moment`. The result is the first entry of the earliest
+    /// process, with the worst values of any of them. Every process counts, because a node that lost its data may
+    /// restart between two polls.
     ///
     /// The process `before` is excluded, however late it was first observed. So is any process that ran without its
     /// volume, unless it is the current process.
@@ -421,7 +422,8 @@ impl ClusterWatch {
                         track.live = Some((at, live));
                     }
                     if own.state == NodeState::Leader && self.samples.absorb(own, at) {
-                        // The leader or epoch changed. Measure again the refreshes that were already in the new epoch.
+                        // The leader or epoch changed. Recalculate the lag of the refreshes that were already in the
+                        // new epoch.
                         for refresh in self.nodes.values_mut().flat_map(|t| &mut t.refreshes) {
                             if refresh.own.epoch >= own.epoch && refresh.own.state != NodeState::Leader {
                                 refresh.delay = self.samples.delay_of(&refresh.own, refresh.at);

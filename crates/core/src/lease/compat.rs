@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use super::HEARTBEAT_EVERY;
 use crate::domain::time::Moment;
 
-/// How much more than the local clock the event store's clock may advance between two heartbeats, to allow for response
-/// latency. A larger difference indicates a clock step or a new leader.
+/// The most by which the event store's clock may outrun the local clock between two heartbeats. This allows for
+/// response latency. A larger difference indicates a clock step or a new leader.
 const STEP_MAX: Duration = Duration::from_secs(3);
 
 /// Estimates the event store's clock from a process's own heartbeats, to date events that were written before the
@@ -41,8 +41,8 @@ impl StoreTime {
         Some(between(written, first.0) + now.since(first.1))
     }
 
-    /// The time from another worker's last heartbeat to this process's first. Unknown until the other worker, if alive,
-    /// would have sent its next heartbeat.
+    /// The time from another worker's last heartbeat to this process's first heartbeat. Returns `None` until this
+    /// process has sent heartbeats for a full interval, in which the other worker would have sent one if it were alive.
     pub fn silent_before(&self, last_beat: Timestamp) -> Option<Duration> {
         let first = self.first.filter(|first| self.last.since(first.1) >= HEARTBEAT_EVERY)?;
         Some(between(last_beat, first.0))

@@ -70,7 +70,7 @@ impl Silence {
         self.uncounted = Some((now, own_beats));
     }
 
-    /// The time that the incarnation is known to have sent no heartbeat.
+    /// How long the incarnation is known to have gone without a heartbeat.
     pub fn known(&self) -> Duration {
         self.silent
     }

@@ -80,7 +80,7 @@ pub trait Fleet: Send + Sync {
     /// Finds the instances that match a filter.
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError>;
     /// The idempotency token (`ClientToken`) with which each of these instances was launched. Instances without a token
-    /// are omitted, and by default all are.
+    /// are omitted. The default implementation returns an empty map.
     async fn client_tokens(&self, _ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
         Ok(BTreeMap::new())
     }
@@ -88,9 +88,9 @@ pub trait Fleet: Send + Sync {
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError>;
     /// Runs the read-only queries for the preflight checks, and reports failed queries in the result.
     ///
-    /// Each instance maps to the types that it may be started with: none if it is not updated, and only its current
-    /// type if that does not change. Permissions are tested for exactly these, because a policy may allow only some
-    /// instances and types.
+    /// `instances` maps each instance to the types that it may be started with. The list is empty for an instance that
+    /// is not updated, and has only the current type for an instance that keeps its type. Permissions are tested for
+    /// exactly these instances and types, because a policy may allow only some of them.
     async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection;
     /// Stops an instance (never by force).
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError>;
@@ -104,8 +104,9 @@ pub trait Fleet: Send + Sync {
     async fn tag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
     /// Removes the fencing tag if it has this value.
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError>;
-    /// Reads the reservation settings of the instances, and tests the permissions for these reservations with dry runs.
-    /// The entries of one instance are adjacent. Returns `None` if the implementation cannot do so.
+    /// Reads the reservation settings of the instances, and uses dry runs to test the permissions for these
+    /// reservations. The caller must list the reservations of each instance consecutively. Returns `None` if the
+    /// implementation does not support this.
     async fn inspect_reservations(&self, _places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
         Ok(None)
     }

@@ -232,7 +232,7 @@ fn another_voter_leads(input: &AuditInput<'_>) -> Result<(), String> {
     }
 }
 
-/// Every other voter has recently reported that it is the leader or a follower that has caught up, and together they
+/// Every other voter has recently reported that it is either the leader or a caught-up follower. Together, those voters
 /// form a majority.
 fn every_other_voter_is_up(input: &AuditInput<'_>) -> Result<(), String> {
     let max_delay = input.observed.policy.max_replication_delay;
@@ -340,7 +340,7 @@ fn tag_matches_intent(input: &AuditInput<'_>) -> Result<(), String> {
         let to_remove = input.current.fence.as_ref().and_then(|fence| fence.remove.as_ref());
         to_remove == Some(value) && is_fence_of(value, input.observed.update) && !input.current.step.out_of_service()
     } else if let (Some(Call::Tag { value, .. }), Warrant::Intent(revision)) = (input.call, input.warrant) {
-        // The tag may continue with the cluster name after this prefix.
+        // The tag's value starts with this prefix, which may be followed by the cluster name.
         let by_this_intent = format!("{}@{revision}", input.observed.update);
         let matches_intent = value.split(' ').next() == Some(&by_this_intent);
         input.current.step == Step::Tagging && input.observed.policy.fence && matches_intent
@@ -355,8 +355,8 @@ fn a_reboot_is_allowed(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(is_allowed && input.current.step == Step::Rebooting, "the request does not allow a reboot")
 }
 
-/// The node has been unresponsive for the whole timeout while other nodes responded, and none of those reports it as
-/// alive. This rules out a problem with this worker's own connection.
+/// The node has been unresponsive for the whole timeout while other nodes responded, and none of those nodes reports it
+/// as alive. This rules out a problem with this worker's own connection.
 fn node_is_unresponsive(input: &AuditInput<'_>) -> Result<(), String> {
     let (watch, node) = (input.observed.watch, &input.member.node);
     ensure(input.own(node).is_none(), "the node is responding")?;
@@ -405,14 +405,15 @@ pub fn audit_capacity(
     if found.is_empty() { Ok(()) } else { Err(found) }
 }
 
-/// The observations of a worker without the lease about a node that is down while the event store accepts no writes.
+/// What a worker that does not hold the lease has observed about a node that is down. Applies while the event store
+/// accepts no writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranded {
     /// How long the event store has not accepted writes, as far as this process knows.
     pub away_for: Duration,
     /// The number of consecutive descriptions in which the instance was `stopped`.
     pub stopped_times: u32,
-    /// How long EC2 has reported it as `stopped`.
+    /// How long EC2 has reported the instance as `stopped`.
     pub stopped_for: Duration,
     /// Whether the event store currently reports a leader, although it accepts no writes from this worker.
     pub leads: bool,

@@ -17,7 +17,7 @@ pub const EC2_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a call to a node. A frozen process accepts the connection and never responds.
 pub const NODE_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long after [`ACT_WINDOW`] and the call timeout a lost call is assumed to have had all its effects. EC2 is
+/// How long a lost call may still take to show its effects once [`ACT_WINDOW`] and the call timeout have passed. EC2 is
 /// eventually consistent, usually within seconds.
 pub const SETTLE_AFTER: Duration = Duration::from_secs(30);
 
@@ -40,8 +40,8 @@ pub const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// because a voter is down meanwhile.
 pub const HELD_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// How often a supervisor may restart a node after it has rejoined. A truncation takes one restart, or two from version
-/// 24.6 on.
+/// How many times a supervisor may restart a node after the node has rejoined. A log truncation takes one restart, or
+/// two from version 24.6 on.
 pub const SUPERVISED_STARTS: usize = 3;
 
 /// How long a node may make no progress while catching up. Building the index or verifying replicated data can show no
@@ -97,9 +97,9 @@ pub const DELAY_CALLS_AFTER: Duration = Duration::from_secs(10 * 60);
 /// How long a node must be unresponsive to count as down rather than slow: three consecutive call timeouts.
 pub const SILENT_FOR: Duration = Duration::from_secs(10);
 
-/// The minimum uptime of a voter that restarted outside this update before the next voter is stopped. It exceeds a
-/// node's usual downtime, so that a process which crashes every few minutes does so before the stop, not while another
-/// voter is down.
+/// How long a voter must have been up, after a restart outside this update, before the next voter is stopped. This is
+/// longer than a node's usual downtime. A process that crashes every few minutes therefore crashes before the stop, not
+/// while another voter is down.
 pub const RESTART_REST: Duration = Duration::from_secs(5 * 60);
 
 /// Unused: restarts are not counted.
@@ -122,8 +122,8 @@ pub const HOLD_CALLS_AFTER: Duration = Duration::from_secs(60 * 60);
 /// operator, so this allows for throttling and a brief lack of capacity. A permanent problem alerts at once.
 pub const PERSON_AFTER: Duration = Duration::from_secs(2 * 60);
 
-/// How long the next node waits, in service, after its type lacked capacity in its zone. Other tools assume the same
-/// duration for a capacity shortage.
+/// How long the next node waits, still in service, after EC2 had no capacity for its type in its zone. Other tools
+/// assume the same duration for a capacity shortage.
 pub const CAPACITY_COOLS: Duration = Duration::from_secs(3 * 60);
 
 /// How long a capacity shortage of a type in a zone is remembered. During that time, the request's fallback types are
@@ -147,9 +147,9 @@ pub const TICKET_AFTER: Duration = Duration::from_secs(10);
 /// several attempts of its own.
 pub const TICKET_AFTER_REPLACEMENT: Duration = Duration::from_secs(60);
 
-/// How long appends must have failed before a recovery start, even though the event store has a leader. This covers a
-/// hung volume on a node whose sockets still work. Leader changes do not reset the time. No recording shows this case:
-/// the longest measured write outage is an election.
+/// How long appends must have failed before a recovery start is made while the event store still has a leader. This
+/// covers a hung volume on a node whose sockets still work. Leader changes do not reset the timer. This case has never
+/// been observed: the longest measured write outage was an election.
 pub const TICKET_AFTER_APPENDS_FAIL: Duration = Duration::from_secs(60);
 
 /// How long the nodes and EC2 have to respond to the preflight inspection before the request is rejected.
@@ -159,8 +159,8 @@ pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
 /// stops a node that is making progress.
 pub const NODE_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
 
-/// The maximum age of the description on which a tag write, a stop or a recovery start is based. It bounds the time in
-/// which two installations can miss each other's changes.
+/// The maximum age of EC2's description of an instance before a tag write, a stop or a recovery start. It bounds the
+/// time in which two installations can miss each other's changes.
 pub const FENCE_FRESH: Duration = Duration::from_secs(3);
 
 /// The minimum interval between the two descriptions that confirm a tag. A tag that was written concurrently is visible
@@ -175,8 +175,9 @@ pub const FENCE_PATIENCE: Duration = Duration::from_secs(30 * 60);
 /// remove it later.
 pub const UNTAG_TRIES_MAX: u32 = 5;
 
-/// How long to wait for a description of an instance, either to confirm that its tag is gone or to report in the final
-/// event whether it is running. Equal to [`PERSON_AFTER`], after which a fault is not considered transient.
+/// How long to wait for EC2 to describe an instance. The description is needed either to confirm that the tag is gone,
+/// or to report in the final event whether the instance is running. Equal to [`PERSON_AFTER`], after which a fault is
+/// not considered transient.
 pub const FENCE_UNSEEN_MAX: Duration = Duration::from_secs(2 * 60);
 
 /// Adds jitter to a backoff: the result is between 75% and 125% of `after`.

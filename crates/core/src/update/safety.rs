@@ -317,8 +317,9 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
     track.runs_for(now).filter(|uptime| *uptime < RESTART_REST && !track.is_begun_by_the_update())
 }
 
-/// S3: the most recently restarted voter that blocks the stop or resignation of `node`, although that voter is up and
-/// has caught up. Returns `None` if `node` is already down, or if stopping `node` loses the quorum anyway.
+/// S3: finds the voter whose recent restart blocks the stop or resignation of `node`, even if that voter is up and has
+/// caught up. If there are several, returns the one that restarted last. Returns `None` if `node` is already down, or
+/// if stopping `node` loses the quorum anyway.
 pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
     restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
 }
@@ -329,7 +330,8 @@ pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> impl Ite
     cluster.other_voters(node).filter(move |_| applies).filter_map(|n| cluster.restarted(n))
 }
 
-/// Whether unready voters explain every doubt about the leader. Their own blockers are then more informative.
+/// Whether every doubt about the leader is caused by a voter that is not ready. If so, the blockers for those voters
+/// are more informative than the doubts.
 fn explained_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool {
     let is_explained = |doubt: &Doubt| match doubt {
         Doubt::NamesNobody(n) | Doubt::NamesAnother(n) => not_ready.iter().any(|(voter, _)| voter == n),

@@ -65,7 +65,7 @@ enum Availability {
     Held,
     /// A reservation may still appear, or is about to be consumed.
     Pending,
-    /// EC2 has listed a reservation as pending, which was requested this long ago.
+    /// EC2 lists a reservation as pending. The value is the time since the reservation was requested.
     Provisioning(Duration),
     /// There is no reservation, for this reason.
     Unavailable(String),
@@ -93,7 +93,7 @@ impl Deciding<'_> {
     /// The time since a reservation was requested, if it is pending.
     fn pending_for(&self, reservation: &Reservation) -> Option<Duration> {
         let request = self.update.capacity.requests.iter().find(|request| self.tag(request) == reservation.tag);
-        // A pending reservation that no open request accounts for counts as overdue.
+        // If a pending reservation has no open request, its age is unknown and it counts as overdue.
         let age = request.map_or(Duration::MAX, |request| self.now.since(request.announced.seen));
         (reservation.state == ReservationState::Pending).then_some(age)
     }
@@ -121,7 +121,8 @@ impl Deciding<'_> {
         age.map(|age| Evidence { what, by: "ec2".into(), age_seconds: round_ms(age) }).into_iter().collect()
     }
 
-    /// The listed reservations that are still to be cancelled. EC2 cancels no pending reservation, so those are awaited.
+    /// The listed reservations that still have to be cancelled. EC2 cannot cancel a pending reservation, so a pending
+    /// one is omitted until it is overdue.
     fn uncancelled(&self) -> Vec<Reservation> {
         let cancelled = &self.signals.reservations.cancelled;
         self.live().filter(|r| !cancelled.contains(&r.tag) && !self.is_awaited(r)).cloned().collect()
@@ -192,8 +193,8 @@ impl Deciding<'_> {
         self.hold_capacity(node, &types).err().map(|blocked| *blocked)
     }
 
-    /// Moves the reserved type to the front of the types to start the node with after this stop. Until a type is
-    /// reserved, returns `Err` with the step to take.
+    /// Reorders the types with which the node may be started after this stop, so that the reserved type comes first.
+    /// Until a type is reserved, returns `Err` with the step to take.
     pub(super) fn with_capacity(
         &self,
         mut stop: InstanceStopRequested,
@@ -230,7 +231,7 @@ impl Deciding<'_> {
     /// The first of these types that has a reservation. If EC2 refuses a type, the next one is tried.
     fn first_held(&self, node: &NodeName, types: &[InstanceType]) -> Result<InstanceType, Box<Decision>> {
         let mut all: Vec<_> = types.iter().enumerate().map(|(n, t)| (t, self.availability(t, &types[n..]))).collect();
-        // A held type comes first. An open request is awaited before another type is requested.
+        // Prefer a type that is already reserved. Otherwise, wait for any open request before requesting another type.
         all.sort_by_key(|(_, availability)| match availability {
             Availability::Held => 0,
             Availability::Pending | Availability::Provisioning(_) => 1,
@@ -287,7 +288,8 @@ impl Deciding<'_> {
             return Availability::Pending;
         }
         let last = requests().next_back().and_then(|request| request.result.as_ref());
-        // A refused type is requested again only after the later types have had their turn, which can take minutes.
+        // Count the backoff from the latest outcome for any remaining type. A refused type is then requested again only
+        // after the later types have been tried, which can take minutes.
         let of_remaining = self.update.capacity.requests.iter().filter(|r| remaining.contains(&r.event.instance_type));
         let latest_outcome = of_remaining.filter_map(|request| Some(request.result.as_ref()?.0)).max();
         let is_backing_off = latest_outcome.is_some_and(|at| self.now.since(at) < REFUSAL_BACKOFF);

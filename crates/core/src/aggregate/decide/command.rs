@@ -15,11 +15,12 @@ use crate::domain::time::Moment;
 use crate::update::observed::InstanceSeen;
 use crate::update::state::TASK_RUNS;
 
-/// A command that restarts the machine may itself stop and start the instance. It may leave it stopped for this long.
+/// How long a command may keep the instance stopped. This applies to a command that restarts the machine, which it may
+/// do by stopping and starting the instance.
 const OWN_STOP_MAX: Duration = Duration::from_secs(60);
 
 impl Deciding<'_> {
-    /// The terms of the request's command in this worker's configuration.
+    /// The timeout and the declared restart of the requested command, according to this worker's configuration.
     pub(super) fn configured_terms(&self) -> Option<CommandTerms> {
         self.signals.setup.command.as_ref()?.as_ref().ok().copied()
     }
@@ -83,7 +84,8 @@ impl Deciding<'_> {
                 );
                 return self.delay(None, INSTANCE_STOPPED, detail);
             }
-            // Start the node first. Its update stays open until the command has exited.
+            // Start the instance without waiting for the command. The node's update stays open until the command has
+            // exited.
             (_, Some(_)) => instance_was_stopped(),
             (EffectStatus::Finished(..), None) => RunEnd::unknown("the worker could not wait for its exit"),
             (_, None) => match self.command_exited(task.name, &task.current.node, task.run) {
@@ -97,7 +99,8 @@ impl Deciding<'_> {
 
     fn command_ended(&self, task: OpenTask<'_>, exited: Moment, report: &CommandReport) -> Decision {
         let node = &task.current.node;
-        // A response from before the exit may come from a process that the command stopped as its last action.
+        // Wait for a response from after the command's exit. An earlier response may come from a process that the
+        // command stopped as its last action.
         if self.own_entry(node).is_some() && self.own_entry_since(node, exited).is_none() {
             return self.task_waits(task, "has exited");
         }

@@ -87,12 +87,13 @@ impl Deciding<'_> {
         let held_since = self.state.holder.as_ref().map_or(self.now, |holder| holder.seen);
         let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
         let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;
-        // The `windowClosed` delay stays recorded after the window opens, until a node is selected.
+        // `stands_still` counts only if no node is proposed, because the `windowClosed` delay is not cleared when the
+        // window opens. It stays recorded until a node is selected.
         let is_halted = gates.node.is_none() && self.state.stands_still() || gates.is_frozen();
         is_stale || is_halted || gates.node.is_some_and(|next| next != node)
     }
 
-    /// The freeze gate. It does not block a rollback, which an operator has requested explicitly.
+    /// The freeze gate. It does not block a rollback, whether of this update or of a finished one.
     fn freeze(&self) -> Option<Decision> {
         if self.state.goes_back() || self.update.spec.rolls_back.is_some() {
             return None;
@@ -127,7 +128,8 @@ impl Deciding<'_> {
         Some(next.into())
     }
 
-    /// The survey is repeated before a node is touched, and ahead of time while the previous node catches up.
+    /// Returns a moment if a survey is needed: any survey made before that moment must be repeated. A survey is needed
+    /// before a node is touched, and is also made in advance while the previous node catches up.
     pub(super) fn survey_poll(&self, gates: &Gates<'_>) -> Option<Moment> {
         let aged = Moment(self.now.0.saturating_sub(SURVEY_EVERY));
         if touches_a_node(self.state, self.proposal) && !gates.is_frozen() {

@@ -21,7 +21,7 @@ use crate::update::event::Event;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::react::Next;
 
-/// The first attempts of `after_node` use a short backoff. The update parks when they have all failed.
+/// The number of attempts of `after_node` that use the short backoff. The update parks if they all fail.
 const QUICK_ATTEMPTS: u32 = 3;
 const QUICK_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -148,7 +148,7 @@ impl Deciding<'_> {
         }))
     }
 
-    /// The gate that blocks a worker which lacks a hook of the plan.
+    /// The gate that blocks if the plan names a hook that this worker lacks.
     pub(super) fn hooks_are_configured(&self, node: &NodeName) -> Option<Decision> {
         let missing: Vec<&str> = self.missing_hooks().map(Hook::key).collect();
         let blocks = !missing.is_empty() && !self.is_overridden(GateName::HooksMissing);
@@ -195,8 +195,8 @@ impl Deciding<'_> {
                 0,
             );
         };
-        // A drain stays valid until `after_node` undoes it. If there is no `after_node`, then `before_node` is only a
-        // check, whose result becomes stale.
+        // The effect of `before_node`, such as a drain, lasts until `after_node` undoes it. If there is no
+        // `after_node`, then `before_node` is only a check, and its result becomes stale.
         let is_valid = |at| self.has_hook(Hook::AfterNode) || self.now.since(at) <= PREPARED_FOR;
         if before.succeeded_at().is_some_and(is_valid) {
             return None;

@@ -56,8 +56,8 @@ impl Deciding<'_> {
         Ok(NewEntry::extended(caught_up, Extension::CaughtUp(checked)))
     }
 
-    /// The event that follows `entry` if it finishes a node without a valid license. It pauses the update, because the
-    /// next node would probably lose its license too. A rollback is not paused.
+    /// The event to record after `entry`, if `entry` finishes a node that has no valid license. That event pauses the
+    /// update, because the next node would probably lose its license too. A rollback is not paused.
     pub(super) fn license_lost(&self, entry: &NewEntry) -> Option<NewEntry> {
         let Some(Event::NodeUpdated(updated)) = entry.event() else { return None };
         let problem = self.update.license.current.as_ref()?.problem().filter(|_| !self.state.goes_back())?;

@@ -48,7 +48,8 @@ impl Deciding<'_> {
         (recorded.violation.is_none() || is_due && self.is_worse(probed)).then(|| self.unrecorded_writes())?
     }
 
-    /// The measurement to record together with the proposal, at the end of each node's update and of the whole update.
+    /// The measurement to record together with the proposal. One is due when a node's update ends, and when the whole
+    /// update ends.
     pub(super) fn probe_measurement(&self) -> Option<NewEntry> {
         let probed = self.signals.probe.unrecorded.as_ref()?;
         let ends = self.ends_the_update() && (self.state.in_hand.is_some() || self.is_worse(probed));

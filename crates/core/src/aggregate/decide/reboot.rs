@@ -41,8 +41,8 @@ impl Deciding<'_> {
         } else if self.own_entry(node).is_some() {
             RunEnd::failed(not_restarted(node))
         } else {
-            // The node is down, and a large database may be slow to start. If the old process responds later after all,
-            // the node's update fails then.
+            // The node is down, so assume that it rebooted: a large database may be slow to start. If the old process
+            // responds after all, the node's update fails at that point.
             RunEnd::succeeded()
         };
         self.end_task(task, end)

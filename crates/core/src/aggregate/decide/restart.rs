@@ -66,8 +66,9 @@ impl Deciding<'_> {
         (!parks || self.state.parked.is_none()).then_some(decision)
     }
 
-    /// Whether only a restart that begins after the command counts. A node that was already down returns as a new
-    /// process regardless of the command.
+    /// Whether a restart counts only if it begins after the command has ended. This applies to a machine restart. It
+    /// also applies to a node that was already down, because that node returns with a new process whatever the command
+    /// does.
     pub(super) fn needs_later_restart(&self, current: &InHand, declared: &DeclaredRestart) -> bool {
         let was_down = self.update.task.run.as_ref().is_some_and(|run| !run.node_responded);
         declared.kind == RestartKind::Machine || was_down || current.marks.contains_key(&Step::Stopped)
@@ -106,7 +107,8 @@ impl Deciding<'_> {
                 format!("{task} has ended; waiting up to {} for the {what} of {node} to restart", lasting(limit));
             return self.delay(None, RESTART_AWAITED, detail);
         }
-        // A cancelled update continues without an override: it refuses `retry`, and will not touch another node.
+        // A cancellation counts as an override, because a cancelled update refuses `retry` and will not touch another
+        // node.
         let is_overridden = self.is_overridden(GateName::Restart) || self.state.cancelled.is_some();
         if pending.declared.on_timeout == OnRestartTimeout::Continue || is_overridden {
             let waited_seconds = round_ms(waited.as_secs_f64());

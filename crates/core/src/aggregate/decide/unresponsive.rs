@@ -34,7 +34,8 @@ impl Deciding<'_> {
 }
 
 impl Update {
-    /// Adds the unresponsive nodes, except the current node, to a `StepDelayed` or to an `UpdateParked` without a gate.
+    /// Adds the list of unresponsive nodes to `entry`, if it is a `StepDelayed` or an `UpdateParked` that names no
+    /// gate. The list omits the current node.
     pub fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
         let NewEntry::Released(event, None) = entry else { return entry };
         let extension = match *event {

@@ -29,7 +29,7 @@ impl Overrides {
             (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
                 self.granted.clear()
             }
-            // The cycle for which a hook was overridden is over.
+            // `after_node` closes the hook cycle, so overrides of that cycle's hooks no longer apply.
             (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.revoke_hooks(),
             (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
                 self.revoke_hooks();

@@ -1,4 +1,4 @@
-//! The recorded measurements of the write probes, and how long nodes were being updated without a measurement.
+//! The recorded measurements of the write probes, and the time during node updates that no probe measured.
 
 use jiff::Timestamp;
 
@@ -14,7 +14,7 @@ const GAP_MIN_SECONDS: f64 = 1.0;
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct ProbeState {
     pub result: ProbeResult,
-    /// The violation of the request's write gap limit since the last node was selected.
+    /// Describes how the request's write gap limit was violated since the last node was selected, if it was.
     pub violation: Option<String>,
     /// When this process first saw the last `WritesProbed`.
     pub recorded_at: Option<Moment>,

@@ -27,7 +27,7 @@ impl LicenseState {
     }
 }
 
-/// The server version of each node that has rejoined with another version than the plan records.
+/// The server version of each node that has rejoined with a version other than the one in the plan.
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct ChangedVersions(BTreeMap<NodeName, String>);
 
@@ -41,7 +41,8 @@ impl Update {
 impl ChangedVersions {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         match folded.event {
-            // If the version still differs from the plan, a `ForeignChangeSeen` follows in the same append.
+            // Forget the node's version. If it still differs from the plan, a `ForeignChangeSeen` in the same append
+            // records it again.
             Some(Event::NodeUpdated(NodeUpdated { node, .. }) | Event::NodeRolledBack(NodeRolledBack { node, .. })) => {
                 self.0.remove(node);
             }

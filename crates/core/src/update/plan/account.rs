@@ -63,7 +63,8 @@ fn quota(t: &InstanceType) -> &str {
 /// instance of its old type and one of its new type.
 pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
     let reserves = input.spec.spec().hold_capacity;
-    // `growth` is what all resized nodes add. `reserved` is the most that one node's reservations add on top of that.
+    // `growth` is the number of vCPUs that all resized nodes add. `reserved` is the most vCPUs that the reservations of
+    // a single node add on top of that.
     let (mut growth, mut reserved) = (0_u64, 0_u64);
     for node in input.order.iter().filter_map(|n| input.planned(n)) {
         let Some(member) = input.survey.members.get(&node.node) else { continue };

@@ -80,7 +80,7 @@ fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String
 }
 
 pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
-    // The released check knew only tags, so nothing else may change the digest.
+    // In earlier releases this check looked only at tags. The digest must stay the same, so it covers only the tags.
     let by_tags = tagged(input, |key, value| Some(format!("by {}", provisioner(key, value)?)));
     let mut nodes_by_tool: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (member, tool) in members_with_a_tool(input) {

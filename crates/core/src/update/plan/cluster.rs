@@ -75,7 +75,7 @@ pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
     }
 }
 
-/// Reports the wait that a recently started voter causes before the other voters are updated.
+/// Reports a voter that started recently, because the update must wait before it stops any other voter.
 pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let is_voter = input.voting().any(|m| m.node == *node.name);
     let delays_another = input.voting().any(|m| m.node != *node.name && input.order.contains(&m.node));
@@ -99,8 +99,8 @@ pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
     let is_out = |n: &&NodeName| matches!(health(input, n), Health::Down(_)) || fetches(n);
     let down: BTreeSet<&NodeName> = expected.iter().filter(is_out).collect();
     // No node is stopped while another is unresponsive, so a node that is down normally fails this check. There are two
-    // exceptions. The only node that is down is updated first if it is selected. And if the update includes voters,
-    // `quorumMargin` already reports the voters that are down.
+    // exceptions. If only one node is down and the request selects it, that node is updated first. If the update
+    // includes voters, `quorumMargin` already reports any voter that is down.
     let is_replica = |n: &NodeName| input.members.iter().any(|m| m.node == *n && m.role == Role::ReadOnlyReplica);
     let only_replicas = input.order.iter().all(is_replica);
     let is_updated_first = |n: &NodeName| down.len() == 1 && input.order.contains(n);

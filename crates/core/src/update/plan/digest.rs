@@ -68,8 +68,8 @@ pub(super) fn digest(
     for n in order {
         hash.update(format!("{n}\n"));
     }
-    // `plan` may not know what a command restarts, and must still compute the worker's digest. For a command, only the
-    // checks that apply to every operation are therefore hashed.
+    // The `plan` subcommand may not know what a configured command restarts, but must compute the same digest as the
+    // worker. The digest of a command therefore covers only the checks that apply to every operation.
     let is_command = matches!(operation, Operation::Run(_));
     let is_digested = |check: &Check| check.digested && (!is_command || check.applies == Applies::Always);
     let is_hashed_failure = |c: &&PlannedCheck| {

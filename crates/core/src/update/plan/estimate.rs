@@ -36,8 +36,8 @@ const ESTIMATE_PREFIX: &str = "one node out of service for ";
 /// The same prefix in plans that earlier releases stored.
 const RELEASED_ESTIMATE_PREFIX: &str = "one node short for ";
 
-/// The predicted mean seconds out of service per node, parsed from a check's text, for plans that lack
-/// `secondsPerNode`.
+/// Parses the predicted mean seconds out of service per node from a check's text. This is the fallback for plans that
+/// lack `secondsPerNode`.
 pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
     let mut minutes = plan.checks.iter().filter_map(|check| {
         let estimate =

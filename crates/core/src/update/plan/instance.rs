@@ -10,8 +10,8 @@ use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::update::spec::Operation;
 
-/// A scheduled event within this time, plus the requested delays between nodes, counts as imminent. An update of a few
-/// nodes takes hours at most.
+/// A scheduled event counts as imminent if it is due within this time plus the requested delays between nodes. An
+/// update of a few nodes takes hours at most.
 const IMMINENT_EVENT: SignedDuration = SignedDuration::from_hours(24);
 
 /// An update of a single node stops and starts its instance within this time.

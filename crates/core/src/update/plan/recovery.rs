@@ -1,6 +1,6 @@
 //! Decides whether the worker may stop and start an instance whose node does not rejoin after a reboot, command or
-//! scavenge. Conditions that make a stop unsafe do not refuse these operations. The plan records them instead, and the
-//! worker then never stops that instance.
+//! scavenge. These operations are not refused just because a stop would be unsafe. Instead, the plan records that
+//! finding, and the worker then never stops that instance.
 
 use super::catalogue::CATALOGUE;
 use super::check::{CheckInput, Evaluation, NodeInput};

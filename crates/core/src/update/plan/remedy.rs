@@ -48,8 +48,8 @@ fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
     })
 }
 
-/// The remedy for a cluster that has lost its quorum. It has no availability left to protect, so the operator updates
-/// the failed nodes manually.
+/// The remedy for a cluster that has lost its quorum. Such a cluster has no availability left to protect, so the
+/// operator updates the failed nodes manually.
 fn without_quorum(input: &CheckInput<'_>) -> Option<String> {
     let down: Vec<&PlannedMember> = input.voting().filter(|m| is_down_for_all(input, &m.node)).collect();
     let up = input.voting().count() - down.len();

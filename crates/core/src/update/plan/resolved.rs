@@ -54,7 +54,7 @@ impl ResolvedSpec {
         &self.spec.operation
     }
 
-    /// Whether the operation runs a command that was not looked up.
+    /// Whether the operation runs a command that has not been looked up in the configuration.
     pub fn is_unchecked(&self) -> bool {
         matches!(self.operation(), Operation::Run(_)) && self.command.is_none()
     }
@@ -77,8 +77,8 @@ impl ResolvedSpec {
         reasons
     }
 
-    /// Refuses a new request whose digest belongs to another operation. The worker cannot do so, because stored task
-    /// requests of earlier releases carry the digest of a restart.
+    /// Refuses a new request whose digest belongs to another operation. The worker cannot apply this check, because
+    /// earlier releases stored the digest of a restart in requests for a reboot, command or scavenge.
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
         let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
         Some(reason(

@@ -86,7 +86,8 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     if let Some(end) = unwanted_end(state, observed, now) {
         return Some(end);
     }
-    // A node that was left alone because of an external change is not updated. An operator decides what happens to it.
+    // Do not complete if a node was left alone because of an external change. That node has not been updated, and an
+    // operator must decide what happens to it.
     let left = state.foreign.is_some() && state.results.values().any(|r| r.result == NodeResult::RolledBack);
     if state.failure.is_some() || state.remaining().next().is_some() || left {
         return None;

@@ -276,8 +276,8 @@ impl NodeContext<'_> {
             .is_some_and(|fence| self.now.since(fence.asked_seen) < ACT_WINDOW + EC2_CALL_TIMEOUT)
     }
 
-    /// Records the intent to remove the tag value that EC2 shows. EC2 may not show a tag that was just written, so the
-    /// fallback is the last value requested.
+    /// Records the intent to remove the tag, with the value that EC2 shows. If EC2 shows none, as can happen just after
+    /// a write, the last requested value is used.
     pub(super) fn request_untag(&self, mut before: Vec<Event>) -> Next {
         let asked = self.current.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
         let value = match self.description().map(|seen| self.current_tag_owner(seen)) {
@@ -292,7 +292,7 @@ impl NodeContext<'_> {
     /// a tag that does not exist.
     pub(super) fn untag_seen(&self) -> Option<Next> {
         let seen = self.description().filter(|seen| !matches!(self.current_tag_owner(seen), TagOwner::Ours(_)))?;
-        // The outcome of another worker's call is unknown, so it needs two descriptions.
+        // If another worker made the call, its outcome is unknown, so two descriptions must confirm the removal.
         let is_gone = match self.accepted() {
             true => seen.fence_times > 0,
             false => self.may_have_called() && self.is_tag_confirmed(seen) && !self.tag_is_recent(),

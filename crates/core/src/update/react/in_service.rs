@@ -20,8 +20,8 @@ impl NodeContext<'_> {
     pub(super) fn in_service(&self) -> Next {
         let recorded = self.state.delayed.as_ref().is_some_and(|d| d.reason == WINDOW_CLOSED);
         let mut next = self.take_out_of_service();
-        // The node timeout is suspended while the last recorded delay is a closed window, so the next wait must be
-        // recorded to resume it.
+        // The node timeout is suspended as long as the last recorded delay says that the window is closed. Record the
+        // next wait as a delay too, so that the timeout resumes.
         if let Next::Wait(waiting) = &mut next {
             waiting.delay |= recorded;
         }

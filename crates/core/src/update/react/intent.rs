@@ -21,7 +21,7 @@ pub(super) const UNANSWERED: &str = "unanswered";
 /// Error code: the call was never made, because the event store acknowledged every intent too late.
 pub(super) const STORE_SLOW: &str = "storeSlow";
 
-/// Error code: the call was never made, because a check failed after every intent was recorded.
+/// Error code: the call was never made, because each time a check failed after the intent had been recorded.
 pub(super) const CALLED_OFF: &str = "calledOff";
 
 /// Formats the code and message of a failed call for an event.
@@ -155,15 +155,15 @@ impl NodeContext<'_> {
         matches!(self.current.step, Step::LoweringPriority | Step::Resigning | Step::RestoringPriority)
     }
 
-    /// Whether the node is still in service and the update is paused, cancelled or otherwise barred from stopping it.
-    /// The call is then dropped without a backoff.
+    /// Whether the update must no longer stop a node that is still in service, for example after a pause or a
+    /// cancellation. The call is then dropped without a backoff.
     fn is_aborted(&self) -> bool {
         self.current.step <= Step::Stopping && !self.has_run() && self.must_not_stop()
     }
 
     /// Waits after a call was refused because of invalid credentials. No call can succeed until they are renewed, and
-    /// the first sign of renewal is a successful describe call. This is not a failure, but the update parks if it
-    /// persists. `None` means that the call can be retried.
+    /// the first sign of renewal is a successful describe call. The refusal does not count as a failure, but the update
+    /// parks if the credentials stay invalid. `None` means that the call can be retried.
     pub(super) fn unauthenticated(&self, code: &str, refused: Moment, tries: u32) -> Option<Next> {
         if classify(code) != CallClass::Unauthenticated {
             return None;

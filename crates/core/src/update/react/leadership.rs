@@ -148,8 +148,8 @@ impl NodeContext<'_> {
 
     /// The priority to restore: the original one, or the current one if an operator or a restart has changed it.
     fn priority_to_restore(&self, lowered: Lowered) -> i32 {
-        // Unless there was a single, confirmed attempt, a priority between the lowered and the original one may be left
-        // over from an earlier attempt.
+        // A priority between the lowered and the original one may be left over from an earlier attempt to lower it.
+        // That is ruled out only if there was a single attempt, and it was confirmed.
         let is_confirmed = self.current.lowerings == 1 && self.current.marks.contains_key(&Step::PriorityLowered);
         let may_be_ours = |p: &i32| *p == lowered.to || !is_confirmed && (lowered.to..lowered.original).contains(p);
         self.own_entry().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)

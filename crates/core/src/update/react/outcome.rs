@@ -93,8 +93,8 @@ impl NodeContext<'_> {
     /// The final event for a node that has caught up and did not lose its data.
     fn outcome(&self, has: InstanceType) -> Event {
         let (current, request) = (self.current, self.state.request.as_ref());
-        // The first start type also counts as the target, because it may be a type that an operator accepted after
-        // planning.
+        // The first type in the stop intent also counts as the target, because it may be a type that an operator
+        // accepted after planning.
         let is_wanted = current.return_types.first() == Some(&has) || current.wanted_type == has;
         let is_fallback =
             has != current.old_type && request.is_some_and(|r| r.fallback_types.iter().flatten().any(|t| *t == has));
@@ -185,9 +185,9 @@ impl NodeContext<'_> {
             .then(|| self.unexpected_state(PROJECTIONS_STOPPED, found, expected, safety::evidence(&self.cluster)))
     }
 
-    /// Reports a server version that differs from the plan. The change is expected during a rollback, if another node
-    /// already runs that version, or if a restart picks up a newer one. Any other change may be irreversible, so the
-    /// update pauses before the next node.
+    /// Reports a server version that differs from the plan. The change is expected in three cases: the node is being
+    /// rolled back, another node already runs that version, or a restart has picked up a newer version. Any other
+    /// change may be irreversible, so the update pauses before the next node.
     fn version_changed(&self, own: &MemberEntry, planned: &PlannedMember) -> Option<Event> {
         let (is, was) = (own.version.as_deref(), planned.version.as_deref());
         if is_same_release(is, was) {

@@ -12,8 +12,8 @@ pub(super) fn park(code: &str, found: String, remedy: &str) -> Next {
     record(UpdateParked { code: code.into(), found, remedy: remedy.into() })
 }
 
-/// Parks the update once per code, then waits for an operator. A rollback makes the remedy obsolete, so the park is
-/// recorded again after one.
+/// Parks the update, or waits for an operator if it is already parked with this code. A rollback request makes the
+/// recorded remedy obsolete, so the update is parked again after such a request.
 pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &str) -> Next {
     match &state.parked {
         Some(p) if p.code == code && state.parked_at.is_none_or(|at| state.rollback_at < Some(at)) => {

@@ -101,7 +101,8 @@ impl<'a> UpdateContext<'a> {
     /// Waits while EC2 fails to describe the instances. Nothing is changed without a current description.
     pub(super) fn not_described(&self, seen: &InstanceSeen) -> Option<Next> {
         let trouble = self.observed.fleet_trouble?;
-        // The next node's instance may be described while another one is missing from every response.
+        // Count from the start of the problem at the latest, because EC2 may keep describing the next node's instance
+        // while it omits another one from every response.
         let age = self.now.since(seen.at.min(trouble.since));
         let numbers = vec![number("seconds", age.as_secs_f64())];
         Some(Next::Wait(self.waiting("describingInstances", trouble.why.clone(), numbers, age > UNSEEN_AFTER)))
@@ -168,7 +169,8 @@ impl<'a> UpdateContext<'a> {
         Some(self.delayed_by_node(&found.node, VOTER_RESTARTED, detail, left))
     }
 
-    /// Whether a waiver covers this restart. It covers only restarts from before the plan, which the operator could see.
+    /// Whether a waiver covers this restart. A waiver covers only restarts that happened before planning, because those
+    /// are the ones that the operator could see.
     fn is_waived(&self, restarted: &Restarted) -> bool {
         let wall = self.observed.wall;
         let since_plan = self.state.accepted_at.and_then(|at| Duration::try_from(wall.duration_since(at)).ok());

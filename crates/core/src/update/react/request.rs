@@ -58,7 +58,8 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
     });
     match plan::plan_for(spec, request, survey, &state.waivers, observed, since, now) {
         Planning::Ready(plan, cluster_id) => {
-            // A store that loses its leader may keep only the first event of an append.
+            // The request may already be accepted without a plan, because a store that loses its leader may keep only
+            // the first event of an append.
             let accepted = state.accepted_at.is_none().then(|| UpdateAccepted { request: request.clone(), cluster_id });
             Next::Record(accepted.map(Event::from).into_iter().chain([(*plan).into()]).collect())
         }

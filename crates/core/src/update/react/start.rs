@@ -36,9 +36,9 @@ impl NodeContext<'_> {
             let lacking = fails.iter().filter(|f| lacks_capacity(&f.code)).count();
             fails.iter().all(|f| f.again) && lacking < CAPACITY_TRIES_MAX && fails.len() < CALL_TRIES_MAX as usize
         };
-        // A type that was set externally is kept while the instance has it, but is never applied, because the stop
-        // intent does not list it. An instance that was started and then stopped externally also keeps its current
-        // type.
+        // If the instance has a type that was set externally, keep that type. The update never changes an instance to
+        // such a type, because the stop intent does not list it. An instance that was started and then stopped
+        // externally also keeps its current type.
         let is_abandoned = self.is_abandoned();
         let is_kept =
             |has: &&InstanceType| self.current.foreign_type.as_ref() == Some(has) || self.has_run() && !is_abandoned;
@@ -58,8 +58,9 @@ impl NodeContext<'_> {
         self.failed_as(t).filter(|f| classify(&f.code) == CallClass::Terminal).count() + 1 < START_REFUSALS_MAX
     }
 
-    /// The instance's current type, if attempts to change it to the `last` type keep failing. After every second failed
-    /// attempt, the instance is started once with its current type, even if that type was set externally.
+    /// The instance's current type, if attempts to change it to the `last` type keep failing. After the first failed
+    /// attempt, and after every second one from then on, the instance is started once with its current type. This
+    /// applies even if that type was set externally.
     fn unchangeable_type(&self, last: &InstanceType) -> Option<&InstanceType> {
         let has = &self.description()?.instance.instance_type;
         self.current.failed_starts.last().filter(|f| f.instance_type == *last)?;
@@ -212,9 +213,9 @@ impl NodeContext<'_> {
         Next::Record(foreign.into_iter().chain([started.into()]).collect())
     }
 
-    /// The event for an external start before the type was changed. The start is external if this worker made no
-    /// recovery start and held the lease throughout: other workers make one only when the lease holder stops sending
-    /// heartbeats.
+    /// The event for an external start before the type was changed. A start is external if it cannot have been a
+    /// recovery start: this worker made none, and has held the lease since the stop. Other workers make a recovery
+    /// start only when the lease holder stops sending heartbeats.
     fn foreign_start(&self, seen: &InstanceSeen) -> Option<Event> {
         let has = &seen.instance.instance_type;
         let asked_for = self.current.marks.contains_key(&Step::Starting);
@@ -326,8 +327,8 @@ impl NodeContext<'_> {
         let is_refused = matches!(self.intent(), IntentStatus::Refused { .. });
         let fell_back = self.may_have_called() && !is_refused && seen.pending_seen && seen.times >= 2;
         let code = seen.instance.state_reason.as_deref();
-        // A stop in the meantime does not count against the type, and EC2 may be repeating the reason for this update's
-        // own stop.
+        // A reason that describes a stop does not count against the type. Either the instance was stopped in the
+        // meantime, or EC2 is repeating the reason for this update's own stop.
         let again = code.is_none_or(|code| may_pass(code) || stopped_by(code).is_some());
         let code = code.unwrap_or("startDidNotHappen");
         fell_back.then(|| self.start_failed(seen, seen.instance.instance_type.clone(), code, again))

@@ -75,8 +75,8 @@ impl NodeContext<'_> {
             InstanceState::Terminated | InstanceState::ShuttingDown => return Some(self.terminated(seen)),
             InstanceState::Running | InstanceState::Unrecognized => {}
         }
-        // A new process alone does not prove a stop. If a supervisor restarted it, EC2 has reported `running` ever
-        // since the stop was requested.
+        // A new process alone does not prove a stop, because a supervisor may have restarted the server. The instance's
+        // state must also have changed since the stop was requested.
         let requested_at = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
         let restarted = self.own_entry().is_some_and(|own| Some(own.process) != self.current.process_before)
             && self.current.process_before.is_some()
@@ -104,9 +104,9 @@ impl NodeContext<'_> {
         }
     }
 
-    /// Waits for a stop request that got no response, or that EC2 accepted but never showed. Either the request had no
-    /// effect, or the instance was stopped and started between two polls. Once no call can be in flight, a node that
-    /// responds stays in service.
+    /// Waits after a stop request that got no response, or that EC2 accepted without ever reporting a stop. Either the
+    /// request had no effect, or the instance was stopped and started between two polls. If the node responds when no
+    /// call can be in flight any more, it stays in service.
     pub(super) fn may_have_stopped(&self) -> Option<Next> {
         let seen = self.description()?;
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
@@ -133,8 +133,8 @@ impl NodeContext<'_> {
         Some(self.wait("stopUnresolved", "it is not known yet whether EC2 received the stop request", numbers))
     }
 
-    /// Waits for an instance that is stopping, even if the stop is external. It takes a minute or two, and is never
-    /// forced.
+    /// Waits for an instance that is stopping, even if the stop is external. A stop takes a minute or two, and the
+    /// update never forces it.
     pub(super) fn await_stop(&self, seen: &InstanceSeen) -> Next {
         let since = self.now.since(self.current.step_seen);
         if since > STOP_TIMEOUT {
@@ -184,8 +184,8 @@ impl NodeContext<'_> {
         record(NodeFailed { node, attempt: 1, code, remedy, left_in: found, observed })
     }
 
-    /// Whether the old process still responds after its supposed instance was stopped, which means that the node runs
-    /// on another machine.
+    /// Whether the old process still responds although the instance in the plan was stopped. If so, the node runs on
+    /// another machine.
     pub(super) fn runs_on_other_machine(&self) -> bool {
         // A response may have been in flight when the stop was recorded.
         let since = self.current.step_seen.after(NODE_CALL_TIMEOUT);

@@ -23,8 +23,8 @@ impl UpdateContext<'_> {
 }
 
 impl NodeContext<'_> {
-    /// Reports a TLS error of the current node at once, and parks if it persists. After a cancellation or rollback the
-    /// node is restored regardless.
+    /// Reports a TLS error of the current node at once, and parks if it persists. After a cancellation or rollback, the
+    /// error does not prevent the node from being restored to its original type.
     pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Next> {
         let node = &self.current.node;
         let error = self.tls_error(node).filter(|_| !self.needs_rollback_restart(seen))?;

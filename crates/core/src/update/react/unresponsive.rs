@@ -30,8 +30,8 @@ pub(crate) const NODE_SILENT: &str = "nodeSilent";
 /// The wait detail for a node that may still be starting.
 pub(super) const BOOTING: &str = "the instance is running, but the node is not responding yet";
 
-/// Whether the update is parked because this worker cannot reach the current node, and other members still report that
-/// node in service. The node then needs no worker to recover it.
+/// Whether the update is parked because this worker cannot reach the current node, although other members report that
+/// the node is in service. In that case the node does not need to be recovered.
 pub fn serves_unheard(state: &State, watch: &ClusterWatch, now: Moment) -> bool {
     state.parked.as_ref().is_some_and(|p| p.code == NODE_NOT_REACHED)
         && reported_in_service_by(state, watch, now).is_some()

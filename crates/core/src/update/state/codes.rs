@@ -6,7 +6,8 @@ pub const FOREIGN_STOP: &str = "instanceStopped";
 pub const FOREIGN_TYPE: &str = "instanceType";
 /// `ForeignChangeSeen::what`: the instance was started externally while this update had it stopped.
 pub const FOREIGN_START: &str = "instanceStarted";
-/// Node outcome: the node was left as an external change made it. This pauses the update, and is not a failure.
+/// Node outcome: the node was changed externally, and was left in that state. This pauses the update, and is not a
+/// failure.
 pub const FOREIGN_CHANGE: &str = "foreignChange";
 /// Node outcome: the node was restored as part of a rollback. This is not a failure of the node.
 pub const ROLLED_BACK: &str = "rolledBack";

@@ -88,7 +88,8 @@ impl State {
     }
 
     pub(super) fn await_approval(&mut self, e: &ApprovalAwaited, revision: Revision) {
-        // Approvals are never dropped, so only the names of planned nodes are kept.
+        // Keep the name only if it belongs to a planned node. Approvals are never removed from the state, so arbitrary
+        // names would accumulate.
         let node = e.node.clone().filter(|node| self.member(node).is_some());
         self.awaited = Some(AwaitedApproval { gate: e.gate, node, revision });
     }
@@ -162,8 +163,8 @@ impl State {
         self.foreign_nodes.insert(e.node.clone());
     }
 
-    /// Accepts the external change, so that a node which was left alone because of it is selected again. That is
-    /// unnecessary during a rollback.
+    /// Accepts the external change. If a node was left alone because of that change, it can now be selected again,
+    /// unless the update is rolling back.
     pub(super) fn accept_external_change(&mut self) {
         if self.foreign.take().is_some() && !self.rolls_back() {
             let foreign = &self.foreign_nodes;
@@ -183,8 +184,8 @@ impl State {
         if self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service()) {
             return Err("a final event while a node is out of service".into());
         }
-        // An update with an invalid history may be cancelled regardless. The next plan detects anything left on a node
-        // in service.
+        // The checks below do not apply to an invalid history, so that the update can still be cancelled. The next plan
+        // detects anything that is left behind on a node in service.
         let trusted = self.in_hand.as_ref().filter(|_| self.broken.is_none());
         if trusted.is_some_and(|h| h.intent.is_some() && h.step >= Step::Stopping) {
             return Err("a final event while an intent is unresolved".into());

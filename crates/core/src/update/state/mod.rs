@@ -33,8 +33,8 @@ pub use self::FirstFailure as Failure;
 #[doc(hidden)]
 pub use self::UnansweredCommand as Unanswered;
 
-/// If more commands than this are pending, a node that is down is recovered before they are acknowledged. Such a
-/// number indicates a client that appends in a loop.
+/// If more commands than this are pending, the worker recovers a node that is down before it acknowledges them. So many
+/// commands indicate a client that appends in a loop.
 pub const UNANSWERED_MAX: usize = 100;
 
 /// The maximum number of pending commands. Beyond it the history is treated as invalid. The largest command takes about

@@ -27,9 +27,10 @@ impl State {
         self.cancelled.is_none() && !self.rollback_failed && (self.rollback.is_some() || by_policy)
     }
 
-    /// Whether further nodes are selected for rollback. After a node has lost its data or was terminated, the failure
-    /// policy stops no further voter, but an operator can still request a rollback. [`Self::rolls_back`] does not apply
-    /// this restriction, because it must also accept histories that were written before the restriction existed.
+    /// Whether further nodes are selected for rollback. Once a node has lost its data or was terminated, the failure
+    /// policy no longer starts a rollback, which would stop another voter. An operator can still request one.
+    /// [`Self::rolls_back`] does not apply this restriction, because it must also accept histories that were written
+    /// before the restriction existed.
     pub fn goes_back(&self) -> bool {
         let weakened = self.failure.as_ref().filter(|f| [DATA_LOST, OTHER_TERMINATED].contains(&&*f.code));
         // A rollback requested before the failure does not count, because the operator did not know of the failure.
@@ -44,8 +45,8 @@ impl State {
             && self.rollback.is_none()
     }
 
-    /// Whether the update needs attention. That is the case if it is parked, awaits an approval, or is paused by an
-    /// external change. It also applies after a park until the affected node has rejoined.
+    /// Whether the update needs attention: it is parked, awaits an approval, or is paused by an external change. An
+    /// update that was parked while its node was down keeps needing attention until that node has rejoined.
     pub fn needs_a_person(&self) -> bool {
         let paused = self.paused.is_some() && self.foreign.is_some();
         self.parked.is_some() || self.awaited.is_some() || paused || self.was_parked_for_its_node()

@@ -35,8 +35,8 @@ pub(super) fn change(
 ) -> NodeChange {
     let new_type = request.wanted_type(node).unwrap_or_else(|| old_type.clone());
     let mut return_types = vec![new_type.clone()];
-    // The original type is known to start, so it goes last wherever the request lists it. If it is also the target, no
-    // other type is tried.
+    // The original type is known to start, so it goes last, even if the request lists it earlier among the fallback
+    // types. If it is also the target, no other type is tried.
     if &new_type != old_type {
         for t in request.fallback_types.iter().flatten().filter(|t| *t != old_type) {
             if !return_types.contains(t) {

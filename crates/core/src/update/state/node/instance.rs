@@ -48,7 +48,8 @@ impl InHand {
         self.process_before = e.process.or(self.process_before);
         self.ticket = Some(recorded.revision);
         if matches!(self.step, Step::Started | Step::Rejoined) {
-            // A second stop and start counts as the reboot, and also produces a new process.
+            // A second stop and start also produces a new process, so it counts as the single reboot that the node may
+            // get.
             (self.rebooted, self.stop_refused, self.stop_seen) = (true, None, None);
         }
         self.stop_seen.get_or_insert(recorded.seen);
