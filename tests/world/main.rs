@@ -8,6 +8,7 @@ mod drift;
 mod ec2_reactions;
 mod freeze;
 mod fuzzed;
+mod in_memory;
 mod notify;
 mod projections;
 mod report;
@@ -15,6 +16,7 @@ mod request_feedback;
 mod requests;
 mod steering;
 mod supersede;
+mod terraform_policy;
 mod troubleshooting;
 
 /// An update in virtual time spends much of its CPU time on small allocations.

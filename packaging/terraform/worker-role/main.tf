@@ -1,5 +1,5 @@
 # An IAM role and an instance profile for an esdb-rollout worker. The policy equals the output of `esdb-rollout policy
-# --tag KEY=VALUE`, and tests/terraform/run.py compares the two.
+# --tag KEY=VALUE`, and tests compare the two.
 
 terraform {
   required_version = ">= 1.5"
@@ -136,7 +136,7 @@ locals {
     },
     {
       Sid      = "FollowCommands"
-      Action   = ["ssm:ListCommands", "ssm:ListCommandInvocations", "ssm:CancelCommand", "ssm:DescribeInstanceInformation"]
+      Action   = ["ssm:DescribeInstanceInformation", "ssm:ListCommands", "ssm:ListCommandInvocations", "ssm:CancelCommand"]
       Resource = ["*"]
     },
   ]

@@ -1,0 +1,31 @@
+//! An update of a cluster that runs with `MemDb`, in which the simulated nodes really lose their data.
+
+use std::time::Duration;
+
+use esdb_rollout::sim::model::WorldConfig;
+use esdb_rollout::update::event::Event;
+use esdb_rollout::update::state::{DATA_LOST, End};
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
+
+#[tokio::test(start_paused = true)]
+async fn no_node_is_stopped_without_a_waiver_and_only_one_voter_with_it() {
+    for is_waived in [false, true] {
+        let rig = Rig::new(WorldConfig { replicas: 0, ..quick_world(63) });
+        rig.world.with(|w| (0..w.node_count()).for_each(|n| w.keep_in_memory(n)));
+        let truth = rig.watch_truth();
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        if is_waived {
+            let waiver = serde_json::json!({ "answers": 0, "check": "inMemoryDatabase", "why": "test data" });
+            rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
+        }
+        let _worker = rig.spawn(0);
+        let (history, state) = rig.ended(Duration::from_secs(3600)).await;
+        let code = match &state.end {
+            Some(End::Rejected(end)) => &end.reasons[0].code,
+            Some(End::Failed(end)) => &end.code,
+            _ => panic!("{}", lines(&history)),
+        };
+        let expected = if is_waived { (DATA_LOST, 1) } else { ("inMemoryDatabase", 0) };
+        assert_eq!((code.as_str(), truth.stops().iter().sum::<u32>()), expected, "{}", lines(&history));
+    }
+}
