@@ -9,8 +9,9 @@ use aws_sdk_ec2::error::ProvideErrorMetadata;
 use aws_sdk_ec2::types::{
     ArchitectureType, AttributeValue, Filter, InstanceStateName, InstanceType, LocationType, Tag,
 };
-use esdb_rollout::domain::capacity::{WantedPlace, tag_of};
+use esdb_rollout::domain::capacity::{ReservationSettings, ReservationState, WantedPlace, tag_of};
 use esdb_rollout::domain::ids::{Revision, UpdateId};
+use esdb_rollout::domain::inspection::Right;
 use esdb_rollout::ec2::{AwsConfig, Ec2Fleet};
 use esdb_rollout::ports::{CallClass, Fleet};
 use esdb_rollout::sim::model::Fault;
@@ -243,5 +244,40 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
     cluster.world.with(|w| w.sell_out("m6i.xlarge", true));
     let refused = fleet.reserve(&reservation_for("m6i.xlarge", 7)).await.expect_err("no capacity");
     assert_eq!((refused.code.as_str(), refused.class), ("InsufficientInstanceCapacity", CallClass::Capacity));
+
+    // The server reports an available count for a pending reservation, and filters by state.
+    let states = async || {
+        let reservations = fleet.reserved(update).await.expect("a response");
+        reservations.iter().map(|r| (r.state, r.is_free)).collect::<Vec<_>>()
+    };
+    for (revision, pending_for) in [(8, Duration::from_nanos(1)), (9, Duration::from_secs(3600))] {
+        cluster.world.with(|w| w.set_provisioning_time(pending_for));
+        fleet.reserve(&reservation_for("m6i.xlarge", revision)).await.expect("EC2 accepts the request");
+    }
+    assert_eq!(states().await, [(ReservationState::Failed, false), (ReservationState::Pending, false)]);
+
+    // The server accepts only the names that reservations have.
+    let use_platform = |platform: &str| {
+        let settings = ReservationSettings::new(Some(platform.into()), Some("open".into()));
+        cluster.world.with(|w| w.set_reservation_settings(0, settings));
+    };
+    for (revision, platform) in
+        (10..).zip(["Red Hat BYOL Linux", "Red Hat Enterprise Linux with HA", "Ubuntu Pro Linux"])
+    {
+        use_platform(platform);
+        fleet.reserve(&reservation_for("m6i.large", revision)).await.expect(platform);
+    }
+
+    let before = states().await;
+    let inspect = async || {
+        let inspection = fleet.inspect_reservations(&[reservation_for("m6i.large", 20)]).await;
+        inspection.expect("a response").expect("reservations are supported")
+    };
+    let found = inspect().await;
+    assert_eq!(found.settings[&instance].reservation_platform(), Ok("Ubuntu Pro"));
+    assert_eq!((found.create, found.describe, found.cancel), (Some(Right::Allowed), Right::Allowed, Right::Allowed));
+    assert_eq!(states().await, before, "a dry run reserves nothing");
+    cluster.world.with(|w| w.facts_mut().denied.insert("CreateCapacityReservation".into()));
+    assert!(matches!(inspect().await.create, Some(Right::Denied(_))));
     cluster.wire.shutdown().await;
 }

@@ -9,6 +9,7 @@ mod ec2_api;
 mod fleet;
 mod moto;
 mod notify;
+mod policy;
 mod processes;
 mod projections;
 mod setup;

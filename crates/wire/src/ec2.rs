@@ -168,7 +168,10 @@ fn describe_instances(world: &mut World, parameters: &Parameters, region: Option
         let reservation =
             text("reservationId", &i.id.0.replacen("i-", "r-", 1)) + &text("ownerId", OWNER) + "<groupSet/>";
         let token = world.client_token(&i.id).map(|token| text("clientToken", token)).unwrap_or_default();
-        set += &element("item", &(reservation + &element("instancesSet", &element("item", &(instance(i) + &token)))));
+        set += &element(
+            "item",
+            &(reservation + &element("instancesSet", &element("item", &(instance(world, i) + &token)))),
+        );
     }
     Ok(element("reservationSet", &set) + &next)
 }
@@ -230,7 +233,7 @@ fn tags(instance: &Instance) -> Vec<(&str, String)> {
     name.into_iter().chain(group).chain(others).collect()
 }
 
-fn instance(i: &Instance) -> String {
+fn instance(world: &World, i: &Instance) -> String {
     let mut xml = text("instanceId", &i.id.0)
         + &text("imageId", "ami-00000000000000001")
         + &element("instanceState", &state(i.state));
@@ -245,11 +248,11 @@ fn instance(i: &Instance) -> String {
     put("launchTime", Some(LAUNCHED.to_owned()));
     put("privateIpAddress", i.private_ip.map(|ip| ip.to_string()));
     put("architecture", i.architecture.clone());
-    put("platformDetails", Some(ec2_capacity::PLATFORM.to_owned()));
     put("rootDeviceType", i.root_device.clone());
     put("rootDeviceName", Some("/dev/xvda".to_owned()));
     put("hypervisor", Some("xen".to_owned()));
     put("instanceLifecycle", i.lifecycle.clone());
+    xml += &ec2_capacity::instance_settings(world, i);
     xml += &ec2_facts::placement(i);
     xml += &ec2_facts::instance_details(i);
     if let Some(reason) = &i.state_reason {

@@ -2,12 +2,9 @@
 
 use super::ec2_query::{OWNER, Parameters, element, paged, text};
 use esdb_rollout_core::domain::capacity::{Reservation, ReservationState};
-use esdb_rollout_core::domain::instance::FENCE_TAG;
+use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, RESERVED_ONLY};
 use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::World;
-
-/// The platform of every simulated instance.
-pub(super) const PLATFORM: &str = "Linux/UNIX";
 
 /// The platforms for which EC2 reserves capacity, without those that include SQL Server.
 const PLATFORMS: [&str; 6] =
@@ -40,6 +37,18 @@ fn reservation(r: &Reservation) -> String {
         + &text("state", state(r))
         + &text("instanceMatchCriteria", "open")
         + &element("tagSet", &element("item", &tag))
+}
+
+/// Renders an instance's platform, and its reservation preference or target, for `DescribeInstances`.
+pub(super) fn instance_settings(world: &World, instance: &Instance) -> String {
+    let settings = world.reservation_settings(&instance.id);
+    let optional = |name, value: Option<String>| value.map(|value| text(name, &value)).unwrap_or_default();
+    let specification = match instance.details.capacity_reservation.as_deref() {
+        Some(RESERVED_ONLY) => text("capacityReservationPreference", RESERVED_ONLY),
+        Some(target) => element("capacityReservationTarget", &text("capacityReservationId", target)),
+        None => optional("capacityReservationPreference", settings.preference),
+    };
+    optional("platformDetails", settings.platform) + &element("capacityReservationSpecification", &specification)
 }
 
 pub(super) fn create(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::ec2_query::{OWNER, Parameters, element, paged, state, text};
 use esdb_rollout_core::domain::ids::InstanceId;
-use esdb_rollout_core::domain::instance::{Instance, RESERVED_ONLY, TypeDetails, UEFI_PREFERRED};
+use esdb_rollout_core::domain::instance::{Instance, TypeDetails, UEFI_PREFERRED};
 use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::World;
 
@@ -103,14 +103,6 @@ pub(super) fn instance_details(i: &Instance) -> String {
         mappings += &element("item", &(text("deviceName", "/dev/xvda") + &ebs));
     }
     xml += &element("blockDeviceMapping", &mappings);
-    if let Some(target) = &d.capacity_reservation {
-        let what = if target == RESERVED_ONLY {
-            text("capacityReservationPreference", target)
-        } else {
-            element("capacityReservationTarget", &text("capacityReservationId", target))
-        };
-        xml += &element("capacityReservationSpecification", &what);
-    }
     let mut interfaces = String::new();
     for n in 0..d.interfaces {
         let mut interface = String::new();

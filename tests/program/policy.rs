@@ -1,0 +1,207 @@
+//! `esdb-rollout policy`: its output is what the manual shows, and it allows exactly the calls that the features make.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::update::event::{CheckOutcome, Severity};
+use esdb_rollout::update::state::End;
+use esdb_rollout_rig::{Rig, quick_world};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::support::{Cluster, config};
+
+/// A cluster that is never contacted.
+const OFFLINE: &str = "[clusters.prod]\nseeds = ['127.0.0.1:1']\naws.region = 'eu-west-1'\n";
+const WITHOUT_DISCOVERY: &str = "--tag Cluster=eventstore-prod --account 123456789012";
+const KEY: &str = "arn:aws:kms:eu-west-1:123456789012:key/KEY";
+
+/// Runs `policy`, and returns its exit code, stdout and stderr.
+fn run(configuration: &str, options: &str) -> (i32, String, String) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("esdb-rollout.toml");
+    std::fs::write(&file, configuration).expect("the configuration");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
+    command.arg("policy").args(options.split_whitespace()).env("ESDB_ROLLOUT_CONFIG", file).stdin(Stdio::null());
+    command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
+    let output = command.env("AWS_EC2_METADATA_DISABLED", "true").output().expect("the command runs");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    (output.status.code().expect("no signal"), text(output.stdout), text(output.stderr))
+}
+
+fn statements(configuration: &str, options: &str) -> Vec<Value> {
+    let (code, stdout, stderr) = run(configuration, options);
+    assert_eq!(code, 0, "{stderr}");
+    let policy: Value = serde_json::from_str(&stdout).expect("JSON");
+    assert_eq!(policy["Version"], "2012-10-17");
+    policy["Statement"].as_array().expect("statements").clone()
+}
+
+fn with_every_feature() -> Vec<Value> {
+    let options = format!("{WITHOUT_DISCOVERY} --hold-capacity --ssm --kms-key {KEY}");
+    statements(OFFLINE, &options)
+}
+
+/// The allowed actions of a service, without its prefix.
+fn actions(statements: &[Value], service: &str) -> BTreeSet<String> {
+    let all = statements.iter().flat_map(|statement| statement["Action"].as_array().expect("actions"));
+    all.filter_map(|action| action.as_str()?.strip_prefix(service)?.strip_prefix(':')).map(str::to_owned).collect()
+}
+
+fn by_sid<'a>(statements: &'a [Value], sid: &str) -> &'a Value {
+    statements.iter().find(|statement| statement["Sid"] == sid).unwrap_or(&Value::Null)
+}
+
+/// The contents of the files with this extension, in a directory of the repository and below it.
+fn files(directory: &str, extension: &str) -> Vec<String> {
+    let (mut left, mut found): (Vec<PathBuf>, _) =
+        (vec![Path::new(env!("CARGO_MANIFEST_DIR")).join(directory)], vec![]);
+    while let Some(path) = left.pop() {
+        if path.is_dir() {
+            left.extend(std::fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path()));
+        } else if path.extension().is_some_and(|found| found == extension) {
+            found.push(std::fs::read_to_string(path).expect("text"));
+        }
+    }
+    found
+}
+
+/// The statements in each JSON block of a page that has any.
+fn documented(page: &str) -> Vec<Vec<Value>> {
+    let blocks = page.split("```json\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let policies = blocks.filter(|block| block.contains("\"Effect\"")).map(|block| {
+        let parsed: Value = serde_json::from_str(block).expect(block);
+        parsed.get("Statement").unwrap_or(&parsed).as_array().expect("statements").clone()
+    });
+    policies.collect()
+}
+
+#[test]
+fn the_manual_shows_the_printed_statements() {
+    assert_eq!(documented(include_str!("../../docs/install.md"))[0], statements(OFFLINE, WITHOUT_DISCOVERY));
+    let shown: Vec<Value> = files("docs", "md").iter().flat_map(|page| documented(page)).flatten().collect();
+    let printed = with_every_feature();
+    for statement in shown.iter().chain(&printed) {
+        assert!(printed.contains(statement), "the manual shows a statement that is not printed: {statement:#}");
+        assert!(shown.contains(statement), "the manual lacks a statement: {statement:#}");
+    }
+}
+
+#[test]
+fn the_ssm_statements_allow_exactly_what_the_packaged_scripts_call() {
+    let scripts = files("packaging/upkeep", "sh").concat();
+    let code: Vec<&str> = scripts.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+    let code = code.join("\n");
+    let words_after = |prefix: &str| -> BTreeSet<String> {
+        let word = |rest: &str| rest.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-').collect();
+        code.split(prefix).skip(1).map(word).collect()
+    };
+    let printed = with_every_feature();
+    let called: BTreeSet<String> = words_after("aws ssm ").iter().map(|call| call.replace('-', "")).collect();
+    assert_eq!(actions(&printed, "ssm").iter().map(|action| action.to_lowercase()).collect::<BTreeSet<_>>(), called);
+    let arn = |name| format!("arn:aws:ssm:eu-west-1::document/AWS-Run{name}");
+    let documents: Vec<String> = words_after("AWS-Run").into_iter().map(arn).collect();
+    assert_eq!(by_sid(&printed, "SendDocuments")["Resource"], json!(documents));
+}
+
+/// Runs an update of one node while IAM denies these actions. Returns its plan's warnings if it completes.
+async fn update_without(denied: BTreeSet<String>, strategy: &str) -> Option<Vec<String>> {
+    let rig = Rig::new(quick_world(1));
+    rig.world.with(|w| w.facts_mut().denied = denied);
+    let mut data = json!({ "cluster": "prod", "strategy": strategy, "nodes": ["esdb-4"] });
+    if strategy.starts_with("Ec2InstanceTypeUpdate") {
+        data["targetInstanceType"] = "m6i.xlarge".into();
+    }
+    let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.expect("the request is stored");
+    let (worker, _stop) = rig.spawn(0);
+    let ended = tokio::time::timeout(Duration::from_secs(600), rig.ended(Duration::from_secs(3600))).await;
+    worker.abort();
+    let (_, state) = ended.ok()?;
+    let checks = state.plan.filter(|_| matches!(state.end, Some(End::Completed(_))))?.checks.into_iter();
+    let warnings = checks.filter(|c| c.outcome != Some(CheckOutcome::Passed) && c.severity != Some(Severity::Info));
+    Some(warnings.map(|check| check.code).collect())
+}
+
+/// Each operation runs as usual with only its policy, and does not when one more action is denied. An action that
+/// several policies share is denied only for the first.
+#[tokio::test(start_paused = true)]
+async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
+    let (all, mut tested) = (actions(&with_every_feature(), "ec2"), BTreeSet::new());
+    for (options, strategy, expected) in [
+        ("resize", "Ec2InstanceTypeUpdate", 11),
+        ("restart", "Ec2InstanceRestart", 10),
+        ("reboot", "Ec2InstanceReboot", 9),
+        ("scavenge", "Scavenge", 8),
+        ("restart --hold-capacity", "Ec2InstanceRestartWithCapacity", 13),
+    ] {
+        let allowed = actions(&statements(OFFLINE, &format!("{WITHOUT_DISCOVERY} --operations {options}")), "ec2");
+        assert_eq!(allowed.len(), expected, "{options}: {allowed:?}");
+        let usual = update_without(BTreeSet::new(), strategy).await;
+        assert!(usual.is_some(), "{strategy}");
+        assert_eq!(update_without(&all - &allowed, strategy).await, usual, "{options}");
+        for action in allowed.into_iter().filter(|action| tested.insert(action.clone())) {
+            assert_ne!(update_without([action.clone()].into(), strategy).await, usual, "{action} is not needed");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
+    let cluster = Cluster::start(config("23.10.5.0")).await;
+    cluster.until("a leader", |w| w.leader().is_some()).await;
+    let ids: Vec<String> = cluster.world.with(|w| {
+        w.facts_mut().instances[1].volumes[0].kms_key = Some(KEY.into());
+        w.facts_mut().instances[2].auto_scaling_group = Some("db*".into());
+        (0..w.node_count()).map(|n| w.instance_of(n).to_string()).collect()
+    });
+    let (ec2, seed) = (cluster.wire.ec2_endpoint().expect("EC2 is served"), &cluster.addresses[0]);
+    let mut configuration = format!(
+        "[clusters.prod]\nseeds = ['{seed}']\nvoters = 3\ntls = false\nfence = false\nallowed_types = ['r6i.*']\n\
+         aws = {{ region = 'eu-west-1', endpoint = 'http://{ec2}' }}\n"
+    );
+    for (n, (id, address)) in ids.iter().zip(&cluster.addresses).enumerate() {
+        configuration += &format!("nodes.esdb-{n} = {{ instance_id = '{id}', address = '{address}' }}\n");
+    }
+    let printed = statements(&configuration, "");
+    let arns: Vec<String> = ids.iter().map(|id| format!("arn:aws:ec2:eu-west-1:123456789012:instance/{id}")).collect();
+    let modify = by_sid(&printed, "ModifyInstanceTypeOnly");
+    assert_eq!(modify["Resource"], json!(arns));
+    assert_eq!(modify["Condition"], json!({ "StringLike": { "ec2:Attribute/InstanceType": ["m6i.large", "r6i.*"] } }));
+    assert_eq!(by_sid(&printed, "UseVolumeKeys")["Resource"], json!([KEY]));
+    assert_eq!(by_sid(&printed, "TagCurrentInstance"), &Value::Null);
+
+    let (code, _, stderr) = run(&configuration, "--tag Cluster=prod");
+    assert!(code == 0 && stderr.contains(&format!("--resources {}", ids.join(" "))), "{stderr}");
+    cluster.world.with(|w| w.facts_mut().denied.insert("DescribeVolumes".into()));
+    let (code, stdout, stderr) = run(&configuration, "");
+    assert!(code != 0 && stdout.is_empty() && stderr.contains("--account ID"), "{stderr}");
+    cluster.wire.shutdown().await;
+}
+
+#[test]
+fn clusters_share_a_policy_only_if_they_share_a_role() {
+    let second = format!("{OFFLINE}[clusters.china]\nseeds = ['127.0.0.1:2']\naws.region = 'cn-north-1'\n");
+    let arns = ["arn:aws-cn:ec2:cn-north-1:123456789012:instance/*", "arn:aws:ec2:eu-west-1:123456789012:instance/*"];
+    assert_eq!(by_sid(&statements(&second, WITHOUT_DISCOVERY), "StopAndStart")["Resource"], json!(arns));
+
+    let role = "arn:aws-cn:iam::123456789012:role/rollout";
+    let with_role = format!("{second}aws.role_arn = '{role}'\n");
+    assert_eq!(statements(&with_role, "--assume-roles")[0]["Resource"], json!([role]));
+    let only_prod = statements(&with_role, &format!("{WITHOUT_DISCOVERY} --cluster prod"));
+    assert_eq!(only_prod, statements(OFFLINE, WITHOUT_DISCOVERY));
+    for (options, fix) in [
+        (WITHOUT_DISCOVERY, "--cluster"),
+        ("--cluster nosuch", "nosuch"),
+        ("--account 123456789012", "--tag"),
+        ("--tag Cluster", "KEY=VALUE"),
+        ("--kms-key alias/db", "ARN of a key"),
+        ("--operations reboot --hold-capacity", "`resize` or `restart`"),
+    ] {
+        let (code, stdout, stderr) = run(&with_role, options);
+        assert!(code == 2 && stdout.is_empty() && stderr.contains(fix), "{options}: {code} {stderr}");
+    }
+}
