@@ -95,7 +95,11 @@
     var STRATEGY = /^(?:(Ec2InstanceTypeUpdate|Ec2InstanceRestart)(WithCapacity)?|(Ec2InstanceReboot|Command|Scavenge))(WithProbe)?$/;
     function texts(v) { return isObject(v) && Object.keys(v).every(function (key) { return name(key) && str(v[key]); }); }
     var run = exactly({ command: str, arguments: def(texts), expectVersion: opt(str) });
-    var scavenge = exactly({ throttlePercent: opt(whole(1, 100)), threshold: opt(u32) });
+    var scavenge = both(
+        exactly({ throttlePercent: opt(whole(1, 100)), threshold: opt(whole(0, 2147483647)), allChunks: def(bool), threads: opt(whole(1, 4294967295)) }),
+        function (v) { return !(v.threads > 1 && (v.throttlePercent || 100) < 100) && !(v.allChunks && typeof v.threshold === "number"); }
+    );
+    var scavengeStep = one("finishStopped", "reachLatestPoint", "createPoint");
     var probe = exactly({ maxWriteGapSeconds: opt(function (v) { return num(v) && v >= 0.1 && v <= 3600; }) });
 
     // The operation and options of a well-formed request, in the form of `UpdateAccepted.spec`.
@@ -187,7 +191,7 @@
         }),
         TaskEnded: node({
             task: str, run: uuid, restarted: bool, code: opt(str), outcome: def(outcome), exitCode: opt(i32), scavengeId: opt(str),
-            bytesFreed: opt(i64), restartPending: opt(restart)
+            bytesFreed: opt(i64), leftRunning: opt(str), restartPending: opt(restart)
         }),
         CapacityRequested: node({ instance: str, type: str, places: u32, until: time }), CapacityReleaseRequested: node({}), CapacityReleased: node({}),
         TagRequested: node({ instance: str, type: str, value: str, remove: def(bool) }),
@@ -228,7 +232,8 @@
         HealthChanged: obj({ node: str, command: str, healthy: bool, reason: opt(str) }),
         RestartAwaited: obj({ node: str, process: uuid }), RestartSeen: obj({ node: str, process: uuid }),
         RestartNotSeen: obj({ node: str, task: str, waitedSeconds: num }),
-        ScavengeStarted: obj({ node: str, scavengeId: str, adopted: def(bool) }),
+        ScavengeRequested: obj({ node: str, step: scavengeStep, process: uuid }), ScavengeStarted: obj({ node: str, scavengeId: str }),
+        ScavengeEnded: obj({ node: str, step: scavengeStep, outcome: outcome, scavengeId: opt(str), bytesFreed: opt(i64), reason: opt(str) }),
         TaskStopRequested: obj({ node: str, attempt: u32, scavengeId: str, reason: one("suspended", "timeLimit") }),
         CapacityReserved: obj({ node: str, request: revision, type: str, outcome: outcome, reservationId: opt(str), reason: opt(str), transient: def(bool) })
     };
@@ -554,7 +559,7 @@
         TaskEnded: function (s, h, b, at) {
             legal(h.step === REBOOTING && h.ticket === null);
             h.restartPending = Boolean(b.outcome && b.restartPending);
-            if (b.code === "outcomeUnknown") { warn(s, b.code, b.node); }
+            if (b.code === "outcomeUnknown") { warn(s, b.code, b.node); } else if (b.outcome && typeof b.leftRunning === "string") { warn(s, "scavengeLeftRunning", b.node); }
             if (b.code === "notBegun" || b.code === "putOff" || b.code === "interrupted") { go(h, SELECTED, false, at); return; }
             h.rebooted = true;
             h.ticket = s.revision;

@@ -57,6 +57,7 @@ pub(crate) fn retry_request(
             }),
         }
     }
+    resumes.retain(|resumed| !update.unverified_scavenges().any(|node| *node == resumed.node));
     let request = UpdateRequested {
         plan_digest: None,
         not_before: None,

@@ -17,7 +17,10 @@ use crate::update::strategy::Strategy;
 use crate::update::task::Run;
 
 const SCAVENGE_OPTIONS: &str =
-    "--throttle and --threshold apply only to a scavenge; add --strategy scavenge, or omit them";
+    "--throttle, --threshold and --threads apply only to a scavenge; add --strategy scavenge, or omit them";
+
+/// The value of `--threshold` that selects every chunk file.
+const ALL_CHUNKS: &str = "-1";
 
 /// The options of `start` and `plan` that select and configure the operation.
 #[derive(Args, Clone, Debug, Default)]
@@ -39,6 +42,10 @@ pub struct TaskArgs {
     /// With --strategy scavenge, skip chunk files with fewer removable events than half of this weight
     #[arg(long, value_name = "WEIGHT")]
     pub threshold: Option<u32>,
+    /// With --strategy scavenge, the number of chunk files that a node scavenges at a time. More than one cannot be
+    /// combined with --throttle
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    pub threads: Option<u32>,
     /// Reserve EC2 capacity for the target type and for a rollback before stopping each node. Reservations are billed;
     /// see docs/capacity.md
     #[arg(long, conflicts_with = "run")]
@@ -52,6 +59,9 @@ pub struct TaskArgs {
     /// The operation that `--strategy` selects, if [`Strategy`] has no variant for it.
     #[arg(skip)]
     pub(super) named: Option<Operation>,
+    /// Whether `--threshold` is -1, which the unsigned `threshold` cannot hold.
+    #[arg(skip)]
+    pub(super) all_chunks: bool,
 }
 
 /// Parses the value of `--max-write-gap`.
@@ -108,6 +118,17 @@ pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     strategy.value_parser(strategy_parser(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart)).help(help)
 }
 
+/// Extends `--threshold` of `start` and `plan` to -1. That value parses as 0, and `read_strategy` then replaces it.
+pub(super) fn with_all_chunks(threshold: Arg) -> Arg {
+    let help = "With --strategy scavenge, skip chunk files with fewer removable events than half of this weight, which \
+                leaves deleted data on disk. -1 rewrites every chunk file [default: 0]";
+    let parse = |text: &str| match text {
+        ALL_CHUNKS => Ok(0),
+        _ => text.parse::<u32>().map_err(|_| "expected a weight of 0 or more, or -1 for every chunk file"),
+    };
+    threshold.allow_negative_numbers(true).value_parser(parse).help(help)
+}
+
 /// The operation that `--strategy` selects, if [`Strategy`] has no variant for it.
 pub(super) fn named_operation(options: &ArgMatches) -> Option<Operation> {
     let name = options.get_raw("strategy")?.next()?.to_str()?;
@@ -122,12 +143,15 @@ fn capacity_not_applicable(operation: &Operation) -> String {
 }
 
 impl TaskArgs {
-    /// Reads `--strategy`, which the released [`RequestArgs`] declares.
+    /// Reads the values that released fields cannot hold: a task as `--strategy`, and `--threshold=-1`.
     ///
     /// # Errors
     /// An option does not apply to the operation. With `--from`, [`Self::spec`] checks this after the document is read.
     pub(super) fn read_strategy(&mut self, options: &ArgMatches) -> Result<(), clap::Error> {
         self.named = named_operation(options);
+        self.all_chunks =
+            options.get_raw("threshold").is_some_and(|mut values| values.any(|value| value == ALL_CHUNKS));
+        self.threshold.take_if(|_| self.all_chunks);
         if options.contains_id("from") {
             return Ok(());
         }
@@ -149,9 +173,15 @@ impl TaskArgs {
         match &mut spec.operation {
             Operation::Scavenge(options) => {
                 options.throttle_percent = self.throttle.or(options.throttle_percent);
-                options.threshold = self.threshold.or(options.threshold);
+                options.threads = self.threads.or(options.threads);
+                if self.all_chunks || self.threshold.is_some() {
+                    (options.all_chunks, options.threshold) = (self.all_chunks, self.threshold);
+                }
+                options.validate()?;
             }
-            _ if self.throttle.is_some() || self.threshold.is_some() => return Err(SCAVENGE_OPTIONS.into()),
+            _ if self.all_chunks || self.throttle.or(self.threshold).or(self.threads).is_some() => {
+                return Err(SCAVENGE_OPTIONS.into());
+            }
             Operation::Run(run) => {
                 run.arguments.extend(self.arguments.iter().cloned());
                 run.expect_version = self.expect_version.clone().or(run.expect_version.take());

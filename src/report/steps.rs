@@ -99,7 +99,10 @@ impl StepKind {
     /// The step that an event of an added type belongs to.
     fn of_added(extension: &Extension) -> Option<Self> {
         match extension {
-            Extension::ScavengeStarted(_) | Extension::TaskStopRequested(_) => Some(StepKind::Task),
+            Extension::ScavengeRequested(_)
+            | Extension::ScavengeStarted(_)
+            | Extension::ScavengeEnded(_)
+            | Extension::TaskStopRequested(_) => Some(StepKind::Task),
             Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::RestartNotSeen(_) => {
                 Some(StepKind::Rejoin)
             }

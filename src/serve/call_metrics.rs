@@ -20,7 +20,7 @@ use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::{Instance, TypeInfo};
-use crate::domain::scavenge::{Scavenge, Scavenged};
+use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use crate::domain::time::Moment;
 use crate::domain::usage::Usage;
 use crate::ports::*;
@@ -229,6 +229,15 @@ impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
         self.measure("stop_scavenge", node, self.inner.stop_scavenge(n, id)).await
     }
+    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+        self.measure("is_in_memory", node, self.inner.is_in_memory(n)).await
+    }
+    async fn last_scavenge(&self, n: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        self.measure("last_scavenge", node, self.inner.last_scavenge(n)).await
+    }
+    async fn auto_scavenge(&self, n: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        self.measure("auto_scavenge", node, self.inner.auto_scavenge(n)).await
+    }
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
         self.measure("scavenged", node, self.inner.scavenged(n, id)).await
     }
@@ -289,6 +298,9 @@ impl Fleet for Instrumented<dyn Fleet> {
     }
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
         self.measure("start", ec2, self.inner.start(id)).await
+    }
+    async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
+        self.measure("client_tokens", ec2, self.inner.client_tokens(ids)).await
     }
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
         self.measure("reboot", ec2, self.inner.reboot(id)).await

@@ -68,11 +68,10 @@ pub const HTTP_26_1: File = File {
     name: "http-26.1.0.jsonl",
     what: "HTTP on KurrentDB 26.1.0",
     replayed_by: "tests/wire/recorded/http.rs",
-    excused: &[("scavenge last", &[], NO_LAST_SCAVENGE)],
+    excused: &[],
     noted: &[],
 };
 
-const NO_LAST_SCAVENGE: &str = "501: the status of the last scavenge is not simulated";
 const NO_USERS: &str = "UNIMPLEMENTED: the Users service is not simulated; users are configured at startup";
 const NO_PROJECTIONS: &str = "not replayed for authorized callers; the denials for other callers are replayed";
 
@@ -138,8 +137,9 @@ pub fn comparable(header: &str, value: &str) -> String {
 }
 
 /// Removes the scavenge id from a response body, because it differs between clusters.
-pub fn without_its_id(body: &str) -> &str {
-    if body.starts_with("ScavengeId: ") && body.len() == 48 { "ScavengeId: " } else { body }
+pub fn without_its_id(body: &str) -> String {
+    let id = body.strip_prefix("ScavengeId: ").and_then(|fields| fields.get(..36));
+    id.map_or_else(|| body.to_owned(), |id| body.replace(id, ""))
 }
 
 /// The package of a gRPC service.

@@ -124,6 +124,16 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (&scavenge, "--strategy Scavenge --threshold 7", threshold.clone()),
         (&scavenge, "--threshold 7", threshold),
         (
+            &scavenge,
+            "--threshold=-1",
+            json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20, "allChunks": true } }),
+        ),
+        (
+            &scavenge,
+            "--threshold -1 --throttle 100 --threads 2",
+            json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 100, "allChunks": true, "threads": 2 } }),
+        ),
+        (
             &command,
             "--run set --argument b=3",
             json!({ "strategy": "Command", "run": run("set", json!({ "a": "1", "b": "3" })) }),
@@ -147,6 +157,9 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
     for (document, options, error) in [
         (reboot.clone(), "--hold-capacity", "no capacity to reserve"),
         (reboot, "--throttle 5", "add --strategy scavenge"),
+        (json!({ "strategy": "Ec2InstanceReboot" }), "--threshold=-1", "add --strategy scavenge"),
+        (json!({ "strategy": "Scavenge", "scavenge": { "threads": 2 } }), "--throttle 5", "cannot be throttled"),
+        (json!({ "strategy": "Scavenge", "scavenge": { "threshold": -1 } }), "", "set `allChunks` to true"),
         (json!({ "targetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),

@@ -12,7 +12,7 @@ use super::{gossip, projections};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
-use esdb_rollout_core::domain::scavenge::{Scavenge, Scavenged};
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
@@ -78,6 +78,14 @@ impl ClusterAdmin for HttpAdmin {
 
     async fn stop_scavenge(&self, node: &Address, id: &str) -> Result<(), NodeError> {
         self.end_scavenge(node, id).await
+    }
+
+    async fn last_scavenge(&self, node: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        self.read_last_scavenge(node).await
+    }
+
+    async fn auto_scavenge(&self, node: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        self.read_auto_scavenge(node).await
     }
 
     async fn scavenged(&self, node: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {

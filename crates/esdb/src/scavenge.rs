@@ -1,15 +1,16 @@
-//! Starts and stops a node's scavenge over HTTP, and reads its result from the scavenge stream on that node.
+//! Starts, stops and queries a node's scavenge over HTTP, and reads its result from the scavenge stream on that node.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 use reqwest::{Method, StatusCode};
+use serde::Deserialize;
 use uuid::Uuid;
 
 use super::admin::{HttpAdmin, refused_with, unreadable};
 use super::unary::{Empty, Reply};
 use esdb_rollout_core::domain::ids::Address;
-use esdb_rollout_core::domain::scavenge::{Scavenge, Scavenged};
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::ports::NodeError;
 
 impl HttpAdmin {
@@ -21,7 +22,8 @@ impl HttpAdmin {
     ) -> Result<String, NodeError> {
         let options = [
             how.throttle_percent.map(|percent| format!("throttlePercent={percent}")),
-            how.threshold.map(|weight| format!("threshold={weight}")),
+            how.server_threshold().map(|weight| format!("threshold={weight}")),
+            how.threads.map(|threads| format!("threads={threads}")),
             sync_only.then(|| "syncOnly=true".to_owned()),
         ];
         let options: Vec<String> = options.into_iter().flatten().collect();
@@ -36,12 +38,16 @@ impl HttpAdmin {
     }
 
     async fn changed(&self, node: &Address, method: Method, path: &str) -> Result<Vec<u8>, NodeError> {
-        let what = format!("{method} {path}");
+        let (what, is_start) = (format!("{method} {path}"), method == Method::POST);
         let (status, body) = self.send(node, method, path, self.credentials.as_ref()).await?;
         if status == StatusCode::OK {
             return Ok(body);
         }
-        let response = String::from_utf8_lossy(&body);
+        let response = if is_start && status == StatusCode::NOT_FOUND {
+            "the node's admin routes are disabled: DisableAdminUi".into()
+        } else {
+            String::from_utf8_lossy(&body)
+        };
         let what = if response.is_empty() { what } else { format!("{what} ({})", response.trim()) };
         Err(refused_with(node, what, status.as_u16()))
     }
@@ -55,6 +61,42 @@ impl HttpAdmin {
             }
         }
     }
+
+    pub(super) async fn read_last_scavenge(&self, node: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        let path = "/admin/scavenge/last";
+        match self.get_authenticated(node, path).await {
+            Ok(body) => last_in(&body).map(Some).ok_or_else(|| unreadable(node, path, String::from_utf8_lossy(&body))),
+            // Before 24.10, the path matches only the route that stops a scavenge.
+            Err(NodeError::Status { status: 405, .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn read_auto_scavenge(&self, node: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        #[derive(Deserialize)]
+        struct Plugin {
+            enabled: bool,
+        }
+        // Without a licence the plugin is disabled, and its status fails with the same 503 as a node that is not ready.
+        let path = "/auto-scavenge/enabled";
+        let plugin: Plugin = match self.get_authenticated(node, path).await {
+            Err(NodeError::Status { status: 404, .. }) => return Ok(None),
+            body => serde_json::from_slice(&body?).map_err(|error| unreadable(node, path, error))?,
+        };
+        if !plugin.enabled {
+            return Ok(None);
+        }
+        let path = "/auto-scavenge/status";
+        let body = self.get_authenticated(node, path).await?;
+        serde_json::from_slice(&body).map(Some).map_err(|error| unreadable(node, path, error))
+    }
+}
+
+/// Parses the text or JSON response of `/admin/scavenge/last`.
+fn last_in(body: &[u8]) -> Option<LastScavenge> {
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let in_text = || Some(std::str::from_utf8(body).ok()?.rsplit_once("ScavengeResult: ")?.1.trim());
+    Some(LastScavenge::new(id_in(body)?, json["scavengeResult"].as_str().or_else(in_text)?))
 }
 
 /// Extracts the scavenge id from a text or JSON response.
@@ -155,5 +197,16 @@ mod tests {
             assert_eq!(id_in(body.as_bytes()).as_deref(), Some(id), "{body}");
         }
         assert_eq!(id_in(b"Scavenge is already running"), None);
+    }
+
+    #[test]
+    fn the_last_scavenge_is_parsed_from_both_recorded_forms() {
+        let id = "348e4cf3-ba3d-4047-8453-d686742ecbb2";
+        let text = format!("ScavengeId: {id}, ScavengeLink: /admin/scavenge/{id}, ScavengeResult: Stopped");
+        let json = format!(r#"{{ "scavengeId": "{id}", "scavengeLink": "", "scavengeResult": "Stopped" }}"#);
+        for body in [text, json] {
+            assert_eq!(last_in(body.as_bytes()), Some(LastScavenge::new(id, "Stopped")), "{body}");
+        }
+        assert_eq!(last_in(id.as_bytes()), None);
     }
 }

@@ -12,7 +12,7 @@ use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
-use esdb_rollout_core::domain::scavenge::{Scavenge, Scavenged};
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::*;
 use tokio::sync::mpsc;
@@ -186,6 +186,12 @@ impl ClusterAdmin for Tapped<dyn ClusterAdmin> {
     }
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
         self.intercept(Kind::NodeChange, &n.host, self.inner.stop_scavenge(n, id)).await
+    }
+    async fn last_scavenge(&self, n: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        self.intercept(Kind::Node, &n.host, self.inner.last_scavenge(n)).await
+    }
+    async fn auto_scavenge(&self, n: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        self.intercept(Kind::Node, &n.host, self.inner.auto_scavenge(n)).await
     }
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.scavenged(n, id)).await

@@ -1,7 +1,7 @@
 //! Wording for operations and their options.
 
 use super::{names, quoted};
-use crate::aggregate::{Operation, Outcome, Spec, Update};
+use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::NodeName;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
@@ -22,11 +22,21 @@ pub fn with_arguments(operation: &Operation) -> String {
         }
         Operation::Scavenge(scavenge) => {
             let throttle = scavenge.throttle_percent.map(|percent| format!("throttle {percent}%"));
-            let threshold = scavenge.threshold.map(|threshold| format!("threshold {threshold}"));
-            let options: Vec<String> = throttle.into_iter().chain(threshold).collect();
+            let threshold = scavenge.server_threshold().map(|threshold| format!("threshold {threshold}"));
+            let threads = scavenge.threads.map(|threads| format!("threads {threads}"));
+            let options: Vec<String> = throttle.into_iter().chain(threshold).chain(threads).collect();
             if options.is_empty() { noun(operation) } else { format!("scavenge ({})", options.join(", ")) }
         }
         _ => noun(operation),
+    }
+}
+
+/// What a scavenge run is for, as a verb phrase: `create a new scavenge point`.
+pub fn purpose(step: ScavengeStep) -> &'static str {
+    match step {
+        ScavengeStep::FinishStopped => "finish any stopped scavenge",
+        ScavengeStep::ReachLatestPoint => "reach the latest scavenge point",
+        _ => "create and reach a new scavenge point",
     }
 }
 

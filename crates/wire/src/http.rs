@@ -6,21 +6,19 @@ use axum::extract::{Path, Query, State};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::{delete, get, post};
+use axum::routing::{get, post};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 use uuid::Uuid;
 
-use super::atom;
 use super::headers::{build_response, not_found, other_method};
 use super::node::{Node, Version};
+use super::{atom, scavenge};
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 use esdb_rollout_core::domain::ids::Address;
 
 const GET: &str = "GET, OPTIONS";
 const POST: &str = "POST, OPTIONS";
-const SCAVENGE: &str = "DELETE, OPTIONS";
-const NAMED_SCAVENGE: &str = "DELETE, GET, OPTIONS";
 const JSON: &str = "application/json; charset=utf-8";
 const XML: &str = "application/xml; charset=utf-8";
 const NO_CACHE: &str = "max-age=0, no-cache, must-revalidate";
@@ -44,13 +42,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/users/:login", get(user).fallback(route_get(GET)))
         .route("/admin/node/priority/:priority", post(priority).fallback(route_get(POST)))
         .route("/admin/node/resign", post(resign).fallback(route_get(POST)))
-        .route("/admin/scavenge", post(scavenge).fallback(route_get(POST)))
-        .route(
-            "/admin/scavenge/current",
-            get(current_scavenge).delete(stop_current_scavenge).fallback(route_get(NAMED_SCAVENGE)),
-        )
-        .route("/admin/scavenge/last", get(last_scavenge).delete(stop_last_scavenge).fallback(route_get(SCAVENGE)))
-        .route("/admin/scavenge/:id", delete(stop_scavenge).fallback(route_get(SCAVENGE)))
+        .merge(scavenge::router())
         .route("/admin/shutdown", post(shutdown).fallback(route_get(POST)))
         .fallback(unknown_route)
         .with_state(node)
@@ -464,54 +456,6 @@ async fn priority(State(node): State<Node>, Path(priority): Path<String>) -> Res
 async fn resign(State(node): State<Node>) -> Response {
     node.world.with(|w| w.resign(node.n));
     build_response(&node.version, StatusCode::OK, Some(POST), None, Body::empty())
-}
-
-async fn current_scavenge(State(node): State<Node>) -> Response {
-    let id = node.world.with(|w| w.facts().scavenges.get(&node.n).cloned());
-    let link = id.as_ref().map(|id| format!("/admin/scavenge/{id}")).unwrap_or_default();
-    let found = format!("ScavengeId: {}, ScavengeLink: {link}", id.unwrap_or_default());
-    build_response(&node.version, StatusCode::OK, Some(NAMED_SCAVENGE), Some("text/plain; charset=utf-8"), found)
-}
-
-/// From 25.0 the real server reports the last scavenge here. The simulator does not.
-async fn last_scavenge(State(node): State<Node>) -> Response {
-    if !node.version.at_least(25, 0) {
-        return other_method(&node, &Method::GET, SCAVENGE);
-    }
-    text(&node, StatusCode::NOT_IMPLEMENTED, "the status of the last scavenge is not simulated")
-}
-
-#[derive(Deserialize)]
-struct ScavengeQuery {
-    #[serde(rename = "throttlePercent")]
-    throttle_percent: Option<u32>,
-}
-
-async fn scavenge(State(node): State<Node>, Query(query): Query<ScavengeQuery>) -> Response {
-    match node.world.with(|w| w.start_scavenge(node.n, query.throttle_percent.unwrap_or(100))) {
-        Some(id) => text(&node, StatusCode::OK, format!("ScavengeId: {id}")),
-        None => text(&node, StatusCode::BAD_REQUEST, "Scavenge is already running"),
-    }
-}
-
-async fn stop_scavenge(State(node): State<Node>, Path(id): Path<String>) -> Response {
-    if node.world.with(|w| w.stop_scavenge(node.n, &id)) {
-        text(&node, StatusCode::OK, id)
-    } else {
-        text(&node, StatusCode::NOT_FOUND, "Scavenge Id does not exist")
-    }
-}
-
-async fn stop_current_scavenge(node: State<Node>) -> Response {
-    stop_scavenge(node, Path("current".to_owned())).await
-}
-
-async fn stop_last_scavenge(node: State<Node>) -> Response {
-    stop_scavenge(node, Path("last".to_owned())).await
-}
-
-fn text(node: &Node, status: StatusCode, body: impl Into<Body>) -> Response {
-    build_response(&node.version, status, Some(POST), Some("text/plain; charset=utf-8"), body)
 }
 
 async fn shutdown(State(node): State<Node>) -> Response {

@@ -18,6 +18,7 @@ mod node;
 mod projections;
 pub mod proto;
 mod read;
+mod scavenge;
 mod security;
 mod status;
 mod streams;

@@ -12,11 +12,11 @@ use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeNam
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
-use crate::ports::{ClusterAdmin, EventLog};
+use crate::ports::{ClusterAdmin, EventLog, NodeError};
 use crate::update::event::{NodeResult, UpdateRequested};
 use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::update::observed::{PastChange, Survey, SurveyedMember};
-use crate::update::plan::to_be_done;
+use crate::update::plan::{reason, to_be_done};
 use crate::update::state::fold;
 
 /// The number of past updates used to estimate durations. It is small because machines and load change, and because
@@ -58,6 +58,11 @@ pub(super) async fn query_scavenges_and_history(
 ) {
     for (name, member) in &survey.members {
         let response = cluster.admin.scavenge(&member.address).await;
+        if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
+            && to_be_done(request, name, &member.instance)
+        {
+            survey.reasons.push(reason("scavengeApiDisabled", format!("{name}: {error}")));
+        }
         survey.scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
     }
     if operation.leaves_the_node_serving() {

@@ -37,5 +37,14 @@ pub(super) async fn survey_details(
             details.in_memory.extend(response.transpose().map(|response| (name.clone(), response)));
         }
     }
+    if let Operation::Scavenge(_) = operation {
+        // Every node forwards this request to the leader, so the first response is enough.
+        for member in survey.members.values() {
+            let response = cluster.admin.auto_scavenge(&member.address).await;
+            if details.auto_scavenge.insert(response.map_err(|error| error.to_string())).is_ok() {
+                break;
+            }
+        }
+    }
     Some(details)
 }

@@ -78,15 +78,6 @@ async fn replay(file: &File, version: &str, net: &str, recorded: [u8; 3]) {
             request = request.body(body.to_owned());
         }
         let response = request.send().await.unwrap_or_else(|e| panic!("{case}: {e}"));
-        if let Some(excuse) = file.excuse(&recording) {
-            let status = response.status().as_u16().to_string();
-            let message_text = response.text().await.expect("an error message");
-            assert!(
-                excuse.starts_with(&status) && message_text.contains("last scavenge"),
-                "{case}: {status} {message_text}"
-            );
-            continue;
-        }
         assert_eq!(u64::from(response.status().as_u16()), recording["status"].as_u64().expect("a status"), "{case}");
         for (key, value) in recording["headers"].as_object().expect("headers") {
             let actual = response.headers().get(key).map(|v| comparable(key, v.to_str().expect("ASCII")));

@@ -18,6 +18,12 @@ pub const INSTANCE_STOPPED: &str = "instanceStopped";
 pub const TASK_FAILED: &str = "taskFailed";
 /// A licensed node has caught up, but has not reported a valid license yet.
 pub(crate) const LICENSE_AWAITED: &str = "licenseAwaited";
+/// A scavenge that the update is not known to have started is running on the current node.
+pub const SCAVENGE_RUNNING: &str = "scavengeRunning";
+/// The update was paused or ended while such a scavenge was running.
+pub const SCAVENGE_LEFT_RUNNING: &str = "scavengeLeftRunning";
+/// An earlier release scavenged some nodes, and may have left deleted data on them.
+pub const SCAVENGE_UNVERIFIED: &str = "scavengeUnverified";
 /// The worker's configuration lacks the command.
 pub const COMMAND_UNKNOWN: &str = "commandUnknown";
 /// A node does not respond. The node lifecycle uses the same code.

@@ -77,7 +77,7 @@ pub struct Execution {
 pub enum SideEffect {
     Reboot(InstanceId),
     RunTask(CommandJob),
-    /// With `sync_only` the node scavenges no further than the nodes before it.
+    /// With `sync_only` the run creates no scavenge point.
     StartScavenge {
         node: Address,
         options: Scavenge,
@@ -93,9 +93,9 @@ pub enum SideEffect {
 }
 
 impl SideEffect {
-    /// Whether this effect starts the operation on a node, which may take the node out of service.
+    /// Whether this effect starts a task that may take its node out of service.
     pub fn starts_the_task(&self) -> bool {
-        matches!(self, Self::Reboot(_) | Self::RunTask(_) | Self::StartScavenge { .. })
+        matches!(self, Self::Reboot(_) | Self::RunTask(_))
     }
 }
 

@@ -175,10 +175,13 @@ stored! {
         outcome: Outcome,
         /// The command's exit code.
         exit_code?: i32,
-        /// The server's id of the scavenge.
+        /// The server's id of the scavenge's last run.
         scavenge_id?: String,
-        /// Disk space that the scavenge reclaimed, in bytes. Negative if the new files are larger.
+        /// Disk space that the scavenge's runs reclaimed, in bytes. Negative if the new files are larger. Absent if a
+        /// run did not report it.
         bytes_freed?: i64,
+        /// The id of a scavenge that still runs on the node. It is not stopped, because it may be another party's.
+        left_running?: String,
         /// The restart that is outstanding: the node is out of service until `RestartSeen` or `RestartNotSeen`.
         restart_pending?: DeclaredRestart,
     }
@@ -306,16 +309,52 @@ stored! {
         waited_seconds: f64,
     }
 
-    /// The scavenge requested by `TaskStarted` is running on the node.
+    /// The purpose of a scavenge run. A node's runs follow this order, and each must succeed before the next starts.
+    #[non_exhaustive]
+    enum ScavengeStep {
+        /// A `syncOnly` run that finishes any stopped or interrupted scavenge.
+        FinishStopped,
+        /// A `syncOnly` run that takes the node to the latest scavenge point.
+        ReachLatestPoint,
+        /// A run that creates a new scavenge point and takes the node there. Only the first node needs it.
+        CreatePoint,
+    }
+
+    /// Intent: start a scavenge run on a node.
+    #[non_exhaustive]
+    struct ScavengeRequested {
+        /// The node.
+        node: NodeName,
+        /// The purpose of the run.
+        step: ScavengeStep,
+        /// The node's server process.
+        process: ProcessId,
+    }
+
+    /// The node has started the requested scavenge run.
     #[non_exhaustive]
     struct ScavengeStarted {
         /// The node.
         node: NodeName,
-        /// The server's id of the scavenge.
+        /// The server's id of the run.
         scavenge_id: String,
-        /// Whether the worker found the scavenge already running, instead of getting its id from the start call.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        adopted: bool,
+    }
+
+    /// A scavenge run finished, with its outcome.
+    #[non_exhaustive]
+    struct ScavengeEnded {
+        /// The node.
+        node: NodeName,
+        /// The purpose of the run.
+        step: ScavengeStep,
+        /// How the run ended.
+        outcome: Outcome,
+        /// The server's id of the run. Absent if the start was refused or its response was lost.
+        scavenge_id?: String,
+        /// Disk space that the run reclaimed, in bytes, if the node reported it. Negative if the new files are larger.
+        bytes_freed?: i64,
+        /// Why the run did not succeed.
+        reason?: String,
     }
 
     /// Why a task is stopped.
@@ -435,7 +474,7 @@ extensions! {
     types {
         HookStarted HookEnded HookSkipped HealthChanged
         RestartAwaited RestartSeen RestartNotSeen
-        ScavengeStarted TaskStopRequested CapacityReserved
+        ScavengeRequested ScavengeStarted ScavengeEnded TaskStopRequested CapacityReserved
     }
 }
 

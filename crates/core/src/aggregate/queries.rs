@@ -1,8 +1,10 @@
 //! Read-only queries on an update, for the views.
 
-use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN};
+use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
 use super::fold::Folded;
-use super::{DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, ManagedNode, Outcome, Update};
+use super::{
+    DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, ManagedNode, Outcome, TaskResult, Update,
+};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
@@ -169,6 +171,14 @@ impl Update {
                 &e.node,
                 format!("the outcome of {} on {} is unknown; check the node", e.task, e.node),
             ),
+            (Some(Event::TaskEnded(e)), Some(Extension::TaskEnded(TaskResult { left_running: Some(id), .. }))) => {
+                let message = format!(
+                    "scavenge {id} was left running on {}, because this update is not known to have started it; to \
+                     stop it: DELETE /admin/scavenge/{id}",
+                    e.node
+                );
+                (SCAVENGE_LEFT_RUNNING, &e.node, message)
+            }
             _ => return,
         };
         if self.warnings.len() < WARNINGS_MAX {

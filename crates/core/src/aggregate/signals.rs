@@ -261,6 +261,8 @@ pub struct ScavengePoll {
     pub(super) since: Moment,
     /// The result of the update's scavenge, once the node has written it.
     pub(super) result: Option<Scavenged>,
+    /// The same result from `/admin/scavenge/last`, which needs no access to streams.
+    pub(super) last_result: Option<String>,
 }
 
 impl ScavengePoll {
@@ -276,6 +278,12 @@ impl ScavengePoll {
             previous.running.as_ref().ok() == running.as_ref().ok()
                 && asked.since(previous.returned) <= SCAVENGE_POLL_GAP
         };
-        Self { asked, returned, since: previous.filter(same).map_or(asked, |previous| previous.since), running, result }
+        let since = previous.filter(same).map_or(asked, |previous| previous.since);
+        Self { asked, returned, since, running, result, last_result: None }
+    }
+
+    /// Adds the result that `/admin/scavenge/last` reports for the update's scavenge.
+    pub fn with_last_result(self, last_result: Option<String>) -> Self {
+        Self { last_result, ..self }
     }
 }

@@ -16,6 +16,81 @@ pub struct Scavenge {
     /// Chunk files with fewer removable events than half of this value are skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub threshold: Option<u32>,
+    /// Rewrite every chunk file, even one without removable events. This is the server's threshold of -1.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_chunks: bool,
+    /// The number of chunk files that a node scavenges at a time. More than one cannot be combined with a throttle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub threads: Option<u32>,
+}
+
+impl Scavenge {
+    /// The value of the server's `threshold` parameter, unless its default applies.
+    pub fn server_threshold(&self) -> Option<i64> {
+        if self.all_chunks { Some(-1) } else { self.threshold.map(i64::from) }
+    }
+
+    /// Checks that the server accepts these options.
+    ///
+    /// # Errors
+    /// Returns a message that names the invalid option.
+    pub fn validate(&self) -> Result<(), String> {
+        let (throttle, threads) = (self.throttle_percent.unwrap_or(100), self.threads.unwrap_or(1));
+        if !(1..=100).contains(&throttle) {
+            Err(format!("throttlePercent is {throttle}, but must be from 1 to 100"))
+        } else if threads == 0 {
+            Err("threads is 0, but must be at least 1".into())
+        } else if threads > 1 && throttle < 100 {
+            Err(format!("a scavenge with {threads} threads cannot be throttled; omit the threads or the throttle"))
+        } else if self.all_chunks && self.threshold.is_some() {
+            Err("allChunks contradicts a threshold; omit one of them".into())
+        } else if let Some(threshold) = self.threshold.filter(|threshold| i32::try_from(*threshold).is_err()) {
+            Err(format!("the threshold is {threshold}, but must be at most {}", i32::MAX))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The latest scavenge of a server process, as `/admin/scavenge/last` reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LastScavenge {
+    pub id: String,
+    /// `InProgress`, `Success`, `Stopped` or `Errored`.
+    pub result: String,
+}
+
+impl LastScavenge {
+    pub fn new(id: impl Into<String>, result: impl Into<String>) -> Self {
+        Self { id: id.into(), result: result.into() }
+    }
+
+    /// The result, if this is the scavenge with that id and it has ended.
+    pub fn result_of(self, id: &str) -> Option<String> {
+        (self.id == id && !matches!(self.result.as_str(), "InProgress" | "Unknown")).then_some(self.result)
+    }
+}
+
+/// The status of the server's own scavenge scheduler, as `/auto-scavenge/status` reports it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AutoScavenge {
+    /// `NotConfigured`, `Waiting`, `InProgress`, `Pausing` or `Paused`.
+    pub state: String,
+    /// The schedule, as a cron expression.
+    pub schedule: Option<String>,
+}
+
+impl AutoScavenge {
+    pub fn new(state: impl Into<String>, schedule: Option<String>) -> Self {
+        Self { state: state.into(), schedule }
+    }
+}
+
+/// Formats reclaimed disk space: `reclaimed 0.2 MB`.
+pub fn reclaimed(bytes: i64) -> String {
+    format!("reclaimed {}", megabytes_or_gigabytes(bytes.max(0)))
 }
 
 /// The result of a scavenge.
@@ -47,7 +122,7 @@ impl Scavenged {
 
     /// Formats the reclaimed disk space: `reclaimed 0.2 MB`.
     pub fn won(&self) -> String {
-        format!("reclaimed {}", megabytes_or_gigabytes(self.space_saved.max(0)))
+        reclaimed(self.space_saved)
     }
 }
 

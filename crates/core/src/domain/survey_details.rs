@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::ids::{InstanceId, NodeName};
 use super::inspection::Asked;
+use super::scavenge::AutoScavenge;
 
 /// Facts about the members that are collected once, before the update is planned.
 #[derive(Clone, Debug, Default)]
@@ -13,4 +14,6 @@ pub struct SurveyDetails {
     pub client_tokens: BTreeMap<InstanceId, String>,
     /// Whether each node keeps its database only in memory (`MemDb`). Nodes that were not queried are omitted.
     pub in_memory: BTreeMap<NodeName, Asked<bool>>,
+    /// The status of auto-scavenge, if it was queried. `Ok(None)` means that the feature is not enabled.
+    pub auto_scavenge: Option<Asked<Option<AutoScavenge>>>,
 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
 use crate::domain::ids::Address;
-use crate::domain::scavenge::{Scavenge, Scavenged};
+use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use crate::domain::usage::Usage;
 
 /// The error of a failed call to a node.
@@ -86,6 +86,16 @@ pub trait ClusterAdmin: Send + Sync {
     /// secure cluster.
     async fn scavenged(&self, node: &Address, _id: &str) -> Result<Option<Scavenged>, NodeError> {
         Err(scavenge_unsupported(node))
+    }
+    /// `GET /admin/scavenge/last`: the latest scavenge of the node's process. `None` before 24.10, and by default.
+    /// Needs credentials on a secure cluster.
+    async fn last_scavenge(&self, _node: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        Ok(None)
+    }
+    /// `GET /auto-scavenge/status`. `None` if the cluster lacks that feature or a licence for it, and by default. Needs
+    /// credentials on a secure cluster.
+    async fn auto_scavenge(&self, _node: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        Ok(None)
     }
     /// The server's status of each continuous projection. Only the leader runs projections, and other nodes may never
     /// respond. Empty if the server runs none, and by default. Needs credentials on a secure cluster.

@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn every_operation_and_option_survives_a_request_and_its_own_json() {
-        let scavenge = Scavenge { throttle_percent: Some(20), threshold: None };
+        let scavenge = Scavenge { throttle_percent: Some(20), all_chunks: true, ..Scavenge::default() };
         let run = Run { arguments: [("version".into(), "24.10.14".into())].into(), ..Run::of("upgrade") };
         let tasks = [Operation::Reboot, Operation::Run(run), Operation::Scavenge(scavenge)];
         for operation in [Operation::Resize, Operation::Restart].into_iter().chain(tasks) {

@@ -143,10 +143,11 @@ impl Task {
             Task::Command(serde_json::from_value(run).map_err(|error| format!("`run`: {error}"))?)
         } else if strategy.eq_ignore_ascii_case(Self::SCAVENGE) {
             let options = fields.remove("scavenge").unwrap_or_else(|| json!({}));
-            let options: Scavenge = serde_json::from_value(options).map_err(|error| format!("`scavenge`: {error}"))?;
-            if let Some(percent) = options.throttle_percent.filter(|percent| !(1..=100).contains(percent)) {
-                return Err(format!("`scavenge`: throttlePercent is {percent}, but must be from 1 to 100"));
+            if options["threshold"] == -1 {
+                return Err("`scavenge`: for the server's threshold of -1, set `allChunks` to true instead".into());
             }
+            let options: Scavenge = serde_json::from_value(options).map_err(|error| format!("`scavenge`: {error}"))?;
+            options.validate().map_err(|problem| format!("`scavenge`: {problem}"))?;
             Task::Scavenge(options)
         } else {
             return Ok(None);

@@ -11,7 +11,7 @@ use crate::world::World;
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
-use esdb_rollout_core::domain::scavenge::{Scavenge, Scavenged};
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
@@ -33,6 +33,17 @@ impl SimPorts {
         let n = self.index(node, what)?;
         self.reach(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
         Ok(self.world.with(|w| f(w, n)))
+    }
+
+    /// Like [`Self::call_node`], for a request that can fail with an HTTP status.
+    async fn call_with_status<T>(
+        &self,
+        node: &Address,
+        what: &str,
+        f: impl FnOnce(&mut World, NodeIx) -> Result<T, u16>,
+    ) -> Result<T, NodeError> {
+        let response = self.call_node(node, what, f).await?;
+        response.map_err(|status| NodeError::Status { node: node.clone(), what: what.to_owned(), status })
     }
 }
 
@@ -69,27 +80,36 @@ impl ClusterAdmin for SimPorts {
     }
 
     async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
-        self.call_node(node, "GET /admin/scavenge/current", |w, n| w.facts().scavenges.get(&n).cloned()).await
+        let current = |w: &mut World, n| w.has_scavenge_api(n).then(|| w.facts().scavenges.get(&n).cloned()).ok_or(404);
+        self.call_with_status(node, "GET /admin/scavenge/current", current).await
     }
 
-    async fn start_scavenge(&self, node: &Address, how: &Scavenge, _sync_only: bool) -> Result<String, NodeError> {
-        let (what, throttle) = ("POST /admin/scavenge", how.throttle_percent.unwrap_or(100));
-        let id = self.call_node(node, what, |w, n| w.start_scavenge(n, throttle)).await?;
-        id.ok_or_else(|| NodeError::Status { node: node.clone(), what: what.to_owned(), status: 400 })
+    async fn start_scavenge(&self, node: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
+        let start = |w: &mut World, n| {
+            if w.has_scavenge_api(n) { w.start_scavenge_with(n, how, sync_only).ok_or(400) } else { Err(404) }
+        };
+        self.call_with_status(node, "POST /admin/scavenge", start).await
     }
 
     async fn stop_scavenge(&self, node: &Address, id: &str) -> Result<(), NodeError> {
-        let what = "DELETE /admin/scavenge";
-        let is_running = self.call_node(node, what, |w, n| w.stop_scavenge(n, id)).await?;
-        is_running.then_some(()).ok_or_else(|| NodeError::Status {
-            node: node.clone(),
-            what: what.to_owned(),
-            status: 404,
+        let stop = |w: &mut World, n| w.stop_scavenge(n, id).then_some(()).ok_or(404);
+        self.call_with_status(node, "DELETE /admin/scavenge", stop).await
+    }
+
+    async fn last_scavenge(&self, node: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        self.call_node(node, "GET /admin/scavenge/last", |w, n| {
+            w.last_scavenge(n).filter(|_| w.has_last_scavenge_endpoint())
         })
+        .await
+    }
+
+    async fn auto_scavenge(&self, node: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        self.call_node(node, "GET /auto-scavenge/status", |w, n| w.auto_scavenge(n)).await
     }
 
     async fn scavenged(&self, node: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
-        self.call_node(node, "Streams/Read", |w, n| w.scavenged(n, id)).await
+        let read = |w: &mut World, n| if w.denies_scavenge_results(n) { Err(401) } else { Ok(w.scavenged(n, id)) };
+        self.call_with_status(node, "Streams/Read", read).await
     }
 
     async fn projections(&self, leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {

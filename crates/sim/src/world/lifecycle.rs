@@ -119,7 +119,6 @@ impl World {
         if let Some(p) = &mut self.nodes[n].process {
             p.indexing = None;
         }
-        self.find_interrupted_scavenge(n);
         if !voter {
             self.enter(n, NodeState::ReadOnlyLeaderless);
         } else if self.config.voters == 1 {
@@ -186,6 +185,7 @@ impl World {
         node.deferred.clear();
         node.unwritten.clear();
         node.process = None;
+        self.interrupt_scavenge(n);
         self.close_connections_of(n);
         self.end_writes_of(n);
         self.touch();
@@ -335,6 +335,9 @@ impl World {
         }
         if before == NodeState::Leader {
             self.cancel_writes(n);
+        }
+        if matches!(state, NodeState::Leader | NodeState::Follower) {
+            self.report_interrupted_scavenges(n);
         }
         self.refresh(n);
         self.touch();

@@ -1,6 +1,6 @@
 //! A node's log: records shared between nodes, a stream index, and reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::filter::CompiledFilter;
+use super::scavenge::Checkpoint;
 use crate::model::{AllStart, Direction, ReadOutcome, Record, StreamPage, StreamStart};
 use esdb_rollout_core::domain::ids::ProcessId;
 
@@ -60,6 +61,9 @@ pub(super) struct Log {
     records: Vec<Arc<Stored>>,
     streams: BTreeMap<String, Vec<usize>>,
     epochs: Vec<Epoch>,
+    /// The indices of the records that scavenges have erased. They stay in `records`, so that indices do not change.
+    pub erased: BTreeSet<usize>,
+    pub checkpoint: Checkpoint,
 }
 
 impl Log {
@@ -105,6 +109,8 @@ impl Log {
 
     /// Removes all but the first `len` records.
     pub fn truncate(&mut self, len: usize) {
+        self.erased.retain(|at| *at < len);
+        self.checkpoint.truncate(len);
         while self.records.len() > len {
             let Some(gone) = self.records.pop() else { break };
             if gone.epoch.is_some() {
@@ -137,6 +143,11 @@ impl Log {
     /// Returns the revision of a stream's last event, including uncommitted events.
     pub fn last_revision(&self, stream: &str) -> Option<u64> {
         self.streams.get(stream).and_then(|list| list.last()).map(|&at| self.records[at].record.revision)
+    }
+
+    /// Returns the log index of a stream's last event among the first `visible` records.
+    pub fn last_index(&self, stream: &str, visible: usize) -> Option<usize> {
+        self.streams.get(stream)?.iter().rev().find(|&&at| at < visible).copied()
     }
 
     /// Returns the log index and the record of the event with this revision.
@@ -201,7 +212,7 @@ impl Log {
             first = first.max(list.partition_point(|&at| self.records[at].record.created_ticks < oldest) as u64);
         }
         let first = first.min(last + 1);
-        // Revisions can serve as indices because the simulator never removes scavenged records.
+        // Revisions can serve as indices because erased records keep their place in the list.
         let range = |low: u64, high: u64| {
             (low..high).filter_map(|n| usize::try_from(n).ok()).map(|n| self.records[list[n]].record.clone())
         };
@@ -246,15 +257,16 @@ impl Log {
         };
         let mut page = AllPage { records: Vec::new(), next: 0, looked: 0, last: None, end: false };
         let full = |page: &AllPage| page.records.len() >= max || max_search.is_some_and(|most| page.looked >= most);
-        let shown = |record: &Record| {
-            record.stream != EPOCH_STREAM && filter.is_none_or(|f| f.matches(&record.stream, &record.event_type))
+        let shown = |at: usize, record: &Record| {
+            let exists = record.stream != EPOCH_STREAM && !self.erased.contains(&at);
+            exists && filter.is_none_or(|f| f.matches(&record.stream, &record.event_type))
         };
         match direction {
             Direction::Forwards => {
                 let mut i = start;
                 while i < known.len() && !full(&page) {
                     let record = &known[i].record;
-                    if shown(record) {
+                    if shown(i, record) {
                         page.records.push(record.clone());
                     }
                     i += 1;
@@ -272,7 +284,7 @@ impl Log {
                 while i > 0 && !full(&page) {
                     i -= 1;
                     let record = &known[i].record;
-                    if shown(record) {
+                    if shown(i, record) {
                         page.records.push(record.clone());
                     }
                     page.looked += 1;

@@ -1,5 +1,15 @@
-//! Simulated scavenges, modelled on recordings. Each node runs its own and records its progress in a stream. The log is
-//! never modified, so a scavenge reclaims no space.
+//! Simulated scavenges, modelled on recordings.
+//!
+//! A scavenge point is a record in the log. A run removes the deleted events that precede one point from one node's
+//! disk. It does the first of these that applies:
+//!
+//! 1. Finish the node's stopped or interrupted scavenge.
+//! 2. Go to the newest point, if the node has not reached it.
+//! 3. Write a new point and go to it. With `syncOnly`, do nothing instead.
+
+mod erasure;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
@@ -9,24 +19,74 @@ use uuid::Uuid;
 use super::state::World;
 use super::types::Event;
 use crate::model::{ExpectedRevision, NodeIx, ProposedEvent, Write};
-use esdb_rollout_core::domain::scavenge::Scavenged;
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+
+/// The stream of scavenge points.
+const POINTS: &str = "$scavengePoints";
 
 /// The duration of an unthrottled scavenge.
 const FULL_DURATION: Duration = Duration::from_secs(10);
 
-/// The remaining work of a node's scavenge. A stopped scavenge leaves a checkpoint from which the next one continues.
-#[derive(Clone, Copy, Debug)]
+/// The duration of a run with nothing to do, and the interval at which a run looks for the point that it has written.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A run fails if it cannot read its new point back within this time.
+const POINT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How far a node has scavenged. It is stored on the node's volume. A point is identified by its index in the log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Checkpoint {
+    /// The point of the last finished scavenge.
+    reached: Option<usize>,
+    /// The point of a scavenge that has not finished, and the fraction of its work that remains.
+    unfinished: Option<(usize, f64)>,
+}
+
+impl Checkpoint {
+    /// Forgets the points that a truncation to `len` records removes.
+    pub fn truncate(&mut self, len: usize) {
+        self.reached.take_if(|point| *point >= len);
+        self.unfinished.take_if(|(point, _)| *point >= len);
+    }
+}
+
+/// A node's scavenger and its settings.
+#[derive(Clone, Debug, Default)]
 pub(super) struct ScavengeWork {
-    /// The fraction of the work that remained at `since`.
-    left: f64,
-    since: Duration,
-    /// The duration of a full scavenge at the current throttle.
-    whole: Duration,
+    run: Option<Run>,
+    /// The latest run of the current process.
+    last: Option<LastScavenge>,
+    /// The ids of interrupted runs whose result the node has yet to write.
+    interrupted: Vec<String>,
+    admin_api_disabled: bool,
+    results_denied: bool,
+    auto_scavenge: Option<AutoScavenge>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    id: Uuid,
+    started: Duration,
+    /// The duration of a full scavenge at this run's throttle.
+    full_duration: Duration,
+    /// Whether the run has written a point and is waiting to read it back.
+    awaits_point: bool,
 }
 
 impl World {
+    fn scavenger(&mut self, n: NodeIx) -> &mut ScavengeWork {
+        self.scavenge_work.entry(n).or_default()
+    }
+
     /// Starts a scavenge on a node and returns its id, or `None` if one is already running.
     pub fn start_scavenge(&mut self, n: NodeIx, throttle_percent: u32) -> Option<String> {
+        let mut options = Scavenge::default();
+        options.throttle_percent = Some(throttle_percent);
+        self.start_scavenge_with(n, &options, false)
+    }
+
+    /// Like [`World::start_scavenge`], with all options of the server.
+    pub fn start_scavenge_with(&mut self, n: NodeIx, options: &Scavenge, sync_only: bool) -> Option<String> {
         if self.facts.scavenges.contains_key(&n) {
             return None;
         }
@@ -34,37 +94,75 @@ impl World {
         let id = scavenge.to_string();
         self.facts.scavenges.insert(n, id.clone());
         // The ACL grants the `$ops` group access to both the stream and its metadata.
-        let metadata = json!({ "$maxAge": 2_592_000, "$acl": { "$r": "$ops", "$w": "$ops", "$d": "$ops", "$mr": "$ops", "$mw": "$ops" } });
+        let acl = json!({ "$r": "$ops", "$w": "$ops", "$d": "$ops", "$mr": "$ops", "$mw": "$ops" });
+        let metadata = json!({ "$maxAge": 2_592_000, "$acl": acl });
         self.write_system_event(n, &format!("$${}", Scavenged::stream(&id)), "$metadata", &metadata);
         let started = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
         self.write_system_event(n, &Scavenged::stream(&id), "$scavengeStarted", &started);
-        let whole = FULL_DURATION * 100 / throttle_percent.clamp(1, 100);
-        let left = self.scavenge_work.get(&n).map_or(1.0, |work| work.left);
-        self.scavenge_work.insert(n, ScavengeWork { left, since: self.now(), whole });
-        let takes = whole.mul_f64(left);
-        let generation = self.nodes[n].generation;
-        self.schedule(takes, Event::ScavengeEnds { n, generation, scavenge });
+
+        let full_duration = FULL_DURATION * 100 / options.throttle_percent.unwrap_or(100).clamp(1, 100);
+        let work = self.find_scavenge_work(n);
+        let awaits_point = work.is_none() && !sync_only;
+        if awaits_point {
+            let threshold = options.server_threshold().filter(|threshold| *threshold != 0);
+            let point = threshold.map_or_else(|| json!({}), |threshold| json!({ "threshold": threshold }));
+            self.write_system_event(n, POINTS, "$scavengePoint", &point);
+        }
+        self.scavenger(n).run = Some(Run { id: scavenge, started: self.now, full_duration, awaits_point });
+        self.scavenger(n).last = Some(LastScavenge::new(&id, "InProgress"));
+        self.continue_scavenge_after(n, scavenge, work.map_or(TICK, |left| full_duration.mul_f64(left)));
         Some(id)
+    }
+
+    /// Selects the existing point that a node has to scavenge to, if any. Returns the fraction of the work that remains.
+    fn find_scavenge_work(&mut self, n: NodeIx) -> Option<f64> {
+        let node = &mut self.nodes[n];
+        // A lagging node does not know the newest points.
+        let newest = node.log.last_index(POINTS, node.committed);
+        let checkpoint = &mut node.log.checkpoint;
+        let unreached = newest.filter(|point| Some(*point) > checkpoint.reached);
+        checkpoint.unfinished = checkpoint.unfinished.or(unreached.map(|point| (point, 1.0)));
+        checkpoint.unfinished.map(|(_, left)| left)
+    }
+
+    fn continue_scavenge_after(&mut self, n: NodeIx, scavenge: Uuid, delay: Duration) {
+        let generation = self.nodes[n].generation;
+        self.schedule(delay, Event::ScavengeEnds { n, generation, scavenge });
     }
 
     /// Stops a scavenge. Returns false if the node is not running a scavenge with this id.
     pub fn stop_scavenge(&mut self, n: NodeIx, id: &str) -> bool {
-        let is_running = self.facts.scavenges.get(&n).is_some_and(|runs| id == "current" || runs == id);
+        let is_running = self.facts.scavenges.get(&n).is_some_and(|running| id == "current" || running == id);
         if is_running {
-            let now = self.now();
-            if let Some(work) = self.scavenge_work.get_mut(&n) {
-                work.left = (work.left - now.saturating_sub(work.since).div_duration_f64(work.whole)).max(0.01);
+            if let (Some(run), Some((_, left))) = (self.scavenger(n).run, &mut self.nodes[n].log.checkpoint.unfinished)
+            {
+                *left = (*left - self.now.saturating_sub(run.started).div_duration_f64(run.full_duration)).max(0.01);
             }
-            self.end_scavenge(n, "Stopped", None);
+            self.end_scavenge(n, "Stopped", None, 0);
         }
         is_running
     }
 
+    /// Ends a run, or continues it if it was waiting for its new point.
     pub(super) fn scavenge_ends(&mut self, n: NodeIx, scavenge: Uuid) {
-        if self.facts.scavenges.get(&n).is_some_and(|runs| *runs == scavenge.to_string()) {
-            self.scavenge_work.remove(&n);
+        let Some(run) = self.scavenger(n).run.filter(|run| run.id == scavenge) else { return };
+        let elapsed = self.now.saturating_sub(run.started);
+        if !run.awaits_point {
+            let log = &mut self.nodes[n].log;
+            let point = log.checkpoint.unfinished.take().map(|(point, _)| point);
+            log.checkpoint.reached = point.or(log.checkpoint.reached);
+            let saved = point.map_or(0, |point| erasure::erase(log, point));
             self.scavenges_succeeded.insert(scavenge.to_string());
-            self.end_scavenge(n, "Success", None);
+            self.end_scavenge(n, "Success", None, saved);
+        } else if self.find_scavenge_work(n).is_some() {
+            self.scavenger(n).run = Some(Run { awaits_point: false, ..run });
+            self.continue_scavenge_after(n, scavenge, run.full_duration.saturating_sub(elapsed));
+        } else if elapsed < POINT_TIMEOUT {
+            self.continue_scavenge_after(n, scavenge, TICK);
+        } else {
+            let result = if self.version_at_least(24, 10) { "Errored" } else { "Failed" };
+            let error = "Error while scavenging DB: Timed out while trying to write a scavenge point.";
+            self.end_scavenge(n, result, Some(error), 0);
         }
     }
 
@@ -73,25 +171,94 @@ impl World {
         self.scavenges_succeeded.contains(id)
     }
 
-    /// At process start, records the failure of a scavenge that the previous process left unfinished.
-    pub(super) fn find_interrupted_scavenge(&mut self, n: NodeIx) {
-        let result = if self.version_at_least(24, 10) { "Interrupted" } else { "Failed" };
-        self.end_scavenge(n, result, Some("The node was restarted."));
+    /// Ends the scavenge of a process that has exited. Only the checkpoint survives.
+    pub(super) fn interrupt_scavenge(&mut self, n: NodeIx) {
+        let id = self.facts.scavenges.remove(&n);
+        let scavenger = self.scavenger(n);
+        (scavenger.run, scavenger.last) = (None, None);
+        scavenger.interrupted.extend(id);
     }
 
-    fn end_scavenge(&mut self, n: NodeIx, result: &str, error: Option<&str>) {
+    /// Writes the results of interrupted scavenges. A node does this when it becomes leader or follower, so a read-only
+    /// replica never does.
+    pub(super) fn report_interrupted_scavenges(&mut self, n: NodeIx) {
+        let result = if self.version_at_least(24, 10) { "Interrupted" } else { "Failed" };
+        for id in std::mem::take(&mut self.scavenger(n).interrupted) {
+            self.write_scavenge_result(n, &id, result, Some("The node was restarted."), 0);
+        }
+    }
+
+    fn end_scavenge(&mut self, n: NodeIx, result: &str, error: Option<&str>, saved: u64) {
         let Some(id) = self.facts.scavenges.remove(&n) else { return };
-        let ended = json!({
-            "scavengeId": id, "nodeEndpoint": self.address(n).to_string(), "result": result, "error": error, "spaceSaved": 0,
-        });
-        self.write_system_event(n, &Scavenged::stream(&id), Scavenged::EVENT, &ended);
+        let scavenger = self.scavenger(n);
+        (scavenger.run, scavenger.last) = (None, Some(LastScavenge::new(&id, result)));
+        self.write_scavenge_result(n, &id, result, error, saved);
+    }
+
+    fn write_scavenge_result(&mut self, n: NodeIx, id: &str, result: &str, error: Option<&str>, saved: u64) {
+        let node = self.address(n).to_string();
+        let ended =
+            json!({ "scavengeId": id, "nodeEndpoint": node, "result": result, "error": error, "spaceSaved": saved });
+        self.write_system_event(n, &Scavenged::stream(id), Scavenged::EVENT, &ended);
     }
 
     /// Returns the result of a scavenge, if this node's log contains it.
     pub fn scavenged(&self, n: NodeIx, id: &str) -> Option<Scavenged> {
         let (stream, log) = (Scavenged::stream(id), &self.nodes[n].log);
-        let (_, last) = log.event(&stream, log.last_revision(&stream)?)?;
-        (last.event_type == Scavenged::EVENT).then(|| Scavenged::read(&last.data))?
+        // Forwarded writes can overtake each other, so the result need not be the stream's last event.
+        let mut events = (0..).map_while(|revision| log.event(&stream, revision));
+        events.find(|(_, event)| event.event_type == Scavenged::EVENT).and_then(|(_, end)| Scavenged::read(&end.data))
+    }
+
+    /// Returns whether the nodes have `GET /admin/scavenge/last`, which was added in 24.10.
+    pub(crate) fn has_last_scavenge_endpoint(&self) -> bool {
+        self.version_at_least(24, 10)
+    }
+
+    /// Returns the latest scavenge of a node's current process.
+    pub fn last_scavenge(&self, n: NodeIx) -> Option<LastScavenge> {
+        self.scavenge_work.get(&n)?.last.clone()
+    }
+
+    /// Returns the number of scavenge points that a quorum has acknowledged.
+    pub fn scavenge_points(&self) -> usize {
+        self.committed_from(0).filter(|record| record.stream == POINTS).count()
+    }
+
+    /// Returns whether a node's disk holds an event of `stream` with this payload, whether or not it is deleted.
+    pub fn is_on_disk(&self, n: NodeIx, stream: &str, data: &[u8]) -> bool {
+        let log = &self.nodes[n].log;
+        let mut events = (0..).map_while(|revision| log.event(stream, revision));
+        events.any(|(at, event)| event.data == data && !log.erased.contains(&at))
+    }
+
+    /// Removes a node's scavenge endpoints, as `DisableAdminUi` does.
+    pub fn disable_scavenge_api(&mut self, n: NodeIx) {
+        self.scavenger(n).admin_api_disabled = true;
+    }
+
+    /// Returns whether a node serves `/admin/scavenge`.
+    pub fn has_scavenge_api(&self, n: NodeIx) -> bool {
+        self.scavenge_work.get(&n).is_none_or(|scavenger| !scavenger.admin_api_disabled)
+    }
+
+    /// Denies the in-process ports access to the `$scavenges-*` streams, as stream policies do for `$ops`.
+    pub fn deny_scavenge_results(&mut self) {
+        (0..self.node_count()).for_each(|n| self.scavenger(n).results_denied = true);
+    }
+
+    pub(crate) fn denies_scavenge_results(&self, n: NodeIx) -> bool {
+        self.scavenge_work.get(&n).is_some_and(|scavenger| scavenger.results_denied)
+    }
+
+    /// Sets the status that `/auto-scavenge/status` reports. The schedule itself is not simulated.
+    pub fn set_auto_scavenge(&mut self, status: &AutoScavenge) {
+        (0..self.node_count()).for_each(|n| self.scavenger(n).auto_scavenge = Some(status.clone()));
+    }
+
+    /// Returns the status of auto-scavenge, or `None` if the cluster lacks the feature.
+    pub fn auto_scavenge(&self, n: NodeIx) -> Option<AutoScavenge> {
+        self.scavenge_work.get(&n)?.auto_scavenge.clone()
     }
 
     /// Writes an event on the node's own behalf. The event is lost if there is no leader.

@@ -5,9 +5,10 @@ use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
+use crate::domain::scavenge::reclaimed;
 use crate::drift::tools;
 use crate::gate::gate_name;
-use crate::operation::{options, with_arguments};
+use crate::operation::{options, purpose, with_arguments};
 use crate::short_seconds;
 use crate::update::event::{Event, TaskEnded};
 use crate::update::state::{OUTCOME_UNKNOWN, Recorded};
@@ -27,8 +28,11 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::RestartNotSeen(e) => {
             format!("WARNING: no restart within {} after {}; continuing", short_seconds(e.waited_seconds), e.task)
         }
-        Extension::ScavengeStarted(e) => {
-            format!("scavenge {}{}", e.scavenge_id, if e.adopted { ", already running" } else { "" })
+        Extension::ScavengeRequested(e) => format!("run to {}", purpose(e.step)),
+        Extension::ScavengeStarted(e) => format!("scavenge {}", e.scavenge_id),
+        Extension::ScavengeEnded(e) => {
+            let ended = format!("run to {} {}{}", purpose(e.step), outcome(e.outcome), because(&e.reason));
+            join([ended, optional(&e.bytes_freed, |bytes| reclaimed(*bytes))])
         }
         Extension::TaskStopRequested(e) => {
             let reason = match e.reason {
@@ -115,7 +119,8 @@ fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
             _ => format!("waiting up to {} for the {what} to restart", short_seconds(restart.wait_seconds)),
         }
     });
-    join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart])
+    let left = optional(&result.left_running, |id| format!("WARNING: scavenge {id} is left running"));
+    join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart, left])
 }
 
 /// Whether this event ends a command that declares a restart, and leaves no restart to wait for. Either the command

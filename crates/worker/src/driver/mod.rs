@@ -133,7 +133,7 @@ impl Driver {
             let is_needed = self.current_node_is_down()
                 && !self.is_back_unrecorded()
                 && !serves_unheard(self.aggregate.state(), &self.observations.watch, self.now());
-            let is_needed = is_needed || self.can_record_own_hook();
+            let is_needed = is_needed || self.has_outcome_to_record();
             if *self.stop.borrow() == Stop::AtSafePoint && !(self.holds_lease() && is_needed) {
                 if self.holds_lease() && self.aggregate.state().end.is_none() {
                     tracing::info!("handed over at a safe point: no node is out of service");
@@ -312,11 +312,11 @@ impl Driver {
         self.aggregate.node_is_out_of_service()
     }
 
-    /// Whether this process should record a hook's outcome before it stops. It does not wait through a lasting event
-    /// store outage.
-    fn can_record_own_hook(&self) -> bool {
+    /// Whether this process should record a hook's outcome or a scavenge's id before it stops. It does not wait through
+    /// a lasting event store outage.
+    fn has_outcome_to_record(&self) -> bool {
         let (now, failing_since) = (self.now(), self.shared.beats.borrow().failing_since);
-        self.aggregate.awaits_own_hook(&self.signals, now) && failing_since.is_none_or(|at| now.since(at) < LASTING)
+        self.aggregate.awaits_own_record(&self.signals, now) && failing_since.is_none_or(|at| now.since(at) < LASTING)
     }
 
     /// Whether the current node is running again, but that cannot be recorded because appends fail. The event store

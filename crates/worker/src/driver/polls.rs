@@ -58,12 +58,16 @@ impl Driver {
             Ok(running) => running.map_err(|error| error.to_string()),
             Err(_) => Err("the node did not respond".into()),
         };
-        let result = match id.filter(|id| running.as_ref().is_ok_and(|running| running.as_deref() != Some(id))) {
-            Some(ended) => query_node(node, admin.scavenged(node, ended)).await.flatten(),
-            None => None,
-        };
+        let (mut result, mut last_result) = (None, None);
+        if let Some(ended) = id.filter(|id| running.as_ref().is_ok_and(|running| running.as_deref() != Some(id))) {
+            result = query_node(node, admin.scavenged(node, ended)).await.flatten();
+            if result.is_none() {
+                let last = query_node(node, admin.last_scavenge(node)).await.flatten();
+                last_result = last.and_then(|last| last.result_of(ended));
+            }
+        }
         let poll = ScavengePoll::after(self.signals.scavenge.as_ref(), (started, self.now()), running, result);
-        self.signals.scavenge = Some(poll);
+        self.signals.scavenge = Some(poll.with_last_result(last_result));
     }
 
     /// Starts and stops the background polls.

@@ -110,6 +110,8 @@ pub enum Bug {
     IgnoresTheWriteGap,
     /// Treats a running scavenge as finished.
     LosesTheScavenge,
+    /// Takes the nodes only to an existing scavenge point. Every run still reports success.
+    CreatesNoScavengePoint,
     /// Treats a command as finished as soon as it has started.
     DoesNotWaitForTheCommand,
     /// Gives every attempt a new run id.
@@ -179,6 +181,7 @@ impl Bug {
         (Bug::IgnoresTheFreeze, "freeze"),
         (Bug::IgnoresTheWriteGap, "write gap"),
         (Bug::LosesTheScavenge, "cleanup"),
+        (Bug::CreatesNoScavengePoint, "erased"),
         (Bug::DoesNotWaitForTheCommand, "overlap"),
         (Bug::ChangesTheRunId, "run id"),
     ];
@@ -310,6 +313,12 @@ impl Bug {
                 let mut s = asked(seed, probe);
                 s.request.as_object_mut().expect("a request").remove("targetInstanceType");
                 s.world.faults.push(Fault::OthersVolumesHang { for_: Duration::from_secs(20) });
+                s
+            }
+            Bug::CreatesNoScavengePoint => {
+                let mut s = asked(seed, json!({}));
+                s.request = json!({ "cluster": "prod", "strategy": "Scavenge" });
+                s.scavenges.earlier = vec![(0, crate::scavenges::Ending::Finished)];
                 s
             }
             Bug::LosesTheScavenge => {

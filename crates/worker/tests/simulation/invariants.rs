@@ -6,6 +6,7 @@ mod gates;
 mod hooks;
 mod restarts;
 mod runs;
+mod scavenges;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -1042,6 +1043,9 @@ impl Checker {
         self.check_plan(now, &history, n, call);
         // A requested reboot takes the node out of service, as a stop does.
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
+        if is_task && operation(&history) == "Scavenge" {
+            return self.starts_scavenge(now, me, n);
+        }
         let stop = match call {
             Call::RebootInstance { instance } if is_task => Some(Call::StopInstance { instance: instance.clone() }),
             _ => None,

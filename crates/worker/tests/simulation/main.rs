@@ -14,6 +14,7 @@ mod play;
 mod policy;
 mod ports;
 mod rare;
+mod scavenges;
 mod scenario;
 mod status;
 

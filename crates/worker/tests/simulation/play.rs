@@ -171,6 +171,10 @@ impl Play {
 
     async fn run(mut self) -> Played {
         self.shared.note(format_args!("{:?}", self.scenario));
+        if crate::scavenges::is_requested(&self.scenario) {
+            crate::scavenges::prepare(&self.shared.cluster, &self.scenario.scavenges).await;
+            self.began = Instant::now();
+        }
         let request = self.scenario.request.clone();
         let waivers = self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check)));
         let events = [("UpdateRequested", request)].into_iter().chain(waivers).collect();
@@ -509,6 +513,8 @@ impl Play {
             Act::StoreLeaderDies => self.shared.store.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::StoreFreezes => self.shared.store.with(|w| (0..2).for_each(|n| w.freeze(n))),
             Act::StoreThaws => self.shared.store.with(|w| (0..3).for_each(|n| w.unfreeze(n))),
+            Act::OtherStartsScavenge(n) => _ = self.shared.cluster.with(|w| w.start_scavenge(n, 100)),
+            Act::OtherStopsScavenge(n) => _ = self.shared.cluster.with(|w| w.stop_scavenge(n, "current")),
             Act::CrashWorker(i) => {
                 if let Some(r) = running(i) {
                     r.task.abort();

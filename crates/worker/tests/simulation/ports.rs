@@ -15,7 +15,7 @@ use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
-use esdb_rollout_core::domain::scavenge::{Scavenge, Scavenged};
+use esdb_rollout_core::domain::scavenge::{LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::*;
 use esdb_rollout_core::update::action::Call;
@@ -895,7 +895,8 @@ impl ClusterAdmin for FaultyPorts {
         let index = self.index_of(n);
         let instance = self.shared.cluster.with(|w| w.instance_of(index).clone());
         let (admin, node, how, shared) = (self.admin.clone(), n.clone(), *how, self.shared.clone());
-        // The rules for a requested reboot apply.
+        let sync_only = sync_only || self.shared.bug == Some(Bug::CreatesNoScavengePoint);
+        // `Call` has no variant for a scavenge. The checker recognizes this call by the update's operation.
         self.mutating_node_request(n, Call::RebootInstance { instance }, move || {
             let (admin, node, shared) = (admin.clone(), node.clone(), shared.clone());
             async move {
@@ -910,7 +911,7 @@ impl ClusterAdmin for FaultyPorts {
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {
         let planned = self.before_action(&format!("stop the scavenge of {n}")).await;
         let (me, index) = (self.life.incarnation, self.index_of(n));
-        self.shared.observe(|checker, world| checker.stops_scavenge(world.now(), me, index));
+        self.shared.observe(|checker, world| checker.stops_scavenge(world.now(), me, index, id));
         if planned == Some(FaultKind::CrashDuring) {
             let (admin, node, id) = (self.admin.clone(), n.clone(), id.to_owned());
             tokio::spawn(async move {
@@ -922,6 +923,10 @@ impl ClusterAdmin for FaultyPorts {
         let answer = self.node_request(n, self.admin.stop_scavenge(n, id)).await;
         self.crash_point(FaultKind::CrashAfter, planned).await;
         answer
+    }
+
+    async fn last_scavenge(&self, n: &Address) -> Result<Option<LastScavenge>, NodeError> {
+        self.node_request(n, self.admin.last_scavenge(n)).await
     }
 
     async fn scavenged(&self, n: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {

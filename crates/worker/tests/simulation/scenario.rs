@@ -11,6 +11,7 @@ use esdb_rollout_sim::world::Random;
 use crate::maintenance::{self, Hooks, Script};
 use crate::operator::{self, Operator};
 use crate::rare;
+use crate::scavenges::{self, ScavengeHistory};
 
 /// A fault of the cluster or of a worker, or an operator's action.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,6 +49,9 @@ pub enum Act {
     StoreLeaderDies,
     StoreFreezes,
     StoreThaws,
+    /// Another party starts a scavenge on the node, or stops whichever scavenge is running there.
+    OtherStartsScavenge(usize),
+    OtherStopsScavenge(usize),
     CrashWorker(usize),
     PauseWorker(usize, Duration),
     /// The worker's subscription stays open but delivers nothing for this long.
@@ -246,6 +250,8 @@ pub struct Scenario {
     /// What the command does, if the request names it.
     pub script: Script,
     pub hooks: Hooks,
+    /// Used only if the request is for a scavenge.
+    pub scavenges: ScavengeHistory,
     /// Whether the status view is compared with the world after each event.
     pub checks_status: bool,
     /// When a majority of the voters is repaired. Everything else is repaired a minute later.
@@ -311,6 +317,7 @@ impl Scenario {
             planned: None,
             script: Script::UPGRADE,
             hooks: Hooks::default(),
+            scavenges: ScavengeHistory::default(),
             checks_status: false,
             heal_at: Duration::ZERO,
             respawn: Duration::from_secs(30),
@@ -369,6 +376,7 @@ impl Scenario {
         rare::draw_rarest(&mut s);
         hold_capacity(&mut s);
         maintenance::draw(&mut s);
+        scavenges::draw(&mut s);
         scope_workers(&mut s);
         s
     }

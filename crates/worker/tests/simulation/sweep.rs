@@ -17,6 +17,7 @@ mod play;
 mod policy;
 mod ports;
 mod rare;
+mod scavenges;
 mod scenario;
 mod status;
 
@@ -30,6 +31,7 @@ use serde_json::json;
 use maintenance::{Hooks, Script, add_option};
 use parallel::on_all_processors;
 use play::{Played, play};
+use scavenges::Ending;
 use scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Site};
 
 /// Small allocations take much of the time, and this allocator is faster.
@@ -145,6 +147,10 @@ impl Case {
             Operation::Patch => (command, Script::PATCH),
         };
         s.request["cluster"] = json!("prod");
+        if self.setup.operation == Operation::Scavenge {
+            // One node has a stopped scavenge, and none of the others has reached the newest point.
+            s.scavenges.earlier = vec![(0, Ending::Stopped), (1, Ending::Finished), (1, Ending::Finished)];
+        }
         if self.setup.capacity {
             add_option(&mut s, "WithCapacity");
         }

@@ -150,7 +150,18 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
 
     let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
     let kind = |end: Option<End>| end.as_ref().map(discriminant);
-    assert_eq!((kind(state.end), state.broken), (kind(fold(&decoded(events)).end), None), "{shown}");
+    // The recorded release did not verify that a scavenged node had reached a new scavenge point.
+    let is_scavenged = |event: &&StoredEvent| event.event_type == "TaskEnded" && event.data["code"].is_null();
+    let unverified = events[..cut].iter().filter(is_scavenged).filter(|_| effect.scavenges);
+    let unverified: Vec<&str> = unverified.map(|event| event.data["node"].as_str().unwrap()).collect();
+    assert_eq!(state.broken, None, "{shown}");
+    if unverified.is_empty() {
+        assert_eq!(kind(state.end), kind(fold(&decoded(events)).end), "{shown}");
+    } else {
+        let Some(End::Failed(failed)) = &state.end else { panic!("{shown}") };
+        assert_eq!(failed.code, "scavengeUnverified", "{shown}");
+        assert!(failed.remedy.contains(&format!("scavenged {}, and", unverified.join(", "))), "{shown}");
+    }
     assert_eq!(truth.check(), [effect.stops; 3], "{shown}");
     let after = rig.world.with(processes);
     rig.world.with(|w| {

@@ -46,18 +46,22 @@ impl Attempts {
 impl Update {
     /// The intents whose effects may still matter.
     pub(in crate::aggregate) fn open_intents(&self) -> impl Iterator<Item = Revision> {
-        let task = self.task.run.iter().flat_map(|run| [Some(run.announced), run.stop.map(|stop| stop.announced)]);
+        let task = self.task.run.iter().map(|run| run.announced);
+        let scavenge = self.task.scavenge.run.iter();
+        let scavenge = scavenge.flat_map(|run| [Some(run.announced), run.stop.map(|stop| stop.announced)]).flatten();
         let hook = self.hooks.open_attempt().map(|(announced, _)| *announced);
         let requests = self.capacity.requests.iter().filter(|r| r.result.is_none()).map(|r| r.announced);
         let release = self.capacity.release.map(|(announced, _)| announced);
-        task.flatten().chain(hook).chain(requests).chain(release).map(|announced| announced.revision)
+        task.chain(scavenge).chain(hook).chain(requests).chain(release).map(|announced| announced.revision)
     }
 
-    /// Whether this process has started a hook and not yet recorded its outcome. A worker that took over now would
-    /// have to wait for the hook's timeout.
-    pub fn awaits_own_hook(&self, signals: &Signals, now: Moment) -> bool {
-        let status = self.hooks.open_attempt().map(|(announced, _)| signals.attempts.status(announced.revision, now));
-        status.is_some_and(|status| !matches!(status, EffectStatus::OtherProcess))
+    /// Whether this process has yet to record something that only it knows: a hook's outcome or a scavenge's id. A
+    /// worker that took over now would have to wait for the hook's timeout, or could not stop the scavenge.
+    pub fn awaits_own_record(&self, signals: &Signals, now: Moment) -> bool {
+        let hook = self.hooks.open_attempt().map(|(announced, _)| announced);
+        let scavenge = self.task.scavenge.run.as_ref().filter(|run| run.started.is_none()).map(|run| &run.announced);
+        let mut statuses = hook.into_iter().chain(scavenge).map(|intent| signals.attempts.status(intent.revision, now));
+        statuses.any(|status| !matches!(status, EffectStatus::OtherProcess))
     }
 
     /// The last check before a call or effect, using the latest observations. It is independent of `decide`.
@@ -93,7 +97,7 @@ impl Deciding<'_> {
 
     /// The effect whose intent was just recorded.
     pub(super) fn due_effect(&self) -> Option<Execution> {
-        let task = self.due_task().or_else(|| self.due_scavenge_stop());
+        let task = self.due_task().or_else(|| self.due_scavenge_call());
         task.or_else(|| self.due_hook()).or_else(|| self.due_reservation()).or_else(|| self.due_release())
     }
 

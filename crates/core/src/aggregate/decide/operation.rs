@@ -70,7 +70,9 @@ impl Deciding<'_> {
 
     /// Adapts one lifecycle event to the operation. `Err`: the step to take instead.
     fn adapt(&self, event: &Event) -> Result<NewEntry, Box<Decision>> {
-        let Some(current) = &self.state.in_hand else { return Ok(event.clone().into()) };
+        let Some(current) = &self.state.in_hand else {
+            return Ok(self.unverified_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
+        };
         let task = self.update.spec.operation.task_name();
         let end = || self.hides_unfinished_task(event).then(|| unwanted_end(self.state, self.observed, self.now))?;
         Ok(match (end().unwrap_or_else(|| event.clone()), task) {

@@ -1,124 +1,125 @@
-//! A scavenge as the task of a node. It continues if the worker crashes, so its id is recorded, and the current lease
-//! holder polls and stops it.
+//! A scavenge as the task of a node: a sequence of runs that takes the node to a scavenge point newer than the request.
+//!
+//! The server reports success for a run that only finishes a stopped scavenge or only goes to an old point, and it does
+//! not reveal which it did. Each of the [`ScavengeStep`]s therefore rules out one of these cases for the next step.
+//! This module chooses the next run, and `run` follows it to its end.
+
+mod run;
 
 use std::time::Duration;
 
 use super::Deciding;
-use super::intent::EffectStatus;
-use super::task::{OpenTask, RunEnd};
-use crate::aggregate::codes::NODE_SILENT;
+use super::task::{OpenTask, RunEnd, instance_was_stopped};
+use crate::aggregate::codes::{NODE_SILENT, SCAVENGE_RUNNING, SCAVENGE_UNVERIFIED};
 use crate::aggregate::fold::duration;
-use crate::aggregate::{
-    Decision, EffectReport, Execution, Query, ScavengePoll, ScavengeStarted, SideEffect, StopReason, TaskStopRequested,
-};
-use crate::domain::scavenge::Scavenged;
+use crate::aggregate::{Decision, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
+use crate::domain::catch_up::Behind;
+use crate::domain::cluster::{MemberEntry, NodeState};
+use crate::domain::ids::NodeName;
+use crate::domain::scavenge::reclaimed;
 use crate::domain::time::{Moment, lasting};
-use crate::update::action::CallOutcome;
-use crate::update::limits::{DELAY_CALLS_AFTER, SILENT_FOR, TAKE_OVER_QUIET};
+use crate::update::event::{Event, UpdateCompleted, UpdateFailed};
+use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
 use crate::update::react::is_put_off;
 use crate::update::spec::SCAVENGE_TIMEOUT;
+use crate::update::state::TASK_RUNS;
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
-/// The node writes the result a moment after the end, through the leader.
-const RESULT_WITHIN: Duration = Duration::from_secs(120);
+/// The poll interval during the first [`POLL_EVERY`] of a run. Most runs have nothing to do, and end at once.
+const POLL_NEW_RUN_EVERY: Duration = Duration::from_secs(1);
 
-/// A scavenge that still runs this long after a stop call has not received the call.
-const STOPS_WITHIN: Duration = Duration::from_secs(120);
+/// The delay before a run that did not succeed is repeated.
+const REPEAT_BACKOFF: Duration = Duration::from_secs(10);
 
-const STOP_ATTEMPTS_MAX: u32 = 5;
-
-/// Errors that a retry cannot fix: a missing permission, or a disabled admin endpoint.
-const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
+/// The next step. An `Err` is a step too: it lets `?` return early with the step that obtains a missing observation.
+type Step = Result<Decision, Box<Decision>>;
 
 impl Deciding<'_> {
-    pub(super) fn due_scavenge_stop(&self) -> Option<Execution> {
-        let OpenTask { current, run, .. } = self.open_task()?;
-        self.if_due(run.stop?.announced, &current.node, || {
-            let node = self.state.member(&current.node)?.address.clone();
-            Some(SideEffect::StopScavenge { node, id: run.scavenge_id.clone()? })
-        })
-    }
-
-    pub(super) fn scavenge_step(&self, task: OpenTask<'_>) -> Decision {
-        let step = match &task.run.scavenge_id {
-            None => self.identify_scavenge(task),
-            Some(id) => self.follow_scavenge(task, id),
+    pub(super) fn scavenge_step(&self, task: OpenTask<'_>, instance_is_stopped: bool) -> Decision {
+        if instance_is_stopped {
+            return self.abandon_scavenge(task, instance_was_stopped(), "the instance was stopped");
+        }
+        let step = match &self.update.task.scavenge.run {
+            Some(run) => self.follow_run(task, run),
+            None => self.next_run(task),
         };
-        step.unwrap_or_else(|waits| *waits)
+        step.unwrap_or_else(|step| *step)
     }
 
-    /// Finds the scavenge's id. A running scavenge is adopted, because a lost call or a previous worker may have started it.
-    fn identify_scavenge(&self, task: OpenTask<'_>) -> Result<Decision, Box<Decision>> {
-        let started = |id: &str, adopted| {
-            Decision::record(ScavengeStarted { node: task.current.node.clone(), scavenge_id: id.to_owned(), adopted })
+    /// Requests the node's next run, once the node is idle and knows the latest scavenge point.
+    fn next_run(&self, task: OpenTask<'_>) -> Step {
+        let (node, scavenge) = (&task.current.node, &self.update.task.scavenge);
+        let idle_since = scavenge.progress.last.map_or(Moment::default(), |(at, _)| at).max(task.run.announced.seen);
+        let polled = self.poll_since(task, idle_since);
+        let end = if is_put_off(self.state, self.observed) {
+            Some(RunEnd::suspended())
+        } else {
+            self.is_out_of_time(task).then(|| self.out_of_time())
         };
-        let (refused_at, code, message) = match self.status(task.run.announced) {
-            EffectStatus::Finished(_, EffectReport::Scavenge(id)) => return Ok(started(id, false)),
-            EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Refused { code, message, .. })) => {
-                (at, code, message)
-            }
-            _ => {
-                let settled = task.run.announced.seen.after(TAKE_OVER_QUIET);
-                return Ok(match self.running_scavenge(task, settled)?.1 {
-                    Some(id) => started(id, true),
-                    None => self
-                        .end_task(task, self.interrupted("no scavenge is running, and none is known to have started")),
-                });
-            }
+        if let Some(end) = end {
+            let mut end = with_bytes_freed(end, scavenge.bytes_freed);
+            // Nothing has to be stopped, so an unresponsive node does not delay the end.
+            end.result.left_running = match polled {
+                Ok((_, running)) => running.map(str::to_owned),
+                Err(poll) if matches!(*poll, Decision::Observe(_)) => return Err(poll),
+                Err(_) => None,
+            };
+            return Ok(self.end_task(task, end));
+        }
+        if let (_, Some(other)) = polled? {
+            let detail =
+                format!("waiting for scavenge {other} on {node}, which this update is not known to have started");
+            return Ok(self.delay(None, SCAVENGE_RUNNING, detail));
+        }
+        let repeats = scavenge.progress.last.is_some_and(|(_, outcome)| outcome != Outcome::Succeeded);
+        if repeats && self.now.since(idle_since) < REPEAT_BACKOFF {
+            return Ok(self.task_waits(task, "is about to run again"));
+        }
+        let Some(own) = self.own_entry(node).filter(|own| self.has_log_since(node, own, task.run.announced.seen))
+        else {
+            let detail = format!("waiting for {node} to catch up, so that it knows the latest scavenge point");
+            return Ok(Decision::Wait(self.waiting(None, TASK_RUNS, detail, self.now.since(idle_since) > LASTING)));
         };
-        if PERMANENT_REFUSALS.contains(&code.as_str()) {
-            return Ok(self.end_task(task, RunEnd::failed("it was refused").with_output(vec![message.clone()])));
-        }
-        let poll = self.signals.scavenge.as_ref().filter(|poll| poll.asked >= refused_at);
-        Ok(match poll.map(|poll| &poll.running) {
-            None => self.poll_scavenge(task),
-            Some(Ok(Some(id))) => started(id, true),
-            Some(Ok(None) | Err(_)) => self.retry_later(task, refused_at, message),
-        })
+        // A new process starts the sequence again, because the node may have lost its scavenge state with its data.
+        let succeeded = scavenge.progress.succeeded.filter(|(_, process)| *process == own.process);
+        let step = succeeded.and_then(|(step, _)| scavenge.step_after(step)).unwrap_or(ScavengeStep::FinishStopped);
+        Ok(Decision::record(ScavengeRequested { node: node.clone(), step, process: own.process }))
     }
 
-    fn follow_scavenge(&self, task: OpenTask<'_>, id: &str) -> Result<Decision, Box<Decision>> {
-        let (poll, running) = self.running_scavenge(task, task.run.announced.seen)?;
-        if running == Some(id) {
-            return Ok(self.stop_scavenge(task, id).unwrap_or_else(|| self.task_waits(task, "is running")));
-        }
-        if poll.result.is_none() && poll.asked.since(poll.since) < RESULT_WITHIN {
-            return Ok(self.task_waits(task, "has ended, and its result is being read"));
-        }
-        Ok(self.end_task(task, self.scavenge_end(task, poll.result.as_ref())))
+    /// Whether the node has indexed everything that the leader had at `moment`. A node that lacks the latest scavenge
+    /// point would report success without going there.
+    fn has_log_since(&self, node: &NodeName, own: &MemberEntry, moment: Moment) -> bool {
+        let latest = self.observed.watch.node(node).and_then(|track| track.refreshes.back());
+        let has_log = latest.filter(|refresh| refresh.own.process == own.process).is_some_and(|refresh| {
+            matches!(refresh.delay.map(|delay| delay.index), Some(Behind::By(lag)) if lag < refresh.at.since(moment))
+        });
+        has_log || own.state == NodeState::Leader
     }
 
-    fn poll_scavenge(&self, task: OpenTask<'_>) -> Decision {
-        match self.state.member(&task.current.node) {
-            Some(member) => {
-                Decision::Observe(Query::Scavenge { node: member.address.clone(), id: task.run.scavenge_id.clone() })
-            }
-            None => self.task_waits(task, "cannot be polled"),
-        }
-    }
-
-    /// A fresh poll sent after `after`, and the scavenge that was running then. `Err`: the step to take until there is one.
-    fn running_scavenge(
-        &self,
-        task: OpenTask<'_>,
-        after: Moment,
-    ) -> Result<(&ScavengePoll, Option<&str>), Box<Decision>> {
-        let node = &task.current.node;
-        let poll = self.signals.scavenge.as_ref().filter(|poll| self.now.since(poll.returned) < POLL_EVERY);
-        let waits = match poll.map(|poll| (poll, &poll.running)) {
+    /// Returns a fresh poll that was sent at or after `since`, and the id of the scavenge that it found running. Until
+    /// there is such a poll, returns `Err` with the step to take.
+    fn poll_since(&self, task: OpenTask<'_>, since: Moment) -> Result<(&ScavengePoll, Option<&str>), Box<Decision>> {
+        let (node, run) = (&task.current.node, self.update.task.scavenge.run.as_ref());
+        let every = if self.now.since(since) < POLL_EVERY { POLL_NEW_RUN_EVERY } else { POLL_EVERY };
+        let is_fresh = |poll: &&ScavengePoll| poll.asked >= since && self.now.since(poll.returned) < every;
+        let poll = self.signals.scavenge.as_ref().filter(is_fresh).map(|poll| (poll, &poll.running));
+        Err(Box::new(match (poll, self.state.member(node)) {
             // The node may be unreachable from this worker and still be scavenging.
             _ if self.own_entry(node).is_none() => self.unresponsive(task),
-            None => self.poll_scavenge(task),
-            Some((poll, _)) if poll.asked < after => self.task_waits(task, "may be starting"),
-            Some((poll, Ok(running))) => return Ok((poll, running.as_deref())),
-            Some((poll, Err(why))) if poll.asked.since(poll.since) > DELAY_CALLS_AFTER => self.end_task(
-                task,
-                RunEnd::unknown(format!("its status cannot be read, and it may still be running: {why}")),
-            ),
-            Some((_, Err(why))) => self.task_waits(task, &format!("cannot be polled ({why})")),
-        };
-        Err(Box::new(waits))
+            _ if self.now < since => self.task_waits(task, "may be starting"),
+            (None, None) => self.task_waits(task, "cannot be polled"),
+            (None, Some(member)) => {
+                let id = run.and_then(|run| run.id()).map(str::to_owned);
+                Decision::Observe(Query::Scavenge { node: member.address.clone(), id })
+            }
+            (Some((poll, Ok(running))), _) => return Ok((poll, running.as_deref())),
+            (Some((poll, Err(why))), _) if poll.asked.since(poll.since) > DELAY_CALLS_AFTER => {
+                let why = format!("its status cannot be read, and it may still be running: {why}");
+                self.abandon_scavenge(task, RunEnd::unknown(&why), &why)
+            }
+            (Some((_, Err(why))), _) => self.task_waits(task, &format!("cannot be polled ({why})")),
+        }))
     }
 
     fn unresponsive(&self, task: OpenTask<'_>) -> Decision {
@@ -137,50 +138,37 @@ impl Deciding<'_> {
         self.state.request.as_ref().and_then(|request| request.node_timeout_seconds).map_or(SCAVENGE_TIMEOUT, duration)
     }
 
-    /// The step that stops a running scavenge. `None` if the scavenge should continue.
-    fn stop_scavenge(&self, task: OpenTask<'_>, id: &str) -> Option<Decision> {
-        let reason = if is_put_off(self.state, self.observed) {
-            StopReason::Suspended
-        } else if self.now.since(task.run.announced.seen) > self.time_limit() {
-            StopReason::TimeLimit
-        } else {
-            return None;
-        };
-        let may_be_stopping = task.run.stop.is_some_and(|stop| match self.status(stop.announced) {
-            EffectStatus::Expired => false,
-            EffectStatus::Finished(at, _) => self.now.since(at) < STOPS_WITHIN,
-            // A second call does no harm.
-            _ => self.now.since(stop.announced.seen) < TAKE_OVER_QUIET,
-        });
-        if may_be_stopping || self.took_over_recently() {
-            return Some(self.task_waits(task, "is being stopped"));
-        }
-        let attempt = task.run.stop.map_or(1, |stop| stop.attempt.saturating_add(1));
-        // Give up only after a stop call was actually sent and had no effect.
-        let was_called =
-            task.run.stop.is_some_and(|stop| matches!(self.status(stop.announced), EffectStatus::Finished(..)));
-        if attempt > STOP_ATTEMPTS_MAX && was_called {
-            let reason = format!("it could not be stopped, and is still running; stop it: DELETE /admin/scavenge/{id}");
-            return Some(self.end_task(task, RunEnd::failed(reason)));
-        }
-        let (node, scavenge_id) = (task.current.node.clone(), id.to_owned());
-        Some(Decision::record(TaskStopRequested { node, attempt, scavenge_id, reason }))
+    fn is_out_of_time(&self, task: OpenTask<'_>) -> bool {
+        self.now.since(task.run.announced.seen) > self.time_limit()
     }
 
-    fn scavenge_end(&self, task: OpenTask<'_>, result: Option<&Scavenged>) -> RunEnd {
-        let mut end = match (result, task.run.stop.map(|stop| stop.reason)) {
-            (Some(result), _) if result.result == "Success" => RunEnd::succeeded(),
-            (_, Some(StopReason::Suspended)) => RunEnd::suspended(),
-            (_, Some(StopReason::TimeLimit)) => {
-                RunEnd::failed(format!("its time limit of {} has passed", lasting(self.time_limit())))
-            }
-            (Some(result), None) if result.result == "Stopped" => RunEnd::failed("it was stopped externally"),
-            (Some(result), None) => RunEnd::failed(result.error.as_ref().unwrap_or(&result.result)),
-            (None, None) => {
-                return RunEnd::unknown("the node did not report the result of its scavenge; check its log");
-            }
+    fn out_of_time(&self) -> RunEnd {
+        RunEnd::failed(format!("its time limit of {} has passed", lasting(self.time_limit())))
+    }
+
+    /// The failure that replaces `UpdateCompleted` if a worker of an earlier release scavenged some of the nodes.
+    pub(super) fn unverified_scavenge_end(&self, event: &Event) -> Option<Event> {
+        let Event::UpdateCompleted(UpdateCompleted { seconds, nodes, elections, not_running }) = event.clone() else {
+            return None;
         };
-        end.result.bytes_freed = result.map(|result| result.space_saved);
-        end.with_output(result.map(Scavenged::won).into_iter().collect())
+        let unverified: Vec<&str> = self.update.unverified_scavenges().map(NodeName::as_str).collect();
+        let remedy = format!(
+            "an earlier release scavenged {}, and may have left deleted data there; to scavenge again: esdb-rollout \
+             retry {}",
+            unverified.join(", "),
+            self.observed.update
+        );
+        let failed = UpdateFailed { code: SCAVENGE_UNVERIFIED.into(), remedy, seconds, nodes, elections, not_running };
+        (!unverified.is_empty()).then(|| failed.into())
+    }
+}
+
+/// Adds the bytes that the task's runs reclaimed to its end.
+fn with_bytes_freed(mut end: RunEnd, bytes_freed: Option<i64>) -> RunEnd {
+    end.result.bytes_freed = bytes_freed;
+    match end.result.outcome {
+        Outcome::Succeeded | Outcome::Suspended => end.with_output(bytes_freed.map(reclaimed).into_iter().collect()),
+        // The last line of output is shown as the cause of a failure.
+        Outcome::Failed | Outcome::NotStarted | Outcome::Unknown => end,
     }
 }

@@ -12,7 +12,7 @@ use crate::aggregate::{
 };
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
-use crate::update::event::{Evidence, NodeResult, TaskEnded};
+use crate::update::event::{Evidence, TaskEnded};
 use crate::update::observed::InstanceSeen;
 use crate::update::react::{Next, is_put_off};
 use crate::update::state::{INTERRUPTED, InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
@@ -37,8 +37,14 @@ pub(super) struct RunEnd {
 
 impl RunEnd {
     fn new(outcome: Outcome, code: Option<String>) -> Self {
-        let result =
-            TaskResult { outcome, exit_code: None, scavenge_id: None, bytes_freed: None, restart_pending: None };
+        let result = TaskResult {
+            outcome,
+            exit_code: None,
+            scavenge_id: None,
+            bytes_freed: None,
+            left_running: None,
+            restart_pending: None,
+        };
         Self { result, code, output: Vec::new() }
     }
 
@@ -81,22 +87,21 @@ impl Deciding<'_> {
         let OpenTask { current, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
         let node = &current.node;
         self.if_due(run.announced, node, || match &self.update.spec.operation {
-            Operation::Resize | Operation::Restart => None,
+            // Each run of a scavenge has an intent of its own.
+            Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
             Operation::Reboot => Some(SideEffect::Reboot(current.instance.clone())),
             Operation::Run(command) => {
                 Some(SideEffect::RunTask(CommandJob { id: run.id, run: command.clone(), node: node.clone() }))
             }
-            Operation::Scavenge(options) => Some(SideEffect::StartScavenge {
-                node: self.state.member(node)?.address.clone(),
-                options: *options,
-                sync_only: self.state.results.values().any(|done| done.result == NodeResult::Updated),
-            }),
         })
     }
 
     /// The next step of the task, while the lifecycle waits for it.
     pub(super) fn task_step(&self) -> Option<Decision> {
         let task = self.open_task().filter(|_| matches!(self.proposal, Next::Wait(w) if w.code == TASK_RUNS))?;
+        if let Operation::Scavenge(_) = self.update.spec.operation {
+            return Some(self.scavenge_step(task, self.stopped_instance(task.current).is_some()));
+        }
         match self.status(task.run.announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) => {
                 return Some(self.task_waits(task, "has not started"));
@@ -109,8 +114,7 @@ impl Deciding<'_> {
             (Operation::Run(_), stopped) => self.command_step(task, stopped),
             (_, Some(_)) => self.end_task(task, instance_was_stopped()),
             (Operation::Reboot, None) => self.reboot_step(task),
-            (Operation::Scavenge(_), None) => self.scavenge_step(task),
-            (Operation::Resize | Operation::Restart, None) => return None,
+            (Operation::Resize | Operation::Restart | Operation::Scavenge(_), None) => return None,
         })
     }
 
@@ -163,8 +167,7 @@ impl Deciding<'_> {
             code: end.code,
             observed: end.output.into_iter().map(line).collect(),
         };
-        let result = TaskResult { scavenge_id: task.run.scavenge_id.clone(), ..end.result };
-        NewEntry::extended(ended, Extension::TaskEnded(result))
+        NewEntry::extended(ended, Extension::TaskEnded(end.result))
     }
 }
 

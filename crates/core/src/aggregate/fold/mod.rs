@@ -4,6 +4,7 @@ mod capacity;
 mod hooks;
 mod overrides;
 mod probe;
+mod scavenge;
 mod server;
 mod task;
 
@@ -13,6 +14,7 @@ pub(super) use capacity::*;
 pub(super) use hooks::*;
 pub(super) use overrides::*;
 pub(super) use probe::*;
+pub(super) use scavenge::*;
 pub(super) use server::*;
 pub(super) use task::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{Folded, IntentRecord, ends_a_node_update};
-use crate::aggregate::{CommandTerms, DeclaredRestart, Extension, LastRun, Outcome, StopReason, TaskResult};
+use super::{Folded, IntentRecord, ScavengeState, ends_a_node_update};
+use crate::aggregate::{CommandTerms, DeclaredRestart, Extension, LastRun, Outcome, TaskResult};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;
 use crate::update::event::{Event, TaskEnded};
@@ -20,6 +20,7 @@ pub(in crate::aggregate) struct TaskState {
     /// Whether any run for the current node may have started.
     pub may_have_run: bool,
     pub last_runs: BTreeMap<NodeName, LastRun>,
+    pub scavenge: ScavengeState,
 }
 
 /// One run of a task, from its `TaskStarted` on.
@@ -31,17 +32,7 @@ pub(in crate::aggregate) struct TaskRun {
     pub terms: Option<CommandTerms>,
     /// Whether the node was responding when `TaskStarted` was recorded.
     pub node_responded: bool,
-    pub scavenge_id: Option<String>,
-    pub stop: Option<ScavengeStop>,
     pub ended: Option<Outcome>,
-}
-
-/// The latest `TaskStopRequested`.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::aggregate) struct ScavengeStop {
-    pub announced: IntentRecord,
-    pub attempt: u32,
-    pub reason: StopReason,
 }
 
 #[derive(Clone, Debug)]
@@ -55,36 +46,25 @@ pub(in crate::aggregate) struct PendingRestart {
 
 impl TaskState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
-        match (folded.event, folded.extension, &mut self.run) {
-            (Some(event), ..) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
+        self.scavenge.evolve(folded);
+        match (folded.event, folded.extension) {
+            (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
                 (self.run, self.restart, self.may_have_run) = (None, None, false);
             }
-            (Some(Event::TaskStarted(e)), extension, _) => {
+            (Some(Event::TaskStarted(e)), extension) => {
                 let terms = if let Some(Extension::TaskStarted(terms)) = extension { Some(*terms) } else { None };
                 let announced = folded.intent_record();
-                self.run = Some(TaskRun {
-                    id: e.run,
-                    announced,
-                    terms,
-                    node_responded: e.baseline.is_some(),
-                    scavenge_id: None,
-                    stop: None,
-                    ended: None,
-                });
+                self.run =
+                    Some(TaskRun { id: e.run, announced, terms, node_responded: e.baseline.is_some(), ended: None });
             }
-            (Some(Event::TaskEnded(e)), extension, _) => {
+            (Some(Event::TaskEnded(e)), extension) => {
                 let result = if let Some(Extension::TaskEnded(result)) = extension { Some(result) } else { None };
                 self.end(e, result, folded.recorded.seen);
             }
-            (_, Some(Extension::ScavengeStarted(e)), Some(run)) => run.scavenge_id = Some(e.scavenge_id.clone()),
-            (_, Some(Extension::TaskStopRequested(e)), Some(run)) => {
-                run.stop =
-                    Some(ScavengeStop { announced: folded.intent_record(), attempt: e.attempt, reason: e.reason });
-            }
-            (_, Some(Extension::RestartAwaited(e)), _) => {
+            (_, Some(Extension::RestartAwaited(e))) => {
                 self.restart.iter_mut().for_each(|pending| pending.serving = Some(e.process));
             }
-            (_, Some(Extension::RestartSeen(_) | Extension::RestartNotSeen(_)), _) => self.restart = None,
+            (_, Some(Extension::RestartSeen(_) | Extension::RestartNotSeen(_))) => self.restart = None,
             _ => {}
         }
     }

@@ -55,7 +55,9 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<RestartAwaited>(g),
         define::<RestartSeen>(g),
         define::<RestartNotSeen>(g),
+        define::<ScavengeRequested>(g),
         define::<ScavengeStarted>(g),
+        define::<ScavengeEnded>(g),
         define::<TaskStopRequested>(g),
         define::<CapacityReserved>(g),
     ];

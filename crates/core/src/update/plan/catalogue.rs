@@ -1,9 +1,13 @@
 //! The catalogue of preflight checks, in display order. Each row has a check's texts and the function that runs it.
 
-use super::check::Applies::{Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, ShutsDown, Stops, Tasks};
+use super::check::Applies::{
+    Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, Scavenges, ShutsDown, Stops, Tasks,
+};
 use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Survey};
 use super::check::{Check, Theme};
-use super::{account, automation, cluster, estimate, instance, instance_type, mapping, recovery, request, server};
+use super::{
+    account, automation, cluster, estimate, instance, instance_type, mapping, recovery, request, scavenge, server,
+};
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
@@ -154,6 +158,18 @@ pub const CATALOGUE: &[Check] = &[
         "a database that survives a restart; with MemDb it exists only in the server's memory",
         "turn MemDb off and restart the nodes by hand, one at a time, each after the previous one has caught up; with \
          a waiver, the update fails as soon as it finds that a node has lost its data"]).only(Restarts),
+    check(Theme::Cluster, "scavengeApiDisabled", Refuse, 0, External, [
+        "scavenge endpoint is enabled",
+        "the endpoint /admin/scavenge on every node to be scavenged",
+        "set DisableAdminUi to false on the node and restart it, or let the proxy pass /admin/"]).only(Scavenges),
+    check(Theme::Cluster, "scavengeDiskSpace", Refuse, W | A, Node(scavenge::disk_space), [
+        "enough disk space to scavenge",
+        "free space for the files that a scavenge copies before it deletes the originals",
+        "extend the volume and its file system, or use fewer threads"]).only(Scavenges),
+    check(Theme::Cluster, "autoScavenge", Warn, W, Cluster(scavenge::auto_scavenge), [
+        "auto-scavenge is idle",
+        "no active auto-scavenge schedule, because two nodes could then scavenge at once",
+        "pause it (POST /auto-scavenge/pause), and resume it after the update"]).only(Scavenges),
     check(Theme::Cluster, "diskNearlyFull", Warn, W, Member(cluster::disk_nearly_full), [
         "enough free disk space",
         "10% free space on every database disk; a node with a full disk exits and cannot start again",

@@ -74,6 +74,7 @@ pub(super) enum Applies {
     Restarts,
     /// Operations that restart the server process, and scavenges.
     RestartsOrScavenges,
+    Scavenges,
     /// Operations that boot the machine.
     Boots,
     /// Operations that stop the instance, and commands that restart the machine from its operating system.
@@ -92,7 +93,8 @@ impl Applies {
         match self {
             Self::Always => true,
             Self::Restarts => disruption >= Disruption::Process,
-            Self::RestartsOrScavenges => Self::Restarts.to(spec) || matches!(operation, Operation::Scavenge(_)),
+            Self::RestartsOrScavenges => Self::Restarts.to(spec) || Self::Scavenges.to(spec),
+            Self::Scavenges => matches!(operation, Operation::Scavenge(_)),
             Self::Boots => disruption >= Disruption::Machine,
             Self::ShutsDown => Self::Boots.to(spec) && *operation != Operation::Reboot,
             Self::Stops => disruption == Disruption::Stop,

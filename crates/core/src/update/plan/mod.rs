@@ -19,6 +19,7 @@ mod recovery;
 mod remedy;
 mod request;
 pub(crate) mod resolved;
+mod scavenge;
 mod server;
 mod waiver;
 

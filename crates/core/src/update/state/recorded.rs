@@ -15,7 +15,9 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "RestartAwaited",
     "RestartSeen",
     "RestartNotSeen",
+    "ScavengeRequested",
     "ScavengeStarted",
+    "ScavengeEnded",
     "TaskStopRequested",
     "CapacityReserved",
 ];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::domain::ids::{Incarnation, InstanceId, ProcessId};
+use esdb_rollout_core::domain::ids::{Incarnation, InstanceId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
@@ -13,7 +13,7 @@ use super::{ACT_WINDOW, Checker, Entry, operation, who};
 /// The kinds of run other than hooks.
 pub(super) const COMMAND: &str = "command";
 const REBOOT: &str = "reboot";
-const SCAVENGE: &str = "scavenge";
+pub(super) const SCAVENGE: &str = "scavenge";
 
 /// A command, hook, reboot or scavenge that has started in the world.
 #[derive(Clone, Debug)]
@@ -27,8 +27,6 @@ pub(super) struct Run {
     pub began: Duration,
     /// When it ended, and whether it succeeded.
     pub ended: Option<(Duration, bool)>,
-    /// The process that runs a scavenge.
-    process: Option<ProcessId>,
 }
 
 impl Run {
@@ -52,11 +50,11 @@ impl Checker {
     pub(super) fn begins(&mut self, now: Duration, what: &'static str, n: usize, id: String) -> usize {
         let is_task = [COMMAND, REBOOT, SCAVENGE].contains(&what);
         let intent = self.last_of(n, &[if is_task { "TaskStarted" } else { "HookStarted" }]).map(|e| e.id);
-        if let Some(other) = self.runs.iter().find(|run| run.ended.is_none()) {
+        if let Some(other) = self.runs.iter().find(|run| run.ended.is_none() && !self.is_unidentified(run)) {
             let (node, other, of) = (&self.names[n], other.what, &self.names[other.node]);
             self.violation("overlap", now, format!("{what} of {node} starts while {other} of {of} runs"));
         }
-        self.runs.push(Run { what, node: n, intent, id, began: now, ended: None, process: None });
+        self.runs.push(Run { what, node: n, intent, id, began: now, ended: None });
         self.runs.len() - 1
     }
 
@@ -96,12 +94,6 @@ impl Checker {
         }
     }
 
-    pub fn scavenge_begins(&mut self, w: &World, n: usize, id: &str) {
-        self.arrives(w.now(), SCAVENGE, n);
-        let run = self.begins(w.now(), SCAVENGE, n, id.to_owned());
-        self.runs[run].process = Some(w.process_id(n));
-    }
-
     /// Checks a call as it takes effect, which can be seconds after it was made.
     fn arrives(&mut self, now: Duration, what: &str, n: usize) {
         if self.last_of(n, &["TaskStarted", "TaskEnded"]).is_some_and(|e| e.text("outcome") == "notStarted") {
@@ -110,18 +102,6 @@ impl Checker {
                 now,
                 format!("{what} of {} starts, and is recorded as not started", self.names[n]),
             );
-        }
-    }
-
-    /// Detects the end of a scavenge. A scavenge also ends when its process exits.
-    pub(super) fn observe_scavenges(&mut self, w: &World) {
-        let Some(number) = self.runs.iter().rposition(|run| run.what == SCAVENGE && run.ended.is_none()) else {
-            return;
-        };
-        let run = &self.runs[number];
-        if run.process != Some(w.process_id(run.node)) || w.facts().scavenges.get(&run.node) != Some(&run.id) {
-            let succeeded = w.scavenge_succeeded(&run.id);
-            self.run_ends(w.now(), number, succeeded);
         }
     }
 
@@ -142,11 +122,6 @@ impl Checker {
         self.violation("recorded", now, format!("{} calls {what}: {why}", who(me)));
     }
 
-    pub fn stops_scavenge(&mut self, now: Duration, me: Incarnation, n: usize) {
-        let intent = self.last_of(n, &["TaskStopRequested", "TaskEnded"]).filter(|e| e.kind != "TaskEnded");
-        self.needs_intent(now, me, "the stop of a scavenge", intent.cloned(), true);
-    }
-
     pub fn reserves(&mut self, now: Duration, me: Incarnation, tag: &str) {
         let of = |e: &&Entry| self.active.is_some_and(|update| tag == format!("{update}@{}", e.revision));
         let intent = self.history().iter().find(of).filter(|e| e.kind == "CapacityRequested");
@@ -162,13 +137,13 @@ impl Checker {
     /// Checks the newest event of a history against the runs.
     pub(super) fn check_runs(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let n = self.names.iter().position(|name| name == entry.text("node"));
+        if let Some(n) = n {
+            self.check_erased(w, n, entry);
+        }
         let untrue = match (entry.kind.as_str(), n) {
             ("TaskEnded", Some(n)) => self.untrue_of_task(w, n, entry),
             ("HookEnded", Some(n)) => self.untrue_outcome(self.last_of(n, &["HookStarted"]), entry),
-            ("ScavengeStarted", Some(n)) => {
-                let is_it = |run: &Run| run.node == n && run.id == entry.text("scavengeId");
-                (!self.runs.iter().any(is_it)).then_some("the node has had no such scavenge")
-            }
+            ("ScavengeStarted" | "ScavengeEnded", Some(n)) => self.untrue_of_scavenge(n, entry),
             ("NodeUpdated", Some(n)) => self.untrue_of_result(n),
             ("CapacityReserved", _) => {
                 let made = self.reserved.get(&format!("{update}@{}", entry.data["request"]));
@@ -211,8 +186,7 @@ impl Checker {
             return Some("the node has not restarted");
         }
         let own = self.runs.iter().rfind(|run| run.intent == Some(intent.id));
-        // A running scavenge is adopted, regardless of which intent started it.
-        let last = self.runs.iter().rfind(|run| run.node == n && run.what == SCAVENGE);
+        let last = self.runs.iter().rfind(|run| run.node == n && run.what == SCAVENGE && !self.is_unidentified(run));
         // Stopping the instance ends the command, so it can do no further harm.
         let was_stopped = self.nodes[n].runs_since.is_none_or(|since| since > intent.at);
         match (operation(self.history()), entry.text("outcome")) {
@@ -222,9 +196,6 @@ impl Checker {
             (_, "notStarted") => own.map(|_| "it started"),
             ("Scavenge", _) if last.is_some_and(|run| run.ended.is_none()) => Some("the node is still scavenging"),
             ("Scavenge", "succeeded") if !last.is_some_and(Run::succeeded) => Some("no scavenge has succeeded"),
-            ("Scavenge", "failed") if own.is_some_and(Run::succeeded) && entry.data.get("scavengeId").is_some() => {
-                Some("the scavenge succeeded")
-            }
             ("Ec2InstanceReboot", "succeeded") if own.is_none() && !is_replaced => Some("it was not rebooted"),
             ("Ec2InstanceReboot", "failed") if own.is_some() && w.instance_state(n) == InstanceState::Running => self
                 .nodes[n]
@@ -239,7 +210,7 @@ impl Checker {
     fn untrue_of_result(&self, n: usize) -> Option<&'static str> {
         let selected = self.last_of(n, &["NodeSelected"])?.at;
         let succeeded = |what| {
-            let last = self.runs.iter().rfind(|run| run.node == n && run.what == what);
+            let last = self.runs.iter().rfind(|run| run.node == n && run.what == what && !self.is_unidentified(run));
             last.is_some_and(|run| run.succeeded() && run.began >= selected)
         };
         let is_done = match operation(self.history()) {
@@ -255,10 +226,13 @@ impl Checker {
     /// No update ends while one of its runs is unfinished or lacks an outcome, or while a reservation remains.
     fn check_cleanup(&mut self, w: &World, end: &Entry) {
         let was_stopped = |run: &Run| self.nodes[run.node].runs_since.is_none_or(|since| since > run.began);
-        if let Some(run) = self.runs.iter().find(|run| run.ended.is_none() && !was_stopped(run)) {
+        if let Some(run) =
+            self.runs.iter().find(|run| run.ended.is_none() && !was_stopped(run) && !self.is_unidentified(run))
+        {
             self.violation("cleanup", end.at, format!("{} of {} still runs", run.what, self.names[run.node]));
         }
-        for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"]] {
+        for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"], ["ScavengeRequested", "ScavengeEnded"]]
+        {
             for n in 0..self.names.len() {
                 let is_there = w.instance_state(n) != InstanceState::Terminated;
                 if is_there && self.last_of(n, &pair).is_some_and(|e| e.kind == pair[0]) {

@@ -4,6 +4,7 @@
 mod hooks;
 mod recovery;
 mod restarts;
+mod scavenges;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -1,0 +1,211 @@
+//! One scavenge run, from `ScavengeRequested` to `ScavengeEnded`. A run continues if the worker crashes, so its id is
+//! recorded, and the current lease holder polls and stops it.
+//!
+//! A run belongs to the update only if the node returned its id to the update's own call. Any other run may be another
+//! party's, so it is never stopped and its result never counts.
+
+use std::time::Duration;
+
+use super::{Step, with_bytes_freed};
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::intent::EffectStatus;
+use crate::aggregate::decide::task::{OpenTask, RunEnd};
+use crate::aggregate::fold::ScavengeRun;
+use crate::aggregate::{
+    Decision, EffectReport, Execution, NewEntry, Operation, Outcome, ScavengeEnded, ScavengePoll, ScavengeStarted,
+    ScavengeStep, SideEffect, StopReason, TaskStopRequested,
+};
+use crate::domain::time::Moment;
+use crate::update::action::CallOutcome;
+use crate::update::limits::TAKE_OVER_QUIET;
+use crate::update::react::is_put_off;
+
+/// The time allowed for a run's result to become readable. The node writes it after the run, through the leader.
+const RESULT_WITHIN: Duration = Duration::from_secs(120);
+
+/// How long to wait for the result in the run's stream if `/admin/scavenge/last` already has it. Only the stream has
+/// the reclaimed bytes and the error.
+const STREAM_WITHIN: Duration = Duration::from_secs(10);
+
+/// A run that is still going this long after a stop call has not received the call.
+const STOPS_WITHIN: Duration = Duration::from_secs(120);
+
+const STOP_ATTEMPTS_MAX: u32 = 5;
+
+/// The node fails when this many of its runs have failed or have an unknown outcome.
+const FAILURES_MAX: u32 = 5;
+
+/// Errors that a retry cannot fix: a missing permission, or a disabled admin endpoint.
+const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
+
+impl Deciding<'_> {
+    /// The start or stop of a run whose intent was just recorded.
+    pub(in crate::aggregate::decide) fn due_scavenge_call(&self) -> Option<Execution> {
+        let Operation::Scavenge(options) = self.update.spec.operation else { return None };
+        let (name, run) = (&self.open_task()?.current.node, self.update.task.scavenge.run.as_ref()?);
+        let node = self.state.member(name)?.address.clone();
+        match run.stop {
+            Some(stop) => {
+                self.if_due(stop.announced, name, || Some(SideEffect::StopScavenge { node, id: run.id()?.to_owned() }))
+            }
+            None if is_put_off(self.state, self.observed) => None,
+            None => {
+                let sync_only = run.step != ScavengeStep::CreatePoint;
+                self.if_due(run.announced, name, || Some(SideEffect::StartScavenge { node, options, sync_only }))
+            }
+        }
+    }
+
+    pub(super) fn follow_run(&self, task: OpenTask<'_>, run: &ScavengeRun) -> Step {
+        let Some((id, started)) = &run.started else { return self.await_start(task, run) };
+        let (poll, running) = self.poll_since(task, *started)?;
+        if running == Some(id.as_str()) {
+            return Ok(self.stop_run(task, run, id).unwrap_or_else(|| self.task_waits(task, "is running")));
+        }
+        let Some(ended) = self.result(task, run, poll, poll.since.max(*started)) else {
+            return Ok(self.task_waits(task, "has ended, and its result is being read"));
+        };
+        let result = poll.result.as_ref().map(|result| &result.result).or(poll.last_result.as_ref());
+        let (outcome, task_end) = match run.stop.map(|stop| stop.reason) {
+            _ if ended.outcome == Outcome::Succeeded => {
+                let is_last = self.update.task.scavenge.step_after(run.step).is_none();
+                (ended.outcome, is_last.then(RunEnd::succeeded))
+            }
+            Some(StopReason::Suspended) => (Outcome::Suspended, Some(RunEnd::suspended())),
+            Some(StopReason::TimeLimit) => (ended.outcome, Some(self.out_of_time())),
+            // An operator who stops a run does not want it restarted.
+            None if result.is_some_and(|result| result == "Stopped") => {
+                (ended.outcome, Some(RunEnd::failed("it was stopped externally")))
+            }
+            None => (ended.outcome, None),
+        };
+        Ok(self.end_run(task, ScavengeEnded { outcome, ..ended }, task_end))
+    }
+
+    /// Records the id that the node returned, or the end of a run whose id is not known.
+    fn await_start(&self, task: OpenTask<'_>, run: &ScavengeRun) -> Step {
+        let (outcome, reason, task_end) = match self.status(run.announced) {
+            EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => {
+                return Ok(self.task_waits(task, "is starting"));
+            }
+            EffectStatus::Finished(_, EffectReport::Scavenge(id)) => {
+                return Ok(Decision::record(ScavengeStarted {
+                    node: task.current.node.clone(),
+                    scavenge_id: id.clone(),
+                }));
+            }
+            EffectStatus::Expired => (Outcome::NotStarted, "the update was paused, or the store was too slow", None),
+            EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, .. })) => {
+                let refused = || RunEnd::failed("it was refused").with_output(vec![message.clone()]);
+                (Outcome::Failed, message.as_str(), PERMANENT_REFUSALS.contains(&code.as_str()).then(refused))
+            }
+            EffectStatus::Finished(..) | EffectStatus::OtherProcess => {
+                // Let a call that is still in flight arrive, so that the next poll sees its run.
+                self.poll_since(task, run.announced.seen.after(TAKE_OVER_QUIET))?;
+                (Outcome::Unknown, "the response to the start was lost", None)
+            }
+        };
+        Ok(self.end_run(task, ended(task, run, outcome, Some(reason)), task_end))
+    }
+
+    /// The result of a run that has been over since `over_since`. Returns `None` while it may still become readable.
+    fn result(
+        &self,
+        task: OpenTask<'_>,
+        run: &ScavengeRun,
+        poll: &ScavengePoll,
+        over_since: Moment,
+    ) -> Option<ScavengeEnded> {
+        let reported = |result: &str, error: Option<&str>| match result {
+            "Success" => ended(task, run, Outcome::Succeeded, None),
+            _ => ended(task, run, Outcome::Failed, Some(error.unwrap_or(result))),
+        };
+        let unknown = |reason| Some(ended(task, run, Outcome::Unknown, Some(reason)));
+        let waited = poll.asked.since(over_since);
+        let has_restarted = self.own_entry(&task.current.node).is_some_and(|own| own.process != run.process);
+        match (&poll.result, &poll.last_result) {
+            (Some(end), _) => Some(ScavengeEnded {
+                bytes_freed: Some(end.space_saved),
+                ..reported(&end.result, end.error.as_deref())
+            }),
+            (None, Some(result)) if waited >= STREAM_WITHIN => Some(reported(result, None)),
+            // A read-only replica never reports an interrupted run.
+            (None, None) if has_restarted && waited >= STREAM_WITHIN => unknown("the node restarted during the run"),
+            (None, None) if waited >= RESULT_WITHIN => {
+                unknown("its result cannot be read; check that the worker's user may read $scavenges-*")
+            }
+            _ => None,
+        }
+    }
+
+    /// The step that stops a running run. `None` if the run should continue.
+    fn stop_run(&self, task: OpenTask<'_>, run: &ScavengeRun, id: &str) -> Option<Decision> {
+        let reason = if is_put_off(self.state, self.observed) {
+            StopReason::Suspended
+        } else if self.is_out_of_time(task) {
+            StopReason::TimeLimit
+        } else {
+            return None;
+        };
+        let may_be_stopping = run.stop.is_some_and(|stop| match self.status(stop.announced) {
+            EffectStatus::Expired => false,
+            EffectStatus::Finished(at, _) => self.now.since(at) < STOPS_WITHIN,
+            // The call may have been made, but repeating it does no harm.
+            _ => self.now.since(stop.announced.seen) < TAKE_OVER_QUIET,
+        });
+        if may_be_stopping || self.took_over_recently() {
+            return Some(self.task_waits(task, "is being stopped"));
+        }
+        let attempt = run.stop.map_or(1, |stop| stop.attempt.saturating_add(1));
+        // Give up only after a stop call was actually sent and had no effect.
+        let was_called = run.stop.is_some_and(|stop| matches!(self.status(stop.announced), EffectStatus::Finished(..)));
+        if attempt > STOP_ATTEMPTS_MAX && was_called {
+            let reason = format!("it could not be stopped, and is still running; stop it: DELETE /admin/scavenge/{id}");
+            return Some(self.abandon_scavenge(task, RunEnd::failed(&reason), &reason));
+        }
+        let (node, scavenge_id) = (task.current.node.clone(), id.to_owned());
+        Some(Decision::record(TaskStopRequested { node, attempt, scavenge_id, reason }))
+    }
+
+    /// Ends the task. If a run is open, its outcome is recorded as unknown, for this reason.
+    pub(super) fn abandon_scavenge(&self, task: OpenTask<'_>, end: RunEnd, reason: &str) -> Decision {
+        match &self.update.task.scavenge.run {
+            Some(run) => self.end_run(task, ended(task, run, Outcome::Unknown, Some(reason)), Some(end)),
+            None => self.end_task(task, end),
+        }
+    }
+
+    /// Records the end of a run. The task ends in the same append if `task_end` is given or too many runs have failed.
+    fn end_run(&self, task: OpenTask<'_>, ended: ScavengeEnded, task_end: Option<RunEnd>) -> Decision {
+        let scavenge = &self.update.task.scavenge;
+        let give_up = || {
+            let reason = ended.reason.as_deref().unwrap_or("no reason recorded");
+            let reason = format!("{FAILURES_MAX} runs did not succeed; the last: {reason}");
+            match ended.outcome {
+                Outcome::Failed => Some(RunEnd::failed(reason)),
+                Outcome::Unknown => Some(RunEnd::unknown(reason)),
+                Outcome::Succeeded | Outcome::Suspended | Outcome::NotStarted => None,
+            }
+        };
+        let task_end = task_end.or_else(|| give_up().filter(|_| scavenge.progress.failures >= FAILURES_MAX - 1));
+        let task_ended = task_end.map(|end| {
+            let mut end = with_bytes_freed(end, scavenge.bytes_freed_with(&ended));
+            end.result.scavenge_id.clone_from(&ended.scavenge_id);
+            let running = self.signals.scavenge.as_ref().and_then(|poll| poll.running.clone().ok()?);
+            end.result.left_running = running.filter(|id| Some(id) != ended.scavenge_id.as_ref());
+            self.task_ended(task, end)
+        });
+        Decision::Record([NewEntry::from(ended)].into_iter().chain(task_ended).collect())
+    }
+}
+
+fn ended(task: OpenTask<'_>, run: &ScavengeRun, outcome: Outcome, reason: Option<&str>) -> ScavengeEnded {
+    ScavengeEnded {
+        node: task.current.node.clone(),
+        step: run.step,
+        outcome,
+        scavenge_id: run.id().map(str::to_owned),
+        bytes_freed: None,
+        reason: reason.map(str::to_owned),
+    }
+}

@@ -1,0 +1,40 @@
+//! The preflight checks that apply only to a scavenge.
+
+use super::check::{CheckInput, NodeInput};
+use super::finding::Finding;
+use crate::domain::disk::gigabytes;
+use crate::update::spec::Operation;
+
+/// The size of a chunk file.
+const CHUNK_BYTES: u64 = 256 << 20;
+
+/// The space that a scavenge needs besides one chunk copy per thread, in chunks: one for the chunk that the new point
+/// opens, one for merging small chunks, and one for the scavenge's own database.
+const SPARE_CHUNKS: u64 = 3;
+
+pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let Operation::Scavenge(options) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
+    let needed = (u64::from(options.threads.unwrap_or(1)) + SPARE_CHUNKS) * CHUNK_BYTES;
+    match input.observed.watch.node(node.name).and_then(|track| track.disk()) {
+        None => Finding::unknown(format!("{} does not report its database disk", node.name)),
+        Some(disk) if disk.available >= needed => Finding::passed(format!("at least {} free", gigabytes(needed))),
+        Some(disk) => Finding::failed(format!(
+            "{} has {} left on {disk}, and the scavenge needs {}",
+            node.name,
+            gigabytes(disk.available),
+            gigabytes(needed)
+        )),
+    }
+}
+
+pub(super) fn auto_scavenge(input: &CheckInput<'_>) -> Finding {
+    let status = match &input.observed.watch.survey_details().auto_scavenge {
+        None => return Finding::NOT_APPLICABLE,
+        Some(Err(why)) => return Finding::unknown(why.clone()),
+        Some(Ok(None)) => return Finding::passed("not enabled".into()),
+        Some(Ok(Some(status))) => status,
+    };
+    let schedule = status.schedule.as_ref().map(|cron| format!(", with the schedule `{cron}`")).unwrap_or_default();
+    let is_idle = matches!(status.state.as_str(), "NotConfigured" | "Paused");
+    Finding::failed_if(!is_idle, format!("auto-scavenge is in the state {}{schedule}", status.state))
+}

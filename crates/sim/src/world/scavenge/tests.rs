@@ -1,0 +1,87 @@
+//! Replays the scavenges that were recorded on a real cluster.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
+use crate::world::World;
+use crate::world::tests::config;
+use esdb_rollout_core::domain::scavenge::Scavenge;
+
+/// Recorded on 24.10.14. A cluster of 26.0.3 gave the same results.
+const RECORDING: &str = include_str!("../../../../../tests/fixtures/recorded/24.10.14/scavenge-points.jsonl");
+
+fn advance(w: &mut World, seconds: u64) {
+    w.advance_to(w.now() + Duration::from_secs(seconds));
+}
+
+/// Writes the secret to a stream of the same name, and deletes that stream.
+fn write_and_delete(w: &mut World, secret: &str, delete: &str) {
+    let payloads = if delete.ends_with("in the last event") { ["other", secret] } else { [secret, "other"] };
+    let events = payloads.map(|payload| ProposedEvent {
+        id: Uuid::new_v5(&Uuid::nil(), format!("{secret}{payload}").as_bytes()),
+        event_type: "written".into(),
+        is_json: false,
+        data: payload.into(),
+        metadata: Vec::new(),
+    });
+    let leader = w.leader().unwrap();
+    for write in
+        [Write::Append(events.into()), if delete.starts_with("hard") { Write::Tombstone } else { Write::Delete }]
+    {
+        w.write(leader, true, secret, ExpectedRevision::Any, write);
+    }
+    advance(w, 1);
+}
+
+#[test]
+fn scavenges_create_points_and_erase_data_as_recorded() {
+    let mut w = World::new(WorldConfig { version: "24.10.14.0".into(), ..config(1) });
+    let leader = w.leader().unwrap();
+    let (mut secrets, mut runs) = (Vec::new(), 0);
+    for line in RECORDING.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
+        if let Some(secret) = line["secret"].as_str() {
+            write_and_delete(&mut w, secret, line["delete"].as_str().unwrap());
+            secrets.push(secret.to_owned());
+        }
+        let Some(request) = line["did"].as_str().filter(|_| line["result"].is_string()) else { continue };
+        let n = match line["node"].as_str().unwrap() {
+            "leader" => leader,
+            "follower A" => (leader + 1) % 3,
+            "follower B" => (leader + 2) % 3,
+            _ => 3,
+        };
+        let threshold = request.split_once("threshold=").map(|(_, value)| value);
+        let mut options = Scavenge::default();
+        (options.all_chunks, options.threshold) = (threshold == Some("-1"), threshold.and_then(|t| t.parse().ok()));
+        let id = w.start_scavenge_with(n, &options, request.contains("syncOnly")).unwrap();
+        if request.ends_with("stopped") {
+            advance(&mut w, 1);
+            assert!(w.stop_scavenge(n, &id));
+        }
+        advance(&mut w, 15);
+        let on_disk: Vec<&String> =
+            secrets.iter().filter(|secret| w.is_on_disk(n, secret, secret.as_bytes())).collect();
+        let (result, last) = (w.scavenged(n, &id).unwrap().result, w.last_scavenge(n).unwrap().result_of(&id));
+        let expected = json!([line["result"], line["result"], line["points"], line["stillOnDisk"]]);
+        assert_eq!(json!([result, last, w.scavenge_points(), on_disk]), expected, "{line}");
+        runs += 1;
+    }
+    assert_eq!(runs, 17);
+}
+
+#[test]
+fn only_a_voter_reports_a_scavenge_that_its_restart_interrupted() {
+    let mut w = World::new(WorldConfig { version: "24.10.14.0".into(), ..config(1) });
+    let follower = (w.leader().unwrap() + 1) % 3;
+    for (n, expected) in [(follower, Some("Interrupted")), (3, None)] {
+        let id = w.start_scavenge(n, 100).unwrap();
+        advance(&mut w, 2);
+        w.kill(n);
+        advance(&mut w, 60);
+        assert_eq!(w.scavenged(n, &id).map(|end| end.result).as_deref(), expected);
+        assert_eq!(w.last_scavenge(n), None);
+    }
+}

@@ -1,0 +1,86 @@
+//! Checks scavenges: every call has an intent, only the update's own runs are stopped, each recorded outcome is true,
+//! and a node counts as scavenged only if the deleted secret has left its disk.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::Incarnation;
+use esdb_rollout_sim::world::World;
+
+use super::runs::{Run, SCAVENGE};
+use super::{Checker, Entry, operation};
+use crate::scavenges::has_secret;
+
+impl Checker {
+    pub(super) fn starts_scavenge(&mut self, now: Duration, me: Incarnation, n: usize) {
+        let intent = self.last_of(n, &["ScavengeRequested", "ScavengeEnded"]).filter(|e| e.kind != "ScavengeEnded");
+        self.needs_intent(now, me, "the start of a scavenge", intent.cloned(), true);
+        self.check_drained(now, n);
+    }
+
+    pub fn scavenge_begins(&mut self, w: &World, n: usize, id: &str) {
+        let last = self.last_of(n, &["ScavengeRequested", "ScavengeEnded"]);
+        if last.is_some_and(|e| e.text("outcome") == "notStarted") {
+            self.violation("recorded", w.now(), format!("{id} starts, and is recorded as not started"));
+        }
+        self.begins(w.now(), SCAVENGE, n, id.to_owned());
+    }
+
+    pub fn stops_scavenge(&mut self, now: Duration, me: Incarnation, n: usize, id: &str) {
+        let intent = self.last_of(n, &["TaskStopRequested", "TaskEnded"]).filter(|e| e.kind != "TaskEnded");
+        self.needs_intent(now, me, "the stop of a scavenge", intent.cloned(), true);
+        if self.scavenge(id).is_none() {
+            self.violation("recorded", now, format!("{id} is stopped, but another party started it"));
+        }
+    }
+
+    /// Detects the ends of the scavenges that workers started.
+    pub(super) fn observe_scavenges(&mut self, w: &World) {
+        for number in 0..self.runs.len() {
+            let run = &self.runs[number];
+            if run.what == SCAVENGE && run.ended.is_none() && w.facts().scavenges.get(&run.node) != Some(&run.id) {
+                let succeeded = w.scavenge_succeeded(&run.id);
+                self.run_ends(w.now(), number, succeeded);
+            }
+        }
+    }
+
+    /// The scavenge with this id, if a worker started it.
+    fn scavenge(&self, id: &str) -> Option<&Run> {
+        self.runs.iter().find(|run| run.what == SCAVENGE && run.id == id)
+    }
+
+    /// Whether this is a scavenge whose id was never recorded. Workers cannot tell it from another party's, so they
+    /// must leave it running.
+    pub(super) fn is_unidentified(&self, run: &Run) -> bool {
+        let names_it = |e: &Entry| e.kind == "ScavengeStarted" && e.text("scavengeId") == run.id;
+        run.what == SCAVENGE && !self.histories.values().flatten().any(names_it)
+    }
+
+    /// Why a `ScavengeStarted` or `ScavengeEnded` is false, if it is.
+    pub(super) fn untrue_of_scavenge(&self, n: usize, entry: &Entry) -> Option<&'static str> {
+        let (id, outcome) = (entry.text("scavengeId"), entry.text("outcome"));
+        if id.is_empty() {
+            return (outcome == "succeeded").then_some("it names no run");
+        }
+        let Some(run) = self.scavenge(id).filter(|run| run.node == n) else {
+            return Some("no worker started this scavenge on the node");
+        };
+        match (outcome, run.ended) {
+            ("", _) | ("unknown", Some(_)) => None,
+            (_, None) => Some("it still runs"),
+            ("succeeded", Some((_, succeeded))) => (!succeeded).then_some("it did not succeed"),
+            ("failed", Some((_, succeeded))) => succeeded.then_some("it succeeded"),
+            _ => None,
+        }
+    }
+
+    pub(super) fn check_erased(&mut self, w: &World, n: usize, entry: &Entry) {
+        if entry.kind == "NodeUpdated" && operation(self.history()) == "Scavenge" && has_secret(w, n) {
+            self.violation(
+                "erased",
+                entry.at,
+                format!("{} counts as scavenged, and still has the secret", self.names[n]),
+            );
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Scavenges, judged by whether a secret that was deleted before the request is still on each node's disk.
+
+use esdb_rollout_core::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, Spec};
+use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::update::event::CancelRequested;
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::{Process, Shell, Stream, seconds, start};
+
+const SECRET: &[u8] = &[b's'; 200_000];
+
+/// The read-only replica, which is scavenged first.
+const REPLICA: usize = 3;
+
+fn cluster(version: &str) -> Rig {
+    Rig::new(WorldConfig { version: version.into(), ..quick_world(540) })
+}
+
+/// Writes and deletes the secret, then requests a scavenge and starts a worker.
+async fn erase_secret(rig: &Rig, options: Scavenge) -> Process {
+    let (id, event_type, data) = (Uuid::from_u128(1), "written".into(), SECRET.to_vec());
+    let event = ProposedEvent { id, event_type, is_json: false, data, metadata: Vec::new() };
+    let leader = rig.world.with(|w| w.leader().unwrap());
+    for write in [Write::Append(vec![event]), Write::Tombstone] {
+        rig.world.write(leader, true, "secret", ExpectedRevision::Any, write).await;
+    }
+    start(rig, &Spec::new(Operation::Scavenge(options))).await;
+    Shell::new(rig).worker(rig, 0, &[])
+}
+
+fn nodes_with_secret(rig: &Rig) -> Vec<usize> {
+    rig.world.with(|w| (0..4).filter(|n| w.is_on_disk(*n, "secret", SECRET)).collect())
+}
+
+fn runs(stream: &Stream) -> Vec<&ScavengeEnded> {
+    stream.extensions().filter_map(|e| if let Extension::ScavengeEnded(run) = e { Some(run) } else { None }).collect()
+}
+
+/// Another party starts a scavenge on a node.
+fn other_starts(rig: &Rig, n: usize, throttle_percent: u32) -> String {
+    rig.world.with(|w| w.start_scavenge(n, throttle_percent)).unwrap()
+}
+
+/// Waits until the update's run that creates the new point is in progress.
+async fn until_point_is_created(rig: &Rig) {
+    rig.world.until(|w| (w.scavenge_points() > 0).then_some(())).await;
+    sleep(seconds(2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
+    // Each history lists earlier scavenges: the node, and whether the scavenge was stopped.
+    let histories: [&[(usize, bool)]; 5] =
+        [&[], &[(0, false)], &[(REPLICA, true)], &[(REPLICA, true), (0, false), (0, false)], &[(1, true), (2, true)]];
+    for history in histories {
+        let rig = cluster("24.10.14.0");
+        for (n, is_stopped) in history {
+            let id = other_starts(&rig, *n, 100);
+            sleep(seconds(if *is_stopped { 2 } else { 15 })).await;
+            assert_eq!(rig.world.with(|w| w.stop_scavenge(*n, &id)), *is_stopped);
+        }
+        let points = rig.world.with(|w| w.scavenge_points());
+        let _worker = erase_secret(&rig, Scavenge::default()).await;
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{history:?}\n{stream}");
+        assert_eq!((rig.world.with(|w| w.scavenge_points()), runs(&stream).len()), (points + 1, 9), "{history:?}");
+        // Each node's task reports the sum of its runs, which includes the secret.
+        let totals =
+            stream.extensions().filter_map(|e| if let Extension::TaskEnded(end) = e { end.bytes_freed } else { None });
+        let totals: Vec<i64> = totals.filter(|bytes| *bytes > 190_000).collect();
+        let of_runs: i64 = runs(&stream).iter().map(|run| run.bytes_freed.unwrap()).sum();
+        assert_eq!((totals.len(), totals.iter().sum()), (4, of_runs), "{history:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
+    let rig = cluster("24.10.14.0");
+    let other = other_starts(&rig, REPLICA, 5);
+    sleep(seconds(2)).await;
+    let _worker = erase_secret(&rig, Scavenge::default()).await;
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+    assert!(rig.world.with(|w| w.scavenge_succeeded(&other)));
+    assert!(runs(&stream).iter().all(|run| run.scavenge_id.as_ref().is_some_and(|id| *id != other)), "{stream}");
+    assert!(stream.to_string().contains("scavengeRunning"), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancel_leaves_another_partys_scavenge_running_and_warns() {
+    let rig = cluster("24.10.14.0");
+    let other = other_starts(&rig, REPLICA, 1);
+    let _worker = erase_secret(&rig, Scavenge::default()).await;
+    rig.until("TaskStarted", 1).await;
+    sleep(seconds(30)).await;
+    rig.append(CancelRequested::default().into(), 2).await;
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), stream.warnings()), ("cancelled", vec!["scavengeLeftRunning"]), "{stream}");
+    assert_eq!(rig.world.with(|w| w.facts().scavenges.get(&REPLICA).cloned()), Some(other));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_a_restart_interrupts_is_run_again() {
+    for version in ["23.10.5.0", "24.10.14.0"] {
+        let rig = cluster(version);
+        let _worker = erase_secret(&rig, Scavenge::default()).await;
+        until_point_is_created(&rig).await;
+        rig.world.with(|w| w.kill(REPLICA));
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+        let [interrupted, next] = [2, 3].map(|at| (runs(&stream)[at].step, runs(&stream)[at].outcome));
+        assert_eq!(interrupted, (ScavengeStep::CreatePoint, Outcome::Unknown), "{stream}");
+        assert_eq!(next, (ScavengeStep::FinishStopped, Outcome::Succeeded), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_an_operator_stops_fails_the_update() {
+    let rig = cluster("24.10.14.0");
+    let _worker = erase_secret(&rig, Scavenge::default()).await;
+    until_point_is_created(&rig).await;
+    assert!(rig.world.with(|w| w.stop_scavenge(REPLICA, "current")));
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), runs(&stream).len()), ("failed", 3), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoint_completes() {
+    for (version, verdict, remaining) in [("24.10.14.0", "completed", 0), ("23.10.5.0", "failed", 4)] {
+        let rig = cluster(version);
+        rig.world.with(|w| w.deny_scavenge_results());
+        let _worker = erase_secret(&rig, Scavenge::default()).await;
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), (verdict, remaining), "{stream}");
+        assert!(runs(&stream).iter().all(|run| run.bytes_freed.is_none()), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_run_starts_on_a_node_that_may_lack_the_latest_point() {
+    let rig = cluster("24.10.14.0");
+    let _worker = erase_secret(&rig, Scavenge::default()).await;
+    rig.until("NodeSelected", 1).await;
+    rig.world.with(|w| w.hang_volume(REPLICA));
+    sleep(seconds(120)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((stream.count("TaskStarted"), stream.count("ScavengeRequested")), (1, 0), "{stream}");
+    rig.world.with(|w| w.free_volume(REPLICA));
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() {
+    let rig = cluster("24.10.14.0");
+    other_starts(&rig, 0, 100);
+    sleep(seconds(15)).await;
+    let mut options = Scavenge::default();
+    options.threshold = Some(1000);
+    let _worker = erase_secret(&rig, options).await;
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), ("completed", 4), "{stream}");
+    let newest = rig.world.with(|w| w.committed().into_iter().rfind(|record| record.stream == "$scavengePoints"));
+    assert_eq!(newest.unwrap().data, br#"{"threshold":1000}"#);
+}

@@ -1,0 +1,56 @@
+//! The adapter's scavenge calls, against the simulator's HTTP routes.
+
+use std::time::Duration;
+
+use esdb_rollout::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge};
+use esdb_rollout::esdb::{AdminConfig, HttpAdmin};
+use esdb_rollout::ports::{ClusterAdmin, NodeError};
+use serde_json::{Value, json};
+
+use crate::support::{Cluster, PATIENCE, config};
+
+fn admin() -> HttpAdmin {
+    HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap()
+}
+
+#[tokio::test]
+async fn the_options_reach_the_server_and_the_last_result_is_read() {
+    let (cluster, admin) = (Cluster::start(config("26.0.3.0")).await, admin());
+    let node = &cluster.addresses[cluster.leader()];
+    assert_eq!(admin.last_scavenge(node).await.unwrap().unwrap().result, "Unknown");
+
+    let mut options = Scavenge::default();
+    (options.all_chunks, options.threads, options.throttle_percent) = (true, Some(2), Some(50));
+    let refused = admin.start_scavenge(node, &options, false).await.unwrap_err();
+    assert!(matches!(&refused, NodeError::Status { status: 400, what, .. } if what.contains("multi-threaded")));
+
+    options.throttle_percent = None;
+    admin.start_scavenge(node, &options, true).await.unwrap();
+    let has_ended = async {
+        while admin.scavenge(node).await.unwrap().is_some() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, has_ended).await.unwrap();
+    assert_eq!(cluster.world.with(|w| w.scavenge_points()), 0, "a syncOnly run creates no point");
+
+    let id = admin.start_scavenge(node, &options, false).await.unwrap();
+    let point = cluster.world.until(|w| w.committed().into_iter().find(|record| record.stream == "$scavengePoints"));
+    let point = tokio::time::timeout(PATIENCE, point).await.unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&point.data).unwrap(), json!({ "threshold": -1 }));
+    admin.stop_scavenge(node, &id).await.unwrap();
+    assert_eq!(admin.last_scavenge(node).await, Ok(Some(LastScavenge::new(id, "Stopped"))));
+}
+
+#[tokio::test]
+async fn a_missing_or_unlicensed_feature_is_not_an_error() {
+    let (old, admin) = (Cluster::start(config("23.10.5.0")).await, admin());
+    assert_eq!(admin.last_scavenge(&old.addresses[0]).await, Ok(None));
+    assert_eq!(admin.auto_scavenge(&old.addresses[0]).await, Ok(None));
+
+    let new = Cluster::start(config("26.0.3.0")).await;
+    assert_eq!(admin.auto_scavenge(&new.addresses[0]).await, Ok(None));
+    let status = AutoScavenge::new("Waiting", Some("0 6 * * 6".into()));
+    new.world.with(|w| w.set_auto_scavenge(&status));
+    assert_eq!(admin.auto_scavenge(&new.addresses[0]).await, Ok(Some(status)));
+}
