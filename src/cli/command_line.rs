@@ -59,6 +59,7 @@ pub(crate) enum CliCommand {
     Policy(policy::PolicyArgs),
     /// Run the preflight checks and show what an update would do
     #[command(mut_arg("strategy", operation::with_every_strategy))]
+    #[command(mut_arg("threshold", operation::with_all_chunks))]
     Plan {
         #[command(flatten)]
         args: plan::PlanArgs,
@@ -70,9 +71,11 @@ pub(crate) enum CliCommand {
     /// Show the plan, ask for confirmation, and run the update in the foreground
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     #[command(mut_arg("strategy", operation::with_every_strategy))]
+    #[command(mut_arg("threshold", operation::with_all_chunks))]
     Apply(apply::ApplyArgs),
     /// Start a rolling update of a cluster
     #[command(mut_arg("strategy", operation::with_every_strategy))]
+    #[command(mut_arg("threshold", operation::with_all_chunks))]
     Start {
         #[command(flatten)]
         args: start::StartArgs,
