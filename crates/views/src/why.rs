@@ -169,7 +169,8 @@ fn status_remedy(other: UpdateId) -> String {
 }
 
 /// The remedy for an unresponsive worker.
-pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it or its `apply` command, or start another worker that is configured for this cluster: esdb-rollout worker";
+pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it or its `apply` command, or start another worker \
+    that is configured for this cluster: esdb-rollout worker";
 
 /// The requester that `apply` records in its own pause commands, so that it never resumes a pause that an operator
 /// requested.
