@@ -58,8 +58,8 @@ impl NodeError {
 pub trait ClusterAdmin: Send + Sync {
     /// `GET /gossip`, without credentials.
     async fn gossip(&self, node: &Address) -> Result<View, NodeError>;
-    /// `GET /health/live`: whether the node reports that it is ready. It stays true, and does not prove that the node
-    /// has caught up.
+    /// `GET /health/live`: whether the node reports that it is ready. Once true, the result stays true, so it does not
+    /// prove that the node has caught up.
     async fn live(&self, node: &Address) -> Result<bool, NodeError>;
     /// The configured number of voters (`ClusterSize`) from `GET /info/options`, or `None` if the node does not report
     /// it.
@@ -98,27 +98,28 @@ pub trait ClusterAdmin: Send + Sync {
         Ok(None)
     }
     /// The server's status of each continuous projection. Only the leader runs projections, and other nodes may never
-    /// respond. Empty if the server runs none, and by default. Needs credentials on a secure cluster.
+    /// respond. Empty if the server runs none. The default implementation returns an empty map. Needs credentials on a
+    /// secure cluster.
     async fn projections(&self, _leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
         Ok(BTreeMap::new())
     }
-    /// The start time of the server process, by the node's clock (`GET /stats`). `None` if the node does not report it,
-    /// and by default. Needs credentials on a secure cluster.
+    /// The start time of the server process, by the node's clock (`GET /stats`), or `None` if the node does not report
+    /// it. The default implementation returns `None`. Needs credentials on a secure cluster.
     async fn process_start(&self, _node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         Ok(None)
     }
-    /// The node's database disk (`GET /stats`). `None` if the node does not report it, and by default. Needs
-    /// credentials on a secure cluster.
+    /// The node's database disk (`GET /stats`), or `None` if the node does not report it. The default implementation
+    /// returns `None`. Needs credentials on a secure cluster.
     async fn disk(&self, _node: &Address) -> Result<Option<Disk>, NodeError> {
         Ok(None)
     }
-    /// The resource usage of the node's machine (`GET /stats`). `None` if the node does not report it, and by default.
-    /// Needs credentials on a secure cluster.
+    /// The resource usage of the node's machine (`GET /stats`), or `None` if the node does not report it. The default
+    /// implementation returns `None`. Needs credentials on a secure cluster.
     async fn usage(&self, _node: &Address) -> Result<Option<Usage>, NodeError> {
         Ok(None)
     }
     /// Whether the node has a valid license (`GET /license`). False while a starting node is still validating its
-    /// license, and by default. Needs credentials on a secure cluster.
+    /// license. The default implementation returns `false`. Needs credentials on a secure cluster.
     async fn has_license(&self, _node: &Address) -> Result<bool, NodeError> {
         Ok(false)
     }

@@ -15,7 +15,7 @@ use crate::update::state::{NOT_BEGUN, PUT_OFF};
 pub(in crate::aggregate) struct TaskState {
     /// The latest run for the current node.
     pub run: Option<TaskRun>,
-    /// The declared restart that is outstanding.
+    /// The declared restart that has not been seen yet.
     pub restart: Option<PendingRestart>,
     /// Whether any run for the current node may have started.
     pub may_have_run: bool,
