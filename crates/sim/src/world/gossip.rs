@@ -91,9 +91,9 @@ impl World {
         self.gossip_updated(from);
     }
 
-    /// Merges `peer`'s view into `n`'s. Each of the two is authoritative for its own entry. For other members, the
-    /// higher epoch wins, then the longer log, then the later timestamp. `n` keeps its own record of its leader's
-    /// liveness and state.
+    /// Merges `peer`'s view into `n`'s. Both nodes are authoritative for their own entries. For other members, the
+    /// higher epoch wins, then the longer log, then the later timestamp. For its leader, `n` keeps the liveness and
+    /// state that it has observed itself.
     fn merge(&mut self, n: NodeIx, peer: NodeIx) {
         let Some(theirs) = self.nodes[peer].process.as_ref().map(|p| p.view.clone()) else { return };
         let now = self.now;
@@ -128,8 +128,8 @@ impl World {
         self.touch();
     }
 
-    /// Handles a failed gossip request. The leader is exempt, because the replication connection determines its
-    /// liveness.
+    /// Marks a peer dead after a failed gossip request. The leader is never marked dead here, because the replication
+    /// connection determines its liveness.
     pub(super) fn gossip_failed(&mut self, n: NodeIx, peer: NodeIx, asked: Duration) {
         let Some(p) = &mut self.nodes[n].process else { return };
         let leads = p.leader.is_some_and(|(leader, _)| leader == peer);

@@ -10,7 +10,7 @@ use crate::aggregate::signals::HEALTH_FAILURES_MAX;
 use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
 use crate::domain::ids::NodeName;
 
-/// A failing check sends no alert for this long: an alarm takes minutes to clear.
+/// A failing check parks the update only after this long, because a monitoring alarm can take minutes to clear.
 const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
 
 impl Deciding<'_> {
