@@ -87,13 +87,13 @@ pub trait ClusterAdmin: Send + Sync {
     async fn scavenged(&self, node: &Address, _id: &str) -> Result<Option<Scavenged>, NodeError> {
         Err(scavenge_unsupported(node))
     }
-    /// `GET /admin/scavenge/last`: the latest scavenge of the node's process. `None` before 24.10, and by default.
-    /// Needs credentials on a secure cluster.
+    /// `GET /admin/scavenge/last`: the latest scavenge of the node's process, or `None` before 24.10. The default
+    /// implementation returns `None`. Needs credentials on a secure cluster.
     async fn last_scavenge(&self, _node: &Address) -> Result<Option<LastScavenge>, NodeError> {
         Ok(None)
     }
-    /// `GET /auto-scavenge/status`. `None` if the cluster lacks that feature or a licence for it, and by default. Needs
-    /// credentials on a secure cluster.
+    /// `GET /auto-scavenge/status`. `None` if the cluster lacks that feature or a license for it. The default
+    /// implementation returns `None`. Needs credentials on a secure cluster.
     async fn auto_scavenge(&self, _node: &Address) -> Result<Option<AutoScavenge>, NodeError> {
         Ok(None)
     }

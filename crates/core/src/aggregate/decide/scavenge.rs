@@ -1,8 +1,9 @@
 //! A scavenge as the task of a node: a sequence of runs that takes the node to a scavenge point newer than the request.
 //!
-//! The server reports success for a run that only finishes a stopped scavenge or only goes to an old point, and it does
-//! not reveal which it did. Each of the [`ScavengeStep`]s therefore rules out one of these cases for the next step.
-//! This module chooses the next run, and `run` follows it to its end.
+//! The server also reports success if a run only finishes a stopped scavenge, or only reaches an old scavenge point.
+//! The result does not distinguish these cases from a full run. The [`ScavengeStep`]s therefore run in order, and each
+//! rules out one of these cases for the step after it. This module chooses the next run, and the `run` module follows
+//! it to its end.
 
 mod run;
 
@@ -87,8 +88,8 @@ impl Deciding<'_> {
         Ok(Decision::record(ScavengeRequested { node: node.clone(), step, process: own.process }))
     }
 
-    /// Whether the node has indexed everything that the leader had at `moment`. A node that lacks the latest scavenge
-    /// point would report success without going there.
+    /// Whether the node has indexed everything that the leader had at `moment`. A node that has not received the latest
+    /// scavenge point would report success without reaching that point.
     fn has_log_since(&self, node: &NodeName, own: &MemberEntry, moment: Moment) -> bool {
         let latest = self.observed.watch.node(node).and_then(|track| track.refreshes.back());
         let has_log = latest.filter(|refresh| refresh.own.process == own.process).is_some_and(|refresh| {
@@ -163,7 +164,7 @@ impl Deciding<'_> {
     }
 }
 
-/// Adds the bytes that the task's runs reclaimed to its end.
+/// Adds the number of bytes reclaimed by all runs of the task to `end`.
 fn with_bytes_freed(mut end: RunEnd, bytes_freed: Option<i64>) -> RunEnd {
     end.result.bytes_freed = bytes_freed;
     match end.result.outcome {

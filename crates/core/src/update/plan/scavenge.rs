@@ -8,8 +8,8 @@ use crate::update::spec::Operation;
 /// The size of a chunk file.
 const CHUNK_BYTES: u64 = 256 << 20;
 
-/// The space that a scavenge needs besides one chunk copy per thread, in chunks: one for the chunk that the new point
-/// opens, one for merging small chunks, and one for the scavenge's own database.
+/// The number of chunks for which a scavenge needs space, in addition to one chunk copy per thread. One is for the
+/// chunk that the new scavenge point opens, one for merging small chunks, and one for the scavenge's own database.
 const SPARE_CHUNKS: u64 = 3;
 
 pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {

@@ -23,11 +23,11 @@ use crate::update::react::is_put_off;
 /// The time allowed for a run's result to become readable. The node writes it after the run, through the leader.
 const RESULT_WITHIN: Duration = Duration::from_secs(120);
 
-/// How long to wait for the result in the run's stream if `/admin/scavenge/last` already has it. Only the stream has
-/// the reclaimed bytes and the error.
+/// How long to wait for the result to appear in the run's stream once `/admin/scavenge/last` has reported it. Only the
+/// stream has the reclaimed bytes and the error.
 const STREAM_WITHIN: Duration = Duration::from_secs(10);
 
-/// A run that is still going this long after a stop call has not received the call.
+/// If a run continues for this long after a stop call, the node has not received the call.
 const STOPS_WITHIN: Duration = Duration::from_secs(120);
 
 const STOP_ATTEMPTS_MAX: u32 = 5;
@@ -138,7 +138,7 @@ impl Deciding<'_> {
         }
     }
 
-    /// The step that stops a running run. `None` if the run should continue.
+    /// The step that stops a run in progress. `None` if the run should continue.
     fn stop_run(&self, task: OpenTask<'_>, run: &ScavengeRun, id: &str) -> Option<Decision> {
         let reason = if is_put_off(self.state, self.observed) {
             StopReason::Suspended
@@ -167,7 +167,7 @@ impl Deciding<'_> {
         Some(Decision::record(TaskStopRequested { node, attempt, scavenge_id, reason }))
     }
 
-    /// Ends the task. If a run is open, its outcome is recorded as unknown, for this reason.
+    /// Ends the task. If a run is open, its outcome is recorded as unknown, with `reason` as the explanation.
     pub(super) fn abandon_scavenge(&self, task: OpenTask<'_>, end: RunEnd, reason: &str) -> Decision {
         match &self.update.task.scavenge.run {
             Some(run) => self.end_run(task, ended(task, run, Outcome::Unknown, Some(reason)), Some(end)),
